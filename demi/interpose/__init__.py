@@ -26,6 +26,7 @@ from demi.calls import CallTree
 from demi.errors import TargetError
 from demi.events import Event, External, valid_node_name
 from demi.invariant import Failure, View
+from demi.machine.rules import rules_of
 
 LOOP, STATEMENTS, CALLS = "turns of the event loop", "statements", "system calls"
 
@@ -259,6 +260,16 @@ def calls_of(world: World) -> CallTree | None:
     """The calls between services so far, in a world that knows of them."""
     found: CallTree | None = getattr(world, "calls", None)
     return found
+
+
+def use_machine(world: object, machine: int) -> None:
+    """From its next reset on, a world that has a machine keeps the rules of that version.
+
+    Raises TargetError for one that is not known yet.
+    """
+    follow = getattr(world, "follow", None)
+    if follow is not None:
+        follow(rules_of(machine))
 
 
 def reads_clock(world: World) -> bool:

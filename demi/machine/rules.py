@@ -7,7 +7,6 @@ its rules are used to follow it, to shrink it and to look into it; a hunt always
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from demi.errors import TargetError
@@ -66,13 +65,3 @@ def rules_of(machine: int) -> Rules:
             remedy="use the demi that recorded it, or a later one",
         )
     return found
-
-
-def use_machine(world: object, machine: int) -> None:
-    """From its next reset on, a world that has a machine keeps the rules of that version.
-
-    Raises TargetError for one that is not known yet.
-    """
-    follow: Callable[[Rules], None] | None = getattr(world, "follow", None)
-    if follow is not None:
-        follow(rules_of(machine))

@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 
 from demi.events import Event, External, Kind
+from demi.interpose import use_machine
 from demi.interpose.processes import ProcessWorld, Server
 from demi.interpose.processes.launch import missing
 from demi.interpose.threads import ThreadsWorld
 from demi.interpose.threads.program import Program
-from demi.machine.rules import use_machine
 from demi.machine.tcp import MachinePorts, TcpSocket
 
 PEERS = """

@@ -140,3 +140,17 @@ def test_a_delay_beyond_the_end_makes_the_run_of_services_longer() -> None:
 def test_a_delay_needs_a_link() -> None:
     with pytest.raises(TargetError, match="needs the two nodes of a link"):
         actors("ordered").offer([demi.External(demi.Kind.INJECT, ("lease", "nobody"), "delay")])
+
+
+def test_a_late_message_can_be_let_through_at_once(tmp_path: Path) -> None:
+    world = programs(tmp_path, "ordered")
+    try:
+        assert asked_at(world) < 1
+        for external in (demi.input("client", "ask"), demi.delay(*LINK, seconds=10)):
+            world.take(*world.offer([external]))
+        (late,) = world.in_flight(world.index["lease"], world.index["client"])
+        assert not world.allowed(late)
+        world.on_time(*(world.index[name] for name in LINK))
+        assert world.allowed(late)
+    finally:
+        world.close()

@@ -33,7 +33,7 @@ from demi.interpose.asyncio.isolation import Absent, HostGuard, KeptModule, Logs
 from demi.interpose.asyncio.lifecycle import HandlerWatch
 from demi.interpose.asyncio.loop import make_loop
 from demi.interpose.asyncio.modeled import Modeled
-from demi.interpose.asyncio.network import MessageReading, ServicesView, said
+from demi.interpose.asyncio.network import Reading, ServicesView, said
 from demi.interpose.asyncio.ports import ServicePorts
 from demi.interpose.asyncio.timers import TIMER, Timers, Turns
 from demi.interpose.disk import Disk, forget_descriptors
@@ -59,7 +59,7 @@ RUN_SECONDS = 300.0  # by the wall: more is a run that nobody waits for
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
 
 
-class AsyncioWorld(FaultyHosts, MessageReading, AsyncioInside):
+class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
     """A World of asyncio services, by host name.
 
     inputs: label -> what an INJECT does.  framing: port -> how its streams are cut (HTTP/1.1 is
@@ -276,11 +276,6 @@ class AsyncioWorld(FaultyHosts, MessageReading, AsyncioInside):
         """What timers were asked to wait so far, in seconds, sorted."""
         return sorted(self.timers.durations)
 
-    def step(self, event: Event) -> Step:
-        if not self.allowed(event):
-            return Step(event, False)
-        return self.take(event)
-
     def take(self, event: Event) -> Step:
         """`step` for an event known to be enabled."""
         step = self._begin(event)
@@ -433,12 +428,6 @@ class AsyncioWorld(FaultyHosts, MessageReading, AsyncioInside):
 
     # ---- what the outside does
 
-    def offer(self, externals: Sequence[External]) -> list[Event]:
-        return self._outside.offer(externals)
-
-    def withdraw(self, event: Event) -> None:
-        self._outside.withdraw(event)
-
     def input(self, external: External) -> Any:
         """Check an input.  Raises TargetError for one that the target does not have."""
         label = external.label
@@ -446,11 +435,3 @@ class AsyncioWorld(FaultyHosts, MessageReading, AsyncioInside):
             known = ", ".join([*sorted(self._inputs), *RESERVED])
             raise TargetError(f"no input {label!r}", where=external.id, remedy="known: " + known)
         return external.args
-
-    # ---- no checkpoints: re-execution is exact, and a copy of a running coroutine is not
-
-    def checkpoint(self) -> object:
-        raise NotImplementedError("coroutines cannot be copied; run the schedule again")
-
-    def restore(self, saved: object) -> None:
-        raise NotImplementedError("coroutines cannot be copied; run the schedule again")

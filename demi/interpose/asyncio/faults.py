@@ -32,6 +32,9 @@ class HostFaults(ConnectionFaults):
 
     refused: ClassVar[Mapping[Kind, str]] = {}
 
+    def _kill(self, node: int) -> None:
+        self._world.stop(node, "process")
+
 
 class FaultyHosts(ServiceLifecycle):
     """The part of `AsyncioWorld` that does what the outside wants; see `Connected` and `Connecting`."""

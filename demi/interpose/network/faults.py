@@ -267,7 +267,7 @@ class Faults(ExternalEvents):
             world.inject(nodes[0], external)
             return
         if kind == Kind.CRASH:
-            world.stop(nodes[0])
+            self._kill(nodes[0])
         elif kind in (Kind.START, Kind.RESTART):
             world.boot(nodes[0])
         elif kind == Kind.CUT:
@@ -275,6 +275,9 @@ class Faults(ExternalEvents):
         else:
             world.mend(nodes[0], nodes[1], external.one_way)
         self.refresh()
+
+    def _kill(self, node: int) -> None:
+        self._system.stop(node)
 
 
 INTERRUPT = "interrupt"

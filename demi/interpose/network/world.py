@@ -18,12 +18,12 @@ from typing import Any
 from zlib import crc32
 
 from demi.calls import CallTree
-from demi.events import DELAY, Event, External, Kind
+from demi.events import DELAY, Event, Kind
 from demi.interpose import Capabilities, Step
 from demi.interpose.framing import MakeDecoder
 from demi.interpose.framing.recognize import shown
-from demi.interpose.network.faults import Faults
 from demi.interpose.network.first_machine import SilentPorts
+from demi.interpose.network.lifecycle import Lifecycle
 from demi.interpose.network.model import Armed, TimerPolicy, may_fire
 from demi.interpose.network.nodes import NodePorts
 from demi.interpose.network.streams import WirePacket
@@ -34,7 +34,7 @@ from demi.machine.rules import NEWEST, Rules
 DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
 
 
-class NetworkedWorld:
+class ConnectedWorld(Lifecycle):
     """What `ThreadsWorld` and `ProcessWorld` share, over what they keep.
 
     kernel: has the hosts, each with its past.  links: what is in flight; net: the connections.  paused:
@@ -57,7 +57,6 @@ class NetworkedWorld:
     _one_machine = False
     seed = 0
     _log: list[str]
-    _outside: Faults
     _show: Callable[[bytes], Any] = staticmethod(shown)
 
     def enabled(self) -> Sequence[Event]:
@@ -177,23 +176,7 @@ class NetworkedWorld:
         text = repr(whole).encode("utf-8", "surrogatepass")
         return hashlib.blake2b(text, digest_size=16).digest()
 
-    def checkpoint(self) -> object:
-        """None: re-execution is exact, and a copy of running threads is not."""
-        raise NotImplementedError("running programs cannot be copied; run the schedule again")
-
-    def restore(self, saved: object) -> None:
-        self.checkpoint()
-
     # ---- what the outside does
-
-    def offer(self, externals: Sequence[External]) -> list[Event]:
-        return self._outside.offer(externals)
-
-    def withdraw(self, event: Event) -> None:
-        self._outside.withdraw(event)
-
-    def external(self, event: Event) -> External:
-        return self._outside.external(event)
 
     def alive(self, node: int) -> bool:
         up: bool = self.kernel.hosts[node].up
@@ -206,6 +189,11 @@ class NetworkedWorld:
     def mend(self, a: int, b: int, one_way: bool) -> None:
         """It delivers again."""
         self.net.heal(a, b, one_way)
+
+    def on_time(self, src: int, dst: int) -> None:
+        """What was late on its way from one node to another may arrive."""
+        for lane in self.links.lanes(src, dst):
+            self.links.unhold(lane, DELAY)
 
     def _isolate(self, node: int, off: bool = False) -> None:
         """The node is gone.  What it sent arrives, and behind it the end of each of its connections.

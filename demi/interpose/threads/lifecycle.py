@@ -22,7 +22,7 @@ from demi.interpose.disk import CRASHES, Disk
 from demi.interpose.network.faults import INTERRUPT, PAUSES, turns_of
 from demi.interpose.network.model import DELIVER, TIMER
 from demi.interpose.network.service_faults import SERVICE
-from demi.interpose.network.world import NetworkedWorld
+from demi.interpose.network.world import ConnectedWorld
 from demi.interpose.payload import Freezer
 from demi.interpose.refusals import failure_of, without_addresses
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost
@@ -108,7 +108,7 @@ class Waits(Mapping[str, str]):
         return len(self._all())
 
 
-class ThreadLifecycle(NetworkedWorld):
+class ThreadLifecycle(ConnectedWorld):
     """The part of `ThreadsWorld` that reads nodes, and begins and ends them."""
 
     index: Mapping[str, int]
