@@ -15,7 +15,9 @@ import time
 
 from minimize_table import markdown
 
-from demi.fuzzer.run import FuzzPlan, hunt, matches, record_run
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt
 from demi.minimizer import minimize
 from demi.minimizer.certificate import EXPLANATION
 from demi.scheduler.execute import Subject

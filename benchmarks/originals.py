@@ -12,8 +12,9 @@ from pathlib import Path
 
 from published import BUGS
 
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt_parallel
 from demi.scheduler.execute import Subject
 from demi.target import configure
 from demi.trace import Trace

@@ -30,8 +30,8 @@ sys.path.insert(0, str(Path(__file__).parent.parent))  # the small programs are 
 from demi.dpor import Bounds
 from demi.dpor.parallel import explore_parallel
 from demi.dpor.state_stack import Setup
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import hunt_parallel
 from demi.scheduler.execute import Subject
 from demi.target import configure
 from demi.targets.raft import TARGET as RAFT

@@ -26,7 +26,9 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.table import Table
 
-from demi.fuzzer.run import FuzzPlan, hunt, matches, record_run
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt
 from demi.minimizer import minimize
 from demi.minimizer.oracles import minimize_repeated
 from demi.scheduler.execute import Subject

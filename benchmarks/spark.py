@@ -14,7 +14,9 @@ import statistics
 from rich.console import Console
 from rich.table import Table
 
-from demi.fuzzer.run import FuzzPlan, hunt, matches, record_run
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt
 from demi.minimizer import minimize
 from demi.scheduler.execute import Subject
 from demi.target import configure

@@ -23,7 +23,9 @@ from demi.authoring.nodes import actors
 from demi.errors import TraceError
 from demi.events import Event
 from demi.export import Format, Source
-from demi.fuzzer.run import FuzzPlan, generate, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan, generate
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.imports import ImportFormat as Importer
 from demi.imports.recording import as_trace
 from demi.interpose import Step, World

@@ -22,9 +22,9 @@ from demi.scheduler.execute import Subject, under
 from demi.target import RUNS
 
 if TYPE_CHECKING:
-    from demi.fuzzer import HuntResult
-    from demi.fuzzer.parallel import RunSpan
-    from demi.fuzzer.run import Block, FoundRun, FuzzPlan, HuntProgress
+    from demi.fuzzer import Block, FoundRun, HuntProgress, HuntResult
+    from demi.fuzzer.plan import FuzzPlan
+    from demi.fuzzer.run import RunSpan
     from demi.minimizer import Report
     from demi.minimizer.oracles import Rate
     from demi.store.findings import Finding
@@ -186,7 +186,7 @@ class Ended:
 
 Happened = Searching | Retried | Searched | Unsaved | KeptFinding
 Stream = Generator["Happened | HuntProgress", None, Ended]
-"""A hunt; `fuzzer.parallel.told` goes through it."""
+"""A hunt; `fuzzer.run.told` goes through it."""
 
 
 def hunt(
@@ -266,7 +266,7 @@ def _told(event: Happened) -> Generator[Happened, None, bool]:
 
 def _recorded(job: HuntJob, found: FoundRun) -> tuple[Trace, bool]:
     """The trace of what was found, and whether Ctrl-C came meanwhile; only a second one gives it up."""
-    from demi.fuzzer.parallel import record_found
+    from demi.fuzzer.record import record_found
 
     try:
         return record_found(job.subject, job.plan, found), False
@@ -278,7 +278,7 @@ def _search(
     job: HuntJob, memory: HuntMemory | None, before: HuntResult | None
 ) -> Generator[Searching | HuntProgress, None, HuntResult]:
     from demi.fuzzer import NOTHING
-    from demi.fuzzer.parallel import search
+    from demi.fuzzer.run import search
 
     yield Searching(job)
     subject = job.subject
@@ -342,8 +342,9 @@ def _failed_before(
 
 def _still(job: HuntJob, trace: Trace) -> FoundRun | None:
     """What a run of an earlier hunt still breaks, of what this hunt looks for."""
-    from demi.fuzzer.parallel import ends_process
-    from demi.fuzzer.run import FoundRun, counts
+    from demi.fuzzer import FoundRun
+    from demi.fuzzer.plan import counts
+    from demi.fuzzer.run import ends_process
     from demi.scheduler.replay import follow
 
     if ends_process(trace.violation):

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from demi.cli import HumanWriter
-from demi.cli.context import CommandSession, Wanted, make_subject, not_default, prepare
+from demi.cli.commands.fuzz import prepare
+from demi.cli.context import CommandSession, Wanted, make_subject, not_default
 from demi.cli.hunt import Teller, job_of
 from demi.cli.hunt_result import in_one_line
 from demi.cli.load_target import Loaded, load_recorded, load_target
@@ -100,7 +101,7 @@ def hunt_for(
     spec: how a command finds a target that was given as an object.  report: gets a line that says what
     happened in the runs of a hunt that found nothing.  Raises DemiError.
     """
-    from demi.fuzzer.parallel import told  # few tests that are collected hunt
+    from demi.fuzzer.run import told  # few tests that are collected hunt
 
     buffer = io.StringIO()
     session = CommandSession(

@@ -7,7 +7,7 @@ is the task that does it.
 
 The processes are forked, so what they run may hold functions.  `demi/cluster` is the same seam on other
 machines.  Not here: which tasks there are, and in which order their answers count
-(`demi/fuzzer/parallel.py`, `demi/dpor/parallel.py`).
+(`demi/fuzzer/run.py`, `demi/dpor/parallel.py`).
 """
 
 from __future__ import annotations

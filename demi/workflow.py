@@ -74,8 +74,9 @@ def fuzz(
     Raises UsageError and TargetError for what cannot be run, DivergenceError where a run does not repeat and
     nothing else was found.
     """
-    from demi.fuzzer.parallel import ends_process, told
-    from demi.fuzzer.run import HuntProgress, make_plan
+    from demi.fuzzer import HuntProgress
+    from demi.fuzzer.plan import make_plan
+    from demi.fuzzer.run import ends_process, told
     from demi.hunting import EACH_MAX, Happened, HuntJob, KeptFinding, Shrunk, Unsaved, hunt
     from demi.scheduler.execute import under
 
@@ -158,7 +159,7 @@ def explore(
     """
     from demi.dpor import Bounds
     from demi.dpor.explore import explore as search
-    from demi.fuzzer.run import with_request
+    from demi.fuzzer.plan import with_request
     from demi.scheduler.execute import record
 
     chosen = _judging(_target(target), bug, settings, invariants, ignore)

@@ -179,7 +179,7 @@ if __name__ == "__main__":
         "demi.cli.main",
         "demi.debugger",
         "demi.dpor.explore",
-        "demi.fuzzer.parallel",
+        "demi.fuzzer.record",
         "demi.interpose.actors.world",
         "demi.interpose.network.world",
         "demi.minimizer.oracles",

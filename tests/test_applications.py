@@ -16,7 +16,9 @@ from demi.cli.load_target import load_target
 from demi.cli.settings import read_configuration
 from demi.errors import TargetError
 from demi.events import External, Kind
-from demi.fuzzer.run import generate, make_plan, one_run, record_run
+from demi.fuzzer.plan import generate, make_plan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
 
 pytest.importorskip("fastapi")

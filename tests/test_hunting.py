@@ -13,8 +13,9 @@ from systems import lock
 
 import demi
 from demi.errors import DivergenceError
-from demi.fuzzer.parallel import told
-from demi.fuzzer.run import FuzzPlan, HuntProgress
+from demi.fuzzer import HuntProgress
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import told
 from demi.hunting import Ended, HuntJob, KeptFinding, Retried, Searched, Searching, Shrunk, hunt
 from demi.trace import Trace
 

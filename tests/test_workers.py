@@ -24,9 +24,9 @@ from systems import subject_of
 from demi.dpor.explore import explore_processes
 from demi.errors import TargetError
 from demi.events import Program
-from demi.fuzzer import parallel
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan
+from demi.fuzzer import run as making
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import hunt_parallel
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
@@ -66,7 +66,7 @@ def fragile(mark: Path, at: int) -> Callable[[], Subject]:
 def test_a_hunt_gives_the_same_answer_when_a_worker_is_killed(
     at: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 70)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 70)
     plan = FuzzPlan(Profile(), "random", seed=9)
     quiet, killed = (
         hunt_parallel(

@@ -17,8 +17,9 @@ import argparse
 from importlib import import_module
 from pathlib import Path
 
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt_parallel
 from demi.minimizer import minimize
 from demi.scheduler.execute import Subject
 from demi.target import Target, as_target, configure

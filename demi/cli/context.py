@@ -1,4 +1,4 @@
-"""One use of the command line: what the user said, and how to get from names to a hunt that is ready.
+"""One use of the command line: what the user said, and how to get from names to what they mean.
 
 Every command needs the same steps (configuration, target, settings, subject, trace), so
 they are taken here once, everything that can be wrong with the words is refused before anything runs, and a
@@ -25,7 +25,6 @@ from demi.cli.load_target import Loaded, load_recorded, load_target
 from demi.cli.progress import ProgressLine, Reporter
 from demi.cli.settings import (
     AUTO,
-    DEFAULTS,
     RANDOM,
     WORKERS_MAX,
     Configuration,
@@ -36,10 +35,10 @@ from demi.errors import DemiError, TargetError, UsageError
 from demi.files import write
 from demi.interpose.process_setup import pin
 from demi.invariant import same_bug
-from demi.target import Target, configure, configure_recorded, find, judging, names
+from demi.target import Target, configure, configure_recorded, find, names
 
 if TYPE_CHECKING:
-    from demi.fuzzer.run import FuzzPlan
+    from demi.fuzzer.plan import FuzzPlan
     from demi.scheduler.execute import Subject
     from demi.trace import Trace
 
@@ -360,42 +359,3 @@ class HuntOrder:
     words: tuple[str, ...]
     ui: bool = False
     new_only: bool = False
-
-
-def prepare(
-    session: CommandSession,
-    loaded: Loaded,
-    settings: Settings,
-    bug: str = "",
-    sets: list[str] | None = None,
-    looked_for: Wanted = ANY,
-) -> HuntOrder:
-    """From words to a plan.  Raises UsageError and TargetError before anything runs."""
-    from demi.fuzzer.run import make_plan
-
-    config = session.config(loaded, bug, sets or [])
-    target = judging(loaded.target, config, looked_for.only, looked_for.ignored)
-    loaded = replace(loaded, target=target)
-    known = target.bugs.get(bug) or target.bugs.get(f"{target.name}-{bug}")
-    wanted = looked_for.expect or (known.finds if known else "")
-    seed = draw_seed(settings)
-    if target.started is not None:
-        seed = 0  # the number of a run says what it asks, and all orders are tried
-    elif settings.seed == RANDOM and target.scope is not None:
-        seed -= seed % target.scope.period
-    plan = make_plan(
-        target, config, parse_sets(target, sets or []), settings.strategy, settings.depth, settings.steps,
-        seed=seed, wanted=wanted, events_min=settings.min_events, each=looked_for.each,
-        only=looked_for.only,
-    )  # fmt: skip
-    subject = make_subject(target, config)
-    try:
-        subject.check_expected(wanted)
-    except UsageError:
-        subject.world.close()
-        raise
-    words = [*settings_words(bug, sets or []), *looked_for.words]
-    for key in ("depth", "steps", "min_events"):
-        if getattr(settings, key) != getattr(DEFAULTS, key):
-            words += ["--" + key.replace("_", "-"), str(getattr(settings, key))]
-    return HuntOrder(loaded, settings, config, subject, plan, bug, tuple(words))

@@ -344,7 +344,7 @@ def first_program(profile: Profile, names: Sequence[str], seed: int) -> tuple[in
     `seed` itself if that draws an input.  SEED, which nobody chose, stands for the one that draws the most of
     the next few: one message says little about a target, and faults alone say nothing.
     """
-    from demi.fuzzer.run import generate
+    from demi.fuzzer.plan import generate
 
     found, most = (seed, generate(profile, names, seed)), 0
     for candidate in range(seed, seed + SEEDS_MAX):

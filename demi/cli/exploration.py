@@ -343,7 +343,7 @@ def prepare(
     if what.endswith(SUFFIXES):
         return _from_trace(session, Path(what), asked)
     from demi.events import Program
-    from demi.fuzzer.run import with_request
+    from demi.fuzzer.plan import with_request
 
     if asked.around is not None:
         raise UsageError("--around needs a trace", remedy="demi explore TRACE --around STEP")

@@ -32,7 +32,7 @@ def keep(
 
     by: the command that found it.
     """
-    from demi.fuzzer.run import FuzzPlan
+    from demi.fuzzer.plan import FuzzPlan
 
     path = save_violating(settings, trace)
     plan = FuzzPlan(loaded.target.profile(subject.config), trace.header.strategy)
@@ -66,7 +66,7 @@ def minimized(
 
     A minimization that fails is no error here: `show` first says where the original is.
     """
-    from demi.fuzzer.parallel import ends_process
+    from demi.fuzzer.run import ends_process
     from demi.minimizer.model import Budget
     from demi.scheduler.execute import under
 
@@ -95,7 +95,7 @@ def minimized(
 def show(session: CommandSession, job: HuntOrder, small: Shrunk, *, last: bool) -> None:
     """Print the block of a violation.  Raises what ended its minimization."""
     from demi.cli.messages import command, notice, stage, stop_in, violated
-    from demi.fuzzer.parallel import ends_process
+    from demi.fuzzer.run import ends_process
 
     path, trace = small.original
     report, rate = small.report, small.rate

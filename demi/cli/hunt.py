@@ -27,8 +27,7 @@ from demi.cli.remember import Memory, placed
 from demi.errors import DivergenceError
 
 if TYPE_CHECKING:
-    from demi.fuzzer import HuntResult
-    from demi.fuzzer.run import HuntProgress
+    from demi.fuzzer import HuntProgress, HuntResult
     from demi.trace import Trace
 
 Event = hunting.Happened

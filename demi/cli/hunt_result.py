@@ -27,7 +27,7 @@ from demi.target import LATE
 if TYPE_CHECKING:
     from demi.fuzzer import HuntResult
     from demi.fuzzer.activity import Activity, Blind
-    from demi.fuzzer.run import FuzzPlan
+    from demi.fuzzer.plan import FuzzPlan
     from demi.interpose import Capabilities
     from demi.trace import Trace
 

@@ -28,7 +28,8 @@ import typer
 
 from demi import __version__
 from demi.cli import Line, Told, plural
-from demi.cli.context import ANY, CommandSession, make_subject, prepare, worker_count
+from demi.cli.commands.fuzz import prepare
+from demi.cli.context import ANY, CommandSession, make_subject, worker_count
 from demi.cli.load_target import COMPOSE, Loaded, load_code
 from demi.cli.messages import command, summary
 from demi.errors import ExitCode, UsageError, nearest
@@ -38,8 +39,9 @@ from demi.target import Profile
 if TYPE_CHECKING:
     from demi.cluster.engine import Begin, Cluster
     from demi.dpor.parallel import Part, Partition, SubtreeTask
-    from demi.fuzzer.parallel import RunSpan
-    from demi.fuzzer.run import Block, FuzzPlan
+    from demi.fuzzer import Block
+    from demi.fuzzer.plan import FuzzPlan
+    from demi.fuzzer.run import RunSpan
     from demi.scheduler.execute import Subject
 
 PORT = 8786  # that of Dask
@@ -174,7 +176,7 @@ def _status(session: CommandSession, address: str) -> int:
 
 def _check(session: CommandSession, address: str, name: str) -> int:
     """The same runs on each worker: do they end alike?"""
-    from demi.fuzzer.parallel import RunSpan
+    from demi.fuzzer.run import RunSpan
 
     if not name:
         raise UsageError(
@@ -246,7 +248,7 @@ class RemoteHunt:
     keep: int
 
     def begin(self, folder: Path) -> Callable[[], Callable[[RunSpan], Block]]:
-        from demi.fuzzer.parallel import blocks
+        from demi.fuzzer.run import blocks
 
         make = self.subject.load(folder)
 

@@ -4,7 +4,7 @@ A block says of each of its runs what became of it, so the answer over runs 0..n
 same in whatever order blocks come back; and a run that the program itself made impossible (it opened a real
 socket, it broke the rules of its adapter) is an outcome like any other, counted and reported at the end.
 
-Not here: making the runs (`run.py`), who makes them (`parallel.py`), what happened there (`activity.py`).
+Not here: making the runs (`run.py`), what happened there (`activity.py`).
 """
 
 from __future__ import annotations
@@ -16,11 +16,78 @@ from typing import Any
 
 from demi.errors import ContractError, DemiError, UsageError
 from demi.fuzzer.activity import Activity, Blind, combined
-from demi.fuzzer.run import REFUSED_MAX, Block, FoundRun, HuntProgress
 from demi.interpose.refusals import EscapeError, MissingError
-from demi.invariant import violation_from_json, violation_to_json
+from demi.invariant import Violation, violation_from_json, violation_to_json
+from demi.scheduler import ExitReason
+from demi.trace import Trace
 
 LOOK_RUNS = 32  # behind these, a hunt that cannot find anything ends
+REFUSED_MAX = 20  # runs in a row that end in an error: the target does not work, more will not help
+
+
+@dataclass(frozen=True, slots=True)
+class FoundRun:
+    """A violating run: its number in the hunt, its seed, and what broke.
+
+    trace: where it follows a run of an earlier hunt, and not from the number.
+    """
+
+    number: int
+    seed: int
+    violation: Violation
+    steps: int
+    trace: Trace | None = None
+
+
+@dataclass(slots=True)
+class Block:
+    """The outcome of runs first..done-1 of a block first..last-1.
+
+    sizes, ends: steps of each run, and why it ended (None: in an error).  others: run numbers and
+    fingerprints.  error: what run `done` raised.
+    refused: run numbers and what the program was refused there.
+    activity: run numbers and what happened there, of the runs that are in the sample.
+    classes, states: hashes that are new to this process, if they are counted.
+    notices: run numbers and what came up there first in this process.  seconds: that it took.
+    whole: with so many runs everything is tried once; 0 where there is no such number.
+    unfinished: what happened in run `done`, for which there was no time.
+    """
+
+    first: int
+    last: int
+    done: int
+    sizes: list[int] = field(default_factory=list)
+    ends: list[ExitReason | None] = field(default_factory=list)
+    activity: list[tuple[int, Activity]] = field(default_factory=list)
+    found: list[FoundRun] = field(default_factory=list)
+    others: list[tuple[int, str]] = field(default_factory=list)
+    refused: list[tuple[int, ContractError]] = field(default_factory=list)
+    error: DemiError | None = None
+    notices: list[tuple[int, str]] = field(default_factory=list)
+    classes: list[int] = field(default_factory=list)
+    states: list[int] = field(default_factory=list)
+    seconds: float = 0.0
+    whole: int = 0
+    unfinished: Activity | None = None
+
+    @property
+    def settled(self) -> bool:
+        """Nothing of it is left to run."""
+        return self.done >= self.last or self.error is not None
+
+
+@dataclass(frozen=True, slots=True)
+class HuntProgress:
+    """A hunt in between: runs finished, steps taken, violations.
+
+    classes, states: how many different ones were seen; 0 unless they are counted.
+    """
+
+    runs: int
+    steps: int
+    found: tuple[FoundRun, ...] = ()
+    classes: int = 0
+    states: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,346 +1,239 @@
-"""The runs of a hunt: externals drawn from a target's profile, one seed after another until one breaks.
+"""Making the runs of a hunt, in any number of processes, with the answer of one.
 
-Run i depends on `seed + i` only, so how runs are shared among processes can change how
-soon an answer comes and never which answer: the violation with the lowest run number wins.  Externals have
-a stream of their own, so removing one never shifts another's draw.
+`search` hands out blocks of run numbers, `fill_block` makes those of a block, and `one_run` gives one to the
+loop of the scheduler.  The coordinator waits for every block below the best find, so the lowest violating run
+wins whatever the timing.  Run i depends on the seed and i only, so another process can go on behind the first
+runs, from a sum over them (`to_data`).  A time budget makes the *extent* of a hunt depend on the machine,
+never the answer for a given extent.
 
-Externals are drawn as by DEMi's fuzzer (Scott et al., NSDI 2016, section 5): prefix, weighted draws,
-postfix.  A run is not recorded; a violating one is executed once more under the recorder, and replayed,
-which proves that it repeats.
+Workers are forked; each builds its own world.  One that dies costs nothing but time: its runs are made
+again, and a run that ends its process each time (a fault in compiled code, no memory, `os._exit`) is a
+violation of the invariant `crash`.
 
-Not here: what happened in the runs (`activity.py`), what came of them all (`__init__.py`), processes
-(`parallel.py`), printing.
+Not here: what is drawn for a run (`plan.py`), its trace (`record.py`), what came of all (`__init__.py`).
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
-from functools import partial
-from typing import Any
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import Any, NamedTuple, TypeVar
 
-from demi.errors import ContractError, DemiError
-from demi.events import Event, External, Item, Kind, Program, Wait, number, parse_id
-from demi.fuzzer.activity import Activity, ActivityWatch, Coverage, in_sample
-from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
-from demi.interpose import Step, World, cut_off, take_notices
-from demi.invariant import Violation
+from demi.errors import (
+    ContractError,
+    DemiError,
+    EngineGone,
+    TargetError,
+)
+from demi.events import Event, External, Item, Program, Wait
+from demi.fuzzer import NOTHING, REFUSED_MAX, Block, BlockTally, FoundRun, HuntProgress, HuntResult
+from demi.fuzzer.activity import ActivityWatch, Coverage, in_sample
+from demi.fuzzer.plan import FuzzPlan, drawn, matches, program_of
+from demi.interpose import Step, cut_off, take_notices
+from demi.invariant import CRASH, Detail, Violation
 from demi.scheduler import ExitReason, Observer, Observers, Outcome
-from demi.scheduler.execute import Recording, Subject, execute, under
-from demi.scheduler.replay import replay, unrepeatable
+from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies import (
     Beginning,
-    Draws,
     make_strategy,
     with_interruptions,
     with_pauses,
 )
-from demi.scheduler.strategies.swarm import weights_in
-from demi.target import Choice, Config, Profile, Target, offer, varied
-from demi.trace import WEIGHTS, Trace
+from demi.workers import Killed, TaskEngine, Workers
 
-REFUSED_MAX = 20  # runs in a row that end in an error: the target does not work, more will not help
-PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
-
-
-def generate(
-    profile: Profile, names: Sequence[str], seed: int, follow: bool = False,
-    links: Callable[[], Collection[Link]] = tuple,
-) -> Program:  # fmt: skip
-    """What the outside does in the run of a seed.
-
-    follow: faults of messages go where messages are; else they have a link from the beginning.
-    links() -> those on which something is sent, among which faults of any link are drawn; without them,
-    among all.
-    """
-    whole = profile.program(seed) if profile.program is not None else None
-    if whole is not None:
-        return whole
-    draws = Draws(seed, PURPOSE)
-    items: list[Item] = list(profile.beginning(seed) if profile.beginning else profile.prefix)
-    low, high = profile.items
-    count = low + draws.below(high - low + 1) if profile.choices else 0
-    for i in range(count):
-        choice = _pick(profile.choices, draws)
-        made = offer(choice, draws.below, names, i)
-        if len(made) > 1:
-            group = f"{choice.name}#{i + 1}"
-            made = [replace(one, group=one.group or group) for one in made]
-        items.extend(made)
-        least, most = profile.spacing
-        pause = least + draws.below(most - least + 1)
-        if pause:  # Wait(steps=0) would mean: until quiescence
-            items.append(Wait(steps=pause))
-    items.extend(profile.postfix)
-    if any(of_any_link(item, follow) for item in items):
-        items = at_links(items, links(), follow)
-    if not follow:
-        items = [replace(i, among=()) if isinstance(i, External) and i.among else i for i in items]
-    return Program(number(items))
+BLOCK_RUNS = 50  # of the first blocks; later ones are as long as the engine wants its tasks
+GROWTH = 4  # a block has at most so many times the runs of the one before it
+TICK_SECONDS = 0.2
+SETTLED_SECONDS = 5.0  # a killed hunt has lost no more
+LATE_SECONDS = 5.0  # behind the time limit; then a run that does not end is given up
+TOLD_SECONDS = 2.0  # before that, in which it tells how far it came
+KEY = "ProcessDied"  # its violations are `crash/ProcessDied`
+Said = TypeVar("Said")
+Answer = TypeVar("Answer")
 
 
-def _pick(choices: Sequence[Choice], draws: Draws) -> Choice:
-    total = sum(choice.weight for choice in choices)
-    at = draws.unit() * total
-    for choice in choices:
-        at -= choice.weight
-        if at < 0:
-            return choice
-    return choices[-1]
-
-
-@dataclass(frozen=True, slots=True)
-class FuzzPlan:
-    """What to hunt.
-
-    strategy, depth: see `make_strategy`.  seed: of run 0; run i uses seed + i.
-    wanted: fingerprint prefix that counts as found; "" for any.  events_min: shorter violating runs
-    are passed over (to record an original of a given size).  each: keep one violation of each
-    fingerprint, and count the others.  only: invariants that count, all where none is named.
-    vary: settings that each run draws from these values.  links: those in use, as far as they are known, for
-    each combination of settings.
-    """
-
-    profile: Profile
-    strategy: str
-    depth: int = 3
-    seed: int = 0
-    steps: int = 1000
-    wanted: str = ""
-    events_min: int = 0
-    each: bool = False
-    only: tuple[str, ...] = ()
-    vary: Mapping[str, Sequence[Any]] = field(default_factory=dict)
-    links: dict[str, frozenset[Link]] = field(default_factory=dict, compare=False, repr=False)
-
-
-def make_plan(
-    target: Target, config: Config, chosen: Iterable[str], strategy: str, depth: int, steps: int,
-    **more: Any,
-) -> FuzzPlan:  # fmt: skip
-    """The plan of a hunt that varies no `chosen` setting; "" and 0 stand for what the target says."""
-    profile = target.profile(config)
-    profile = replace(profile, steps=steps or profile.steps)
-    name = strategy or profile.strategy
-    make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
-    vary = varied(target, config, chosen)
-    return FuzzPlan(profile, name, depth, steps=profile.steps, vary=vary, **more)
-
-
-@contextmanager
-def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subject, FuzzPlan]]:
-    """The subject and the plan of one run, under the settings that its seed draws."""
-    if not plan.vary:
-        yield subject, plan
-        return
-    draws, config = Draws(plan.seed + number, SETTINGS), dict(subject.config)
-    for name, values in plan.vary.items():
-        config[name] = values[draws.below(len(values))]
-    profile = replace(subject.target.profile(config), steps=plan.steps)
-    with under(subject, config) as own:
-        yield own, replace(plan, profile=profile, vary={})
-
-
-@dataclass(frozen=True, slots=True)
-class FoundRun:
-    """A violating run: its number in the hunt, its seed, and what broke.
-
-    trace: where it follows a run of an earlier hunt, and not from the number.
-    """
-
-    number: int
-    seed: int
-    violation: Violation
-    steps: int
-    trace: Trace | None = None
-
-
-def one_run(
-    subject: Subject, plan: FuzzPlan, number: int, observer: Observer | None = None,
-    program: Program | None = None,
-) -> Outcome:  # fmt: skip
-    """Run `number` of a hunt.  program: that of the run, where it has been drawn already."""
-    seed = plan.seed + number
-    program = program or program_of(subject, plan, number)
-    strategy = make_strategy(plan.strategy, plan.profile, plan.depth)
-    first = _before_waits(plan.profile.prefix)
-    if first and plan.profile.choices:
-        strategy = Beginning(strategy, first)
-    can = subject.world.capabilities
-    if can.clocks:
-        strategy = with_pauses(strategy, plan.profile.pauses, seed, program.externals())
-    if can.turns:
-        strategy = with_interruptions(strategy, can.turns, plan.profile, seed, program.externals())
-    return execute(subject, strategy, seed, program=program, steps=plan.steps, observer=observer)
-
-
-def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
-    """What the outside does in one run of a hunt."""
-
-    def links() -> frozenset[Link]:
-        known, config = plan.links, repr(sorted(subject.config.items()))
-        if config not in known:
-            known[config] = links_of(subject)
-        return known[config]
-
-    return generate(plan.profile, subject.world.names, plan.seed + number, True, links)
-
-
-def links_of(subject: Subject) -> frozenset[Link]:
-    """The links on which a few ordinary runs send something."""
-    profile, names = subject.target.profile(subject.config), subject.world.names
-    scouts = [generate(profile, names, seed) for seed in range(SCOUTS)]
-    return links_in_use(subject, scouts, profile.steps)
-
-
-def is_request(external: External) -> bool:
-    """An input of the program, and no fault."""
-    from demi.interpose.asyncio.faults import RESERVED
-    from demi.interpose.disk import DISK_FAULTS
-
-    return external.kind is Kind.INJECT and external.label not in (*RESERVED, *DISK_FAULTS)
-
-
-def with_request(subject: Subject, profile: Profile, seed: int) -> Program:
-    """What is drawn once, to be explored; the first is an input where all would be faults, which alone do
-    nothing."""
-    names, links = subject.world.names, partial(links_of, subject)
-    program = generate(profile, names, seed, links=links)
-    count = profile.items[0]
-    if not count or any(is_request(one) for one in program.externals()):
-        return program
-    inputs = tuple(
-        choice
-        for choice in profile.choices
-        if any(is_request(one) for one in offer(choice, lambda bound: 0, names, 0))
-    )
-    if not inputs:
-        return program
-    first = generate(replace(profile, choices=inputs, items=(1, 1)), names, seed)
-    rest = replace(profile, prefix=first.items, items=(count - 1, count - 1))
-    return generate(rest, names, seed, links=links)
-
-
-def _before_waits(items: Sequence[Item]) -> int:
-    """How many externals come before the last wait: they happen before what is offered behind it."""
-    waits = [at for at, item in enumerate(items) if isinstance(item, Wait)]
-    return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
-
-
-def matches(plan: FuzzPlan, outcome: Outcome) -> bool:
-    """Is this what the hunt looks for?"""
-    found = outcome.violation
-    return found is not None and counts(plan, found) and outcome.steps >= plan.events_min
-
-
-def counts(plan: FuzzPlan, found: Violation) -> bool:
-    """Is this a violation of the kind that was asked for?"""
-    named = not plan.only or found.invariant in plan.only
-    return named and found.fingerprint.startswith(plan.wanted)
-
-
-def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:
-    """Run the given runs one by one; what a run raises ends it (`parallel.py` goes on)."""
-    return ((at, one_run(subject, plan, at)) for at in numbers)
-
-
-def record_run(
-    subject: Subject, plan: FuzzPlan, number: int, look: Callable[[World], object] | None = None
-) -> Trace:
-    """Execute one run of a hunt again, recorded, and replay it.  Raises DivergenceError if that differs.
-
-    look: gets the world in which it was replayed, which is not the subject's where settings are drawn.
-    """
-    with drawn(subject, plan, number) as (own, its):
-        recording = Recording(own)
-        outcome = one_run(own, its, number, recording)
-        trace = recording.trace(outcome, plan.seed + number, plan.strategy)
-        classes = _classes(trace, program_of(own, its, number))
-        weights = weights_in(its.profile, its.strategy, plan.seed + number, classes)
-        if weights:
-            header = trace.header
-            extra = {**header.extra, WEIGHTS: weights}
-            trace = replace(trace, header=replace(header, extra=extra))
-        divergence = replay(own, trace, exact=True).divergence
-        if divergence is not None:
-            raise unrepeatable(own, trace, divergence)
-        if look is not None:
-            look(own.world)
-    return trace
-
-
-def _classes(trace: Trace, program: Program) -> set[str]:
-    """The classes of all events that happened or could have, as weights name them."""
-    ids = {one.id for one in program.externals()}
-    ids.update(one for entry in trace for one in (entry.id, *entry.out, *entry.armed))
-    for sent in ("out", "armed"):
-        ids.update(trace.header.boot.get(sent, ()))
-    found = set()
-    for name in map(parse_id, ids):
-        label = name.label or name.kind.name.lower()
-        found.add(f"!{label}" if name.kind == Kind.TIMER else label)
-    return found
-
-
-@dataclass(slots=True)
-class Block:
-    """The outcome of runs first..done-1 of a block first..last-1.
-
-    sizes, ends: steps of each run, and why it ended (None: in an error).  others: run numbers and
-    fingerprints.  error: what run `done` raised.
-    refused: run numbers and what the program was refused there.
-    activity: run numbers and what happened there, of the runs that are in the sample.
-    classes, states: hashes that are new to this process, if they are counted.
-    notices: run numbers and what came up there first in this process.  seconds: that it took.
-    whole: with so many runs everything is tried once; 0 where there is no such number.
-    unfinished: what happened in run `done`, for which there was no time.
-    """
+class RunSpan(NamedTuple):
+    """Runs first..last-1, or as many of them as take so many seconds.  longest: none goes on for longer."""
 
     first: int
     last: int
-    done: int
-    sizes: list[int] = field(default_factory=list)
-    ends: list[ExitReason | None] = field(default_factory=list)
-    activity: list[tuple[int, Activity]] = field(default_factory=list)
-    found: list[FoundRun] = field(default_factory=list)
-    others: list[tuple[int, str]] = field(default_factory=list)
-    refused: list[tuple[int, ContractError]] = field(default_factory=list)
-    error: DemiError | None = None
-    notices: list[tuple[int, str]] = field(default_factory=list)
-    classes: list[int] = field(default_factory=list)
-    states: list[int] = field(default_factory=list)
-    seconds: float = 0.0
-    whole: int = 0
-    unfinished: Activity | None = None
-
-    @property
-    def settled(self) -> bool:
-        """Nothing of it is left to run."""
-        return self.done >= self.last or self.error is not None
+    seconds: float
+    longest: float = math.inf
 
 
-class _TimeUp(Exception):
-    """A run takes too long."""
+def told(stream: Generator[Said, None, Answer], tell: Callable[[Said], object]) -> Answer:
+    """Pass on what a stream yields; returns what it returns.  Ctrl-C meanwhile is raised in the stream."""
+    try:
+        now = next(stream)
+        while True:
+            try:
+                tell(now)
+            except KeyboardInterrupt as stop:
+                now = stream.throw(stop)
+            else:
+                now = next(stream)
+    except StopIteration as ended:
+        answer: Answer = ended.value
+        return answer
+    finally:
+        stream.close()
 
 
-class _Deadline:
-    """An Observer that ends a run before its first event behind a moment."""
+def hunt_parallel(
+    make: Callable[[], Subject],
+    plan: FuzzPlan,
+    *,
+    progress: Callable[[HuntProgress], object] = bool,
+    **options: Any,
+) -> HuntResult:
+    """`search` to its end.  progress: is told how far it is."""
+    return told(search(make, plan, **options), progress)
 
-    def __init__(self, until: float) -> None:
-        self._until = until
 
-    def began(self, boot: Step) -> None:
-        """Nothing has happened yet."""
+def search(
+    make: Callable[[], Subject],
+    plan: FuzzPlan,
+    *,
+    runs: int,
+    seconds: float,
+    keep: int = 1,
+    workers: int = 1,
+    inline: bool = True,
+    cover: bool = False,
+    engine: TaskEngine[RunSpan, Block] | None = None,
+    before: HuntResult = NOTHING,
+    settled: Callable[[HuntResult], None] | None = None,
+    look: bool = False,
+) -> Generator[HuntProgress, None, HuntResult]:
+    """Make runs 0..runs-1; yields how far it is, returns what came of them.
 
-    def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        if time.monotonic() > self._until:
-            raise _TimeUp
+    seconds: wall limit, 0 for none.  keep: violations to collect.
+    inline: one worker is this process, which a run can then end.
+    cover: count classes and states for the progress, at some 5 % of the speed.
+    engine: does the blocks, instead of `workers` processes on this machine.
+    before: what the first runs gave, which are not made again; the answer is that of one undisturbed hunt.
+    settled: gets every few seconds, and when the hunt is ended early, what can be such a `before`.
+    look: end after some runs where these show that more of them cannot find anything; see `Activity.blind`.
+    Ctrl-C ends it with what was found, and so does the DemiError of the lowest run that ended in one;
+    it is raised when nothing was found before.  A run that ends in a ContractError is one of `refused`
+    and the hunt goes on; where every run ends so, the first of these errors is raised.
+    """
+    campaign = BlockTally(runs, keep, plan.each, before, look)
+    interrupted = False
+    died: DemiError | None = None
+    saved = time.monotonic()
+    if engine is None and workers <= 1 and inline:
+        working = _alone(make, plan, campaign, seconds, cover)
+    else:
+        here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover))
+        working = _pool(here, plan, campaign, seconds)
+    try:
+        with closing(working):
+            for now in working:
+                yield now
+                if settled and time.monotonic() - saved >= SETTLED_SECONDS:
+                    settled(campaign.settled())
+                    saved = time.monotonic()
+    except KeyboardInterrupt:
+        interrupted = True
+    except (TargetError, EngineGone) as error:
+        died = error
+    if settled and (interrupted or campaign.late or isinstance(died, EngineGone)):
+        settled(campaign.settled())
+    ended_by = died or (None if interrupted else campaign.error())
+    result = campaign.result(interrupted=interrupted, timed_out=campaign.late or died is not None)
+    if ended_by is None and result.runs and result.lost == result.runs:
+        ended_by = result.refused[0].error
+    if ended_by is not None and not result.found:
+        raise ended_by
+    return replace(result, error=ended_by)
 
-    def after(self, step: Step) -> None:
-        """It has happened."""
+
+def _alone(
+    make: Callable[[], Subject], plan: FuzzPlan, campaign: BlockTally, seconds: float, cover: bool
+) -> Generator[HuntProgress]:
+    with make() as subject:  # a slow start leaves time for runs
+        deadline = time.monotonic() + seconds if seconds else math.inf
+        coverage = Coverage(subject.world) if cover else None
+        at = campaign.next
+        while at < campaign.limit():
+            if time.monotonic() >= deadline:
+                campaign.late = True
+                return
+            block = Block(at, min(at + BLOCK_RUNS, campaign.runs), at)
+            try:
+                fill_block(subject, plan, block, campaign.keep, coverage, Workers.task_seconds)
+            finally:  # Ctrl-C in the middle of a block loses nothing
+                campaign.add(block)
+            at = block.done
+            yield campaign.so_far()
+
+
+def _pool(
+    engine: TaskEngine[RunSpan, Block], plan: FuzzPlan, campaign: BlockTally, seconds: float
+) -> Generator[HuntProgress]:
+    deadline = time.monotonic() + seconds if seconds else math.inf
+    todo: list[tuple[int, int]] = []  # what slow blocks gave back, lowest first
+    runs = BLOCK_RUNS
+    with engine as pool:
+        while True:
+            late = time.monotonic() - deadline
+            while len(pool.tasks) < pool.slots and late < 0:
+                following = _next_span(campaign, todo, runs)
+                if following is None:
+                    break
+                longest = LATE_SECONDS - late - TOLD_SECONDS
+                pool.submit(RunSpan(*following, min(pool.task_seconds, -late), longest))
+            if late > LATE_SECONDS or all(one.first >= campaign.limit() for one in pool.tasks):
+                campaign.late = late >= 0
+                return
+            for span, answer in pool.answers(TICK_SECONDS):
+                block = killed_block(plan, span, answer) if isinstance(answer, Killed) else answer
+                campaign.add(block)
+                if block.seconds:
+                    fitting = int((block.done - block.first) / block.seconds * pool.task_seconds)
+                    runs = max(BLOCK_RUNS, min(fitting, GROWTH * runs))
+                if not block.settled and len(block.found) < campaign.keep:
+                    todo += _rest(block, alone=isinstance(answer, Killed))
+                    todo.sort()
+            yield campaign.so_far()
+
+
+def _rest(block: Block, alone: bool) -> list[tuple[int, int]]:
+    """What a block did not do; alone: run by run, to find the one that kills its process."""
+    if alone:
+        return [(number, number + 1) for number in range(block.done, block.last)]
+    return [(block.done, block.last)]
+
+
+def _next_span(
+    campaign: BlockTally, todo: list[tuple[int, int]], runs: int
+) -> tuple[int, int] | None:
+    limit = campaign.limit()
+    if todo and todo[0][0] < limit:
+        return todo.pop(0)
+    first = campaign.next
+    if first >= limit:
+        return None
+    campaign.next = min(first + runs, campaign.runs)
+    return first, campaign.next
+
+
+def blocks(
+    subject: Subject, plan: FuzzPlan, keep: int, cover: bool = False
+) -> Callable[[RunSpan], Block]:
+    """What does blocks of a hunt in a worker."""
+    coverage = Coverage(subject.world) if cover else None
+
+    def work(span: RunSpan) -> Block:
+        block = Block(span.first, span.last, span.first)
+        fill_block(subject, plan, block, keep, coverage, span.seconds, span.longest)
+        return block
+
+    return work
 
 
 def fill_block(
@@ -374,6 +267,27 @@ def fill_block(
     if coverage is not None:
         block.classes, block.states = coverage.taken()
     block.seconds = time.monotonic() - started
+
+
+class _TimeUp(Exception):
+    """A run takes too long."""
+
+
+class _Deadline:
+    """An Observer that ends a run before its first event behind a moment."""
+
+    def __init__(self, until: float) -> None:
+        self._until = until
+
+    def began(self, boot: Step) -> None:
+        """Nothing has happened yet."""
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        if time.monotonic() > self._until:
+            raise _TimeUp
+
+    def after(self, step: Step) -> None:
+        """It has happened."""
 
 
 def _one(
@@ -411,6 +325,36 @@ def _both(one: Observer | None, other: Observer | None) -> Observer | None:
     return Observers(one, other) if one is not None and other is not None else one or other
 
 
+def one_run(
+    subject: Subject, plan: FuzzPlan, number: int, observer: Observer | None = None,
+    program: Program | None = None,
+) -> Outcome:  # fmt: skip
+    """Run `number` of a hunt.  program: that of the run, where it has been drawn already."""
+    seed = plan.seed + number
+    program = program or program_of(subject, plan, number)
+    strategy = make_strategy(plan.strategy, plan.profile, plan.depth)
+    first = _before_waits(plan.profile.prefix)
+    if first and plan.profile.choices:
+        strategy = Beginning(strategy, first)
+    can = subject.world.capabilities
+    if can.clocks:
+        strategy = with_pauses(strategy, plan.profile.pauses, seed, program.externals())
+    if can.turns:
+        strategy = with_interruptions(strategy, can.turns, plan.profile, seed, program.externals())
+    return execute(subject, strategy, seed, program=program, steps=plan.steps, observer=observer)
+
+
+def _before_waits(items: Sequence[Item]) -> int:
+    """How many externals come before the last wait: they happen before what is offered behind it."""
+    waits = [at for at, item in enumerate(items) if isinstance(item, Wait)]
+    return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
+
+
+def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:
+    """Run the given runs one by one; what a run raises ends it (`search` goes on)."""
+    return ((at, one_run(subject, plan, at)) for at in numbers)
+
+
 def note(block: Block, plan: FuzzPlan, number: int, outcome: Outcome) -> None:
     """Keep the violation that a run showed, if any."""
     violation = outcome.violation
@@ -424,15 +368,17 @@ def note(block: Block, plan: FuzzPlan, number: int, outcome: Outcome) -> None:
         block.found.append(FoundRun(number, plan.seed + number, violation, outcome.steps))
 
 
-@dataclass(frozen=True, slots=True)
-class HuntProgress:
-    """A hunt in between: runs finished, steps taken, violations.
+def killed_block(plan: FuzzPlan, span: RunSpan, death: Killed) -> Block:
+    """What is known of runs whose process died each time: of a single run, that it does so."""
+    first, last = span.first, span.last
+    if last - first > 1:
+        return Block(first, last, first)
+    detail = Detail((), f"the run ends its process each time: {death.text}", KEY)
+    block = Block(first, last, last, sizes=[0], ends=[ExitReason.VIOLATION])
+    note(block, plan, first, Outcome(ExitReason.VIOLATION, 0, Violation(CRASH, detail, 0)))
+    return block
 
-    classes, states: how many different ones were seen; 0 unless they are counted.
-    """
 
-    runs: int
-    steps: int
-    found: tuple[FoundRun, ...] = ()
-    classes: int = 0
-    states: int = 0
+def ends_process(violation: Violation | None) -> bool:
+    """Is it that of a run which ends its process?"""
+    return violation is not None and (violation.invariant, violation.detail.key) == (CRASH, KEY)

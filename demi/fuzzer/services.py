@@ -20,9 +20,10 @@ from dataclasses import replace
 
 from demi.authoring.stacks import ORDERS, Stack
 from demi.errors import DemiError, TargetError
+from demi.fuzzer import Block, FoundRun
 from demi.fuzzer.activity import BAD_STATUS, BY_CHANCE, INPUT, REFUSED, Activity
-from demi.fuzzer.parallel import RunSpan
-from demi.fuzzer.run import Block, FoundRun, FuzzPlan, counts
+from demi.fuzzer.plan import FuzzPlan, counts
+from demi.fuzzer.run import RunSpan
 from demi.fuzzer.started import StartedSystem
 from demi.history.serial import RequestProgram, SerialJudge, ServiceRun, Unexplained
 from demi.imports.requests import Planner, users_of

@@ -20,7 +20,7 @@ from demi.cli.progress import pace
 from demi.errors import ExitCode
 from demi.fuzzer import NOTHING
 from demi.fuzzer.activity import Activity
-from demi.fuzzer.run import FuzzPlan
+from demi.fuzzer.plan import FuzzPlan
 from demi.interpose import process_setup
 from demi.target import LATE, Profile
 from demi.trace.codec import load

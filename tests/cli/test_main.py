@@ -73,7 +73,7 @@ def test_quiet_and_json_failures(demi: Demi) -> None:
 
 
 def test_an_internal_error_leaves_a_report(demi: Demi) -> None:
-    demi.write("sitecustomize.py", "import demi.fuzzer.parallel as p\np.search = None\n")
+    demi.write("sitecustomize.py", "import demi.fuzzer.run as p\np.search = None\n")
     done = demi("fuzz", "toy.py", PYTHONPATH=str(demi.folder))
     assert done.code == 3
     assert "internal error in demi: TypeError" in done.err

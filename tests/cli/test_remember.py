@@ -28,10 +28,10 @@ import os
 import signal
 
 import toy
-from demi.fuzzer import parallel
+from demi.fuzzer import run as making
 
-parallel.SETTLED_SECONDS = 0.0  # the hunt leaves its rest after each block
-parallel.BLOCK_RUNS = 2
+making.SETTLED_SECONDS = 0.0  # the hunt leaves its rest after each block
+making.BLOCK_RUNS = 2
 handled = 0
 
 

@@ -12,7 +12,8 @@ import demi
 from demi.authoring.builder import TargetBuilder
 from demi.dpor.properties import Induction, Reached, from_outside, induct
 from demi.errors import TargetError
-from demi.fuzzer.run import FuzzPlan, one_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
 from demi.target import State, Target, judging

@@ -11,10 +11,11 @@ from systems import subject_of
 
 import demi
 from demi.events import External, Kind
-from demi.fuzzer import BlockTally, HuntResult, parallel
+from demi.fuzzer import Block, BlockTally, HuntResult
+from demi.fuzzer import run as making
 from demi.fuzzer.activity import LINES_MAX, SPARSE_BITS, Activity, Said, in_sample
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import Block, FuzzPlan, fill_block
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import fill_block, hunt_parallel
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.invariant import StateInvariant
@@ -92,7 +93,7 @@ def test_it_is_the_same_for_any_number_of_workers(
     workers: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alone = hunt(1)
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 7)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 7)
     several = hunt(workers)
     assert (several.activity, several.ends) == (alone.activity, alone.ends)
 

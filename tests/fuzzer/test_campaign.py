@@ -8,8 +8,8 @@ from systems import LOCK_PROFILE, lock
 
 from demi.errors import ContractError
 from demi.fuzzer import REFUSED_MAX, Block, BlockTally
-from demi.fuzzer.parallel import BLOCK_RUNS, RunSpan, hunt_parallel
-from demi.fuzzer.run import FuzzPlan
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import BLOCK_RUNS, RunSpan, hunt_parallel
 from demi.scheduler import ExitReason
 
 

@@ -6,8 +6,9 @@ import pytest
 
 from demi.cli.context import make_subject
 from demi.fuzzer.activity import Coverage
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt_parallel, one_run
 from demi.scheduler.execute import Subject
 from demi.target import configure
 from demi.targets.raft import TARGET

@@ -15,7 +15,7 @@ import pytest
 import demi
 from demi.authoring.events import ON_LINKS, SKEWS
 from demi.events import Kind
-from demi.fuzzer.run import generate, make_plan, program_of
+from demi.fuzzer.plan import generate, make_plan, program_of
 from demi.scheduler.execute import Subject
 from demi.target import as_target
 

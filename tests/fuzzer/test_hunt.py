@@ -13,9 +13,11 @@ import pytest
 from systems import LOCK, LOCK_PROFILE, lock, subject_of
 
 from demi.errors import DivergenceError, TargetError
-from demi.fuzzer import parallel
-from demi.fuzzer.parallel import HuntResult, hunt_parallel, record_found
-from demi.fuzzer.run import FoundRun, FuzzPlan, HuntProgress, hunt, matches, one_run, record_run
+from demi.fuzzer import FoundRun, HuntProgress
+from demi.fuzzer import run as making
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.record import record_found, record_run
+from demi.fuzzer.run import HuntResult, hunt, hunt_parallel, one_run
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.invariant import Detail, StateInvariant, View
@@ -77,7 +79,7 @@ def expected(reference: list[tuple[int, Any]], keep: int) -> HuntResult:
 @pytest.fixture(params=["whole blocks", "torn blocks"])
 def blocks(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Blocks that come back unfinished after every run are the slowest machine there is."""
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 20)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 20)
     if request.param == "torn blocks":
         monkeypatch.setattr(Workers, "task_seconds", 0.0)
     yield
@@ -130,7 +132,7 @@ def test_a_spent_time_budget_stops_and_says_so(workers: int) -> None:
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_ctrl_c_keeps_what_was_found(workers: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 40)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 40)
     seen = []
 
     def progress(now: HuntProgress) -> None:
@@ -278,7 +280,7 @@ def what_happens(seed: int, workers: int, keep: int = 1) -> str:
 def test_errors_before_the_answer_are_counted_and_do_not_end_the_hunt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 5)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 5)
     alone = [what_happens(seed, 1) for seed in range(0, 600, 100)]
     assert {"nobody" in answer for answer in alone} == {True, False}, "both happen"
     for workers in (2, 3):
@@ -336,7 +338,7 @@ PARENT = os.getpid()
 def test_a_run_that_kills_its_process_each_time_is_found_with_its_seed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 7)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 7)
 
     class Deadly(Node):
         def on_start(self, ctx: Context) -> None:

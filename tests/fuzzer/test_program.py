@@ -11,7 +11,7 @@ import pytest
 from systems import LOCK_PROFILE, fault, inject
 
 from demi.events import External, Kind, Nudge, Wait, parse_external
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.target import Choice, Profile
 
 NAMES = ("server", "c1", "c2", "c3")

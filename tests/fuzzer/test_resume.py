@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from demi.errors import UsageError
-from demi.fuzzer import HuntResult, from_data, parallel, to_data
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan
+from demi.fuzzer import HuntResult, from_data, to_data
+from demi.fuzzer import run as making
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import hunt_parallel
 from demi.target import Profile
 
 from .test_hunt import WANTED, both, broken
@@ -41,8 +42,8 @@ def settled_states(
 def test_any_settled_state_leads_to_the_same_answer(
     before: int, after: int, keep: int, each: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 10)
-    monkeypatch.setattr(parallel, "SETTLED_SECONDS", 0.0)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 10)
+    monkeypatch.setattr(making, "SETTLED_SECONDS", 0.0)
     plan = replace(WANTED, wanted="", each=True) if each else WANTED
     undisturbed = hunt_parallel(both, plan, runs=RUNS, seconds=0, keep=keep)
     states = settled_states(before, both, plan, keep)
@@ -56,8 +57,8 @@ def test_any_settled_state_leads_to_the_same_answer(
 
 
 def test_errors_of_the_program_are_counted_over_both_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parallel, "BLOCK_RUNS", 31)
-    monkeypatch.setattr(parallel, "SETTLED_SECONDS", 0.0)
+    monkeypatch.setattr(making, "BLOCK_RUNS", 31)
+    monkeypatch.setattr(making, "SETTLED_SECONDS", 0.0)
     plan = FuzzPlan(Profile(), "random")
     undisturbed = hunt_parallel(broken, plan, runs=200, seconds=0, keep=1000)
     assert undisturbed.lost > 1

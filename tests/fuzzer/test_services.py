@@ -10,8 +10,8 @@ import pytest
 from demi.authoring.databases import installed
 from demi.authoring.stacks import application
 from demi.fuzzer import HuntResult
-from demi.fuzzer.parallel import search, told
-from demi.fuzzer.run import make_plan
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.run import search, told
 from demi.fuzzer.services import service_engine
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject

@@ -12,7 +12,8 @@ from demi.cli.exploration import ExplorationJob
 from demi.cli.load_target import Loaded
 from demi.errors import TargetError
 from demi.events import Program
-from demi.fuzzer.run import FuzzPlan, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
 from demi.interpose import World
 from demi.scheduler.execute import Subject
 from demi.target import configure

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.interpose import Step
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld

@@ -13,7 +13,9 @@ import pytest
 import demi
 from demi.errors import TargetError
 from demi.events import Event
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.interpose.asyncio import AsyncioWorld, Host, Service
 from demi.interpose.threads import ThreadsWorld
 from demi.invariant import Detail, StateInvariant

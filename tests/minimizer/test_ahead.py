@@ -9,7 +9,8 @@ from typing import Any
 import psutil
 import pytest
 
-from demi.fuzzer.run import FuzzPlan, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
 from demi.minimizer import ahead, minimize
 from demi.minimizer.ahead import Ahead, GuessedAnswer, GuessedQuestion
 from demi.scheduler.execute import Subject

@@ -11,7 +11,7 @@ from typing import Any
 from systems import LOCK_PROFILE, inject, lock, never, program, subject_of
 
 from demi.events import number
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.minimizer import minimize

@@ -7,7 +7,9 @@ from typing import Any
 
 import pytest
 
-from demi.fuzzer.run import FuzzPlan, matches, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.minimizer import minimize
 from demi.scheduler.execute import Subject
 from demi.target import Target, configure

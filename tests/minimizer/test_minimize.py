@@ -14,7 +14,7 @@ from systems import LOCK_PROFILE, Relay, fault, field_is, inject, lock, never, p
 
 from demi.errors import DivergenceError, UsageError
 from demi.events import External, Kind, Program, Wait
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.interpose import World
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld

@@ -9,7 +9,9 @@ import pytest
 from systems import inject, program, subject_of
 
 from demi.events import Drawn, External, Kind, Wait
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.invariant import Detail, StateInvariant, View

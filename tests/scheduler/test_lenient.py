@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from systems import LOCK_PROFILE, fault, inject, lock, program, relays, subject_of
 
 from demi.events import Kind, Program, Wait
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler import Observers

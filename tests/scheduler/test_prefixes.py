@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from systems import LOCK_PROFILE, lock
 
 from demi.events import Event
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.interpose import Step
 from demi.minimizer import first_run
 from demi.scheduler import Outcome, prefix_cache

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from systems import LOCK
 
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.scheduler import Observers
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.record import BLOCK, Recorder

@@ -25,7 +25,7 @@ from systems import (
 
 from demi.errors import DivergenceError
 from demi.events import Kind, Program, Wait
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler import ExitReason
@@ -82,7 +82,7 @@ def test_replaying_a_record_gives_the_record(
 CODE = """
 import sys
 from systems import LOCK_PROFILE, lock
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Choices, execute, record
 from demi.scheduler.strategies import make_strategy
 from demi.trace.codec import encode

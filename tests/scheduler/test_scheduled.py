@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from systems import LOCK_PROFILE, lock, relays, subject_of
 
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.scheduler import NEVER
 from demi.scheduler.execute import Choices, Scripted, Subject, execute
 from demi.scheduler.record import Taken

@@ -25,8 +25,9 @@ from systems import (
 
 from demi.errors import UsageError
 from demi.events import Event, Kind, Nudge, Program, Wait
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan, generate, record_run
+from demi.fuzzer.plan import FuzzPlan, generate
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt_parallel
 from demi.interpose import Step, World
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
@@ -95,7 +96,7 @@ def taken(subject: Subject, name: str, seed: int, items: Program, steps: int = 6
 
 CODE = """
 from systems import LOCK_PROFILE, lock
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Choices, execute
 from demi.scheduler.strategies import STRATEGIES, make_strategy
 subject = lock()

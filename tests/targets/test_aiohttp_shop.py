@@ -11,7 +11,9 @@ import pytest
 from starter import run_demi
 
 from demi.events import Event, External, Kind, number
-from demi.fuzzer.run import FuzzPlan, hunt, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt
 from demi.scheduler.execute import Subject
 from demi.target import configure
 from demi.targets.aiohttp_shop import TARGET

@@ -8,7 +8,8 @@ import sys
 
 import pytest
 
-from demi.fuzzer.run import FuzzPlan, hunt
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import hunt
 from demi.scheduler.execute import Subject
 from demi.target import Target, configure
 from demi.targets.raftos import TARGET as RAFTOS
@@ -17,7 +18,8 @@ from demi.targets.websockets_chat import TARGET as CHAT
 
 DIGESTS = """
 import importlib
-from demi.fuzzer.run import FuzzPlan, one_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Choices, Subject, record
 from demi.target import configure
 from demi.trace import Trace

@@ -12,7 +12,9 @@ from typing import Any
 
 import pytest
 
-from demi.fuzzer.run import FuzzPlan, hunt, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt
 from demi.interpose.asyncio import AsyncioWorld, Host, Service
 from demi.scheduler.execute import Subject
 from demi.target import Target

@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from demi.fuzzer.run import FuzzPlan, one_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.maelstrom import first_lines
 from demi.scheduler.execute import Subject

@@ -19,7 +19,8 @@ import pytest
 
 from demi.errors import TargetError
 from demi.events import Event, External, Kind, delivery_id, timer_id
-from demi.fuzzer.run import FuzzPlan, generate, one_run
+from demi.fuzzer.plan import FuzzPlan, generate
+from demi.fuzzer.run import one_run
 from demi.interpose import Step
 from demi.invariant import Violation, check_all, memories
 from demi.scheduler.execute import Subject, execute

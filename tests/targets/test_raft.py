@@ -11,7 +11,7 @@ import pytest
 
 from demi.errors import TargetError
 from demi.events import External, Kind
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.invariant import Detail, Invariant
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies import make_strategy

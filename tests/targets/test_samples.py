@@ -6,7 +6,9 @@ import statistics
 
 import pytest
 
-from demi.fuzzer.run import FuzzPlan, hunt, matches, record_run
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt
 from demi.minimizer import minimize
 from demi.minimizer.certificate import WITHIN_BOUND, minimality
 from demi.minimizer.model import Budget

@@ -14,7 +14,8 @@ pytest.importorskip("uvicorn")
 
 from marks import mostly_slow
 
-from demi.fuzzer.run import FuzzPlan, hunt
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import hunt
 from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import FollowRecorded

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 import demi
-from demi.fuzzer.run import FuzzPlan, hunt, matches, record_run
+from demi.fuzzer.plan import FuzzPlan, matches
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import hunt
 from demi.minimizer import minimize
 from demi.scheduler.execute import Subject
 from demi.target import configure

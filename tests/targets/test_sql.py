@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from demi.errors import TargetError
-from demi.fuzzer.run import FuzzPlan, one_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 from demi.target import configure

@@ -109,7 +109,9 @@ def decide(
 def confirmed(subject: Subject, proposal: Proposal) -> Trace | None:
     """A run of the inputs that shows what was proposed: one after the other, or else in some order."""
     from demi.events import Kind, Wait
-    from demi.fuzzer.run import FuzzPlan, one_run, record_run
+    from demi.fuzzer.plan import FuzzPlan
+    from demi.fuzzer.record import record_run
+    from demi.fuzzer.run import one_run
     from demi.target import Profile
 
     steps = subject.target.profile(subject.config).steps

@@ -80,11 +80,11 @@ def demo(
       demi demo
       demi demo services --seed 7
     """
-    from demi.cli.context import prepare
+    from demi.cli.commands.fuzz import prepare
     from demi.cli.hunt import Teller, job_of
     from demi.cli.hunt_result import conclude
     from demi.cli.messages import notice, summary
-    from demi.fuzzer.parallel import told
+    from demi.fuzzer.run import told
     from demi.hunting import Happened, KeptFinding, Searched
 
     session: CommandSession = context.obj

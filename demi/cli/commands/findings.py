@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 ACTIONS = ("list", "show", "mark", "merge", "split", "forget")
 NONE = "there are no findings"
 LOST = "its minimized run is missing; the next hunt that finds the violation saves it again"
-ENDS_PROCESS = "crash/ProcessDied"  # as `demi/fuzzer/parallel.py` names it
+ENDS_PROCESS = "crash/ProcessDied"  # as `demi/fuzzer/run.py` names it
 Numbers = Annotated[
     list[int] | None, typer.Argument(help="The numbers of findings.", metavar="[N]...", min=1)
 ]

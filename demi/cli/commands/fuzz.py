@@ -1,23 +1,18 @@
 """`demi fuzz TARGET`: many runs from one seed; the first violation is saved, minimized and shown.
 
-`demi run TARGET` makes one run, saved and shown whether it breaks something or not: run 0 of the hunt with
-the same seed and settings, so what `demi fuzz` says of a seed can be looked at.
-
 Not here: the hunt itself (`demi/hunting.py`), what is said of it meanwhile (`demi/cli/hunt.py`).
 """
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Annotated, Any
 
 import typer
 
-from demi.cli import WIDTH, Line, plural
+from demi.cli import plural
 from demi.cli.commands import (
-    Bug,
     Depth,
     FullScreen,
     Ignored,
@@ -31,20 +26,24 @@ from demi.cli.commands import (
     own_options,
 )  # fmt: skip
 from demi.cli.context import (
+    ANY,
     CommandSession,
     HuntOrder,
     Wanted,
-    prepare,
-    trace_path,
+    draw_seed,
+    make_subject,
+    parse_sets,
+    settings_words,
     worker_count,
 )
 from demi.cli.hunt import Teller, as_run, job_of
 from demi.cli.hunt_result import conclude, described, tell_notices, unjudged
+from demi.cli.load_target import Loaded
 from demi.cli.remember import NO_STORE, Memory
-from demi.cli.settings import DEFAULTS, NOWHERE, RANDOM
-from demi.cli.shrink import target_words
+from demi.cli.settings import DEFAULTS, NOWHERE, RANDOM, Settings
 from demi.errors import ExitCode, UsageError
 from demi.interpose import take_notices
+from demi.target import judging
 
 
 def fuzz(
@@ -128,7 +127,7 @@ def fuzz(
         "min_events": min_events, "out": out, "on": on,
     }  # fmt: skip
     looked_for = Wanted(expect, tuple(invariant or ()), tuple(ignore or ()), each)
-    job = _prepared(context, target, given, bug, set_ or (), looked_for)
+    job = ordered(context, target, given, bug, set_ or (), looked_for)
     if new_only and not job.settings.minimize:
         raise UsageError(
             "--new-only compares minimized runs",
@@ -150,7 +149,7 @@ def _hunt(session: CommandSession, order: HuntOrder, resume: bool) -> ExitCode:
     With a given seed, the runs are those of that seed.  Without one, what failed before comes first.
     """
     from demi.cli.messages import notice, started
-    from demi.fuzzer.parallel import told
+    from demi.fuzzer.run import told
 
     with order.subject:
         settings, target = order.settings, order.loaded.target
@@ -187,72 +186,7 @@ def _hunt(session: CommandSession, order: HuntOrder, resume: bool) -> ExitCode:
         )  # fmt: skip
 
 
-def run(
-    context: typer.Context,
-    target: TargetName,
-    seed: Annotated[
-        str | None,
-        typer.Option(help="The seed from which inputs and order follow [random, printed]."),
-    ] = None,
-    strategy: Strategy = None,
-    depth: Depth = None,
-    steps: Annotated[
-        int | None, typer.Option(help="End the run after so many events [the target's].")
-    ] = None,
-    bug: Bug = "",
-    set_: Sets = None,
-    invariant: Only = None,
-    ignore: Ignored = None,
-    out: Out = None,
-) -> int:
-    """Run a target once; save and show the trace.
-
-    The exit code is 1 when an invariant is violated. Settings of the target can follow it as options.
-
-    \b
-    Examples:
-      demi run raft --seed 7 --steps 60
-      demi run my_target.py --strategy fifo
-    """
-    from demi.cli.commands.view import picture
-    from demi.cli.messages import command, notice, summary
-    from demi.fuzzer.activity import Blind, unanswered_in
-    from demi.fuzzer.run import record_run
-    from demi.trace.codec import save
-
-    session: CommandSession = context.obj
-    given = {"strategy": strategy, "depth": depth, "seed": seed, "steps": steps, "out": out}
-    judged = Wanted("", tuple(invariant or ()), tuple(ignore or ()))
-    job = _prepared(context, target, given, bug, set_ or (), judged)
-    seen: list[Blind | None] = []
-    trace = record_run(job.subject, job.plan, 0, lambda world: seen.append(unanswered_in(world)))
-    (unanswered,) = seen
-    job.subject.world.close()
-    path = trace_path(job.settings, f"{job.loaded.target.name}-seed{job.plan.seed}")
-    save(trace, path)
-    *shown, last = picture(trace, shutil.get_terminal_size((WIDTH, 24)).columns)
-    for message in shown:
-        session.writer.emit(message)
-    session.writer.emit(replace(last, type="end"))
-    session.writer.note(notice("saved", str(path), saved=str(path)))
-    words = target_words(job.loaded, trace)
-    commands = [command(verb, path, *words) for verb in ("view", "replay")]
-    code = ExitCode.VIOLATION if trace.violation else ExitCode.OK
-    found = trace.violation.fingerprint if trace.violation else None
-    lines = [] if found else [Line("result", "no violation in this run", "good")]
-    if unanswered is not None and not found:
-        said = f"{unanswered.why}. That it shows no violation says nothing"
-        lines = [Line("result", said, "bad"), Line("remedy", unanswered.remedy)]
-    session.writer.emit(
-        summary(
-            "violated" if found else "not found", code, lines, commands, steps=len(trace),
-            seed=job.plan.seed, fingerprint=found, saved=str(path),
-        )
-    )  # fmt: skip
-    return int(code)
-
-
-def _prepared(
+def ordered(
     context: typer.Context,
     name: str,
     given: Mapping[str, Any],
@@ -260,8 +194,51 @@ def _prepared(
     sets: Sequence[str],
     looked_for: Wanted,
 ) -> HuntOrder:
+    """`prepare` for the target and the options of a command line."""
     session: CommandSession = context.obj
     loaded = session.load(name)
     sets = [*sets, *own_options(context, loaded.target)]
     settings = session.settings(loaded.spec, given)
     return prepare(session, loaded, settings, bug, sets, looked_for)
+
+
+def prepare(
+    session: CommandSession,
+    loaded: Loaded,
+    settings: Settings,
+    bug: str = "",
+    sets: list[str] | None = None,
+    looked_for: Wanted = ANY,
+) -> HuntOrder:
+    """From the options of a hunt to its plan, also for `@demi.test`.
+
+    Raises UsageError and TargetError before anything runs.
+    """
+    from demi.fuzzer.plan import make_plan
+
+    config = session.config(loaded, bug, sets or [])
+    target = judging(loaded.target, config, looked_for.only, looked_for.ignored)
+    loaded = replace(loaded, target=target)
+    known = target.bugs.get(bug) or target.bugs.get(f"{target.name}-{bug}")
+    wanted = looked_for.expect or (known.finds if known else "")
+    seed = draw_seed(settings)
+    if target.started is not None:
+        seed = 0  # the number of a run says what it asks, and all orders are tried
+    elif settings.seed == RANDOM and target.scope is not None:
+        seed -= seed % target.scope.period
+    plan = make_plan(
+        target, config, parse_sets(target, sets or []), settings.strategy, settings.depth, settings.steps,
+        seed=seed, wanted=wanted, events_min=settings.min_events, each=looked_for.each,
+        only=looked_for.only,
+    )  # fmt: skip
+    subject = make_subject(target, config)
+    try:
+        subject.check_expected(wanted)
+    except UsageError:
+        subject.world.close()
+        raise
+    words = [*settings_words(bug, sets or []), *looked_for.words]
+    for key in ("depth", "steps", "min_events"):
+        if getattr(settings, key) != getattr(DEFAULTS, key):
+            words += ["--" + key.replace("_", "-"), str(getattr(settings, key))]
+    return HuntOrder(loaded, settings, config, subject, plan, bug, tuple(words))

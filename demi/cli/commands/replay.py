@@ -352,7 +352,7 @@ def _asked_anew(job: ReplayJob) -> tuple[ExitCode, Violation | None]:
     A trace has what each order gave when it was recorded, and changed code may give something else.
     """
     from demi.authoring.stacks import ORDERS
-    from demi.fuzzer.run import FuzzPlan
+    from demi.fuzzer.plan import FuzzPlan
     from demi.fuzzer.services import ServiceHunt
     from demi.history.serial import RequestProgram, refused_since
 

@@ -28,7 +28,8 @@ from aio_programs import do, ext, run
 import demi
 from demi.errors import ContractError, TargetError
 from demi.events import External, Kind
-from demi.fuzzer.run import FuzzPlan, hunt
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import hunt
 from demi.interpose import World, take_notices
 from demi.interpose.asyncio import AsyncioWorld, Host, Service
 from demi.interpose.refusals import EscapeError

@@ -11,8 +11,8 @@ from systems import play
 import demi
 from demi.errors import TargetError
 from demi.events import External
-from demi.fuzzer.parallel import hunt_parallel
-from demi.fuzzer.run import FuzzPlan
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import hunt_parallel
 from demi.interpose.asyncio import AsyncioWorld, Service
 from demi.scheduler.execute import Subject
 

@@ -18,7 +18,9 @@ from demi.dpor.explore import explore
 from demi.dpor.state_stack import Space
 from demi.events import Kind, number
 from demi.events import Program as Inputs
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.interpose.asyncio import AsyncioWorld, Host, Service
 from demi.invariant import Detail, StateInvariant
 from demi.minimizer import minimize

@@ -13,7 +13,7 @@ import pytest
 import demi
 from demi.authoring.compose_files import read_compose, read_stack
 from demi.authoring.images import program_in, server_of
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.published import RandomWalk
 

@@ -16,7 +16,8 @@ from demi.dpor import Bounds
 from demi.dpor.explore import explore
 from demi.errors import TargetError
 from demi.events import Kind, Program
-from demi.fuzzer.run import FuzzPlan, one_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
 from demi.interpose.processes import ProcessWorld
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject

@@ -9,7 +9,7 @@ import pytest
 
 import demi
 from demi.authoring.target_files import read_target
-from demi.fuzzer.run import generate
+from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.published import RandomWalk
 

@@ -7,7 +7,9 @@ from typing import Any
 
 import demi
 from demi.events import External, Kind, number
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.interpose.threads import ThreadsWorld
 from demi.interpose.threads.program import Program
 from demi.minimizer import minimize

@@ -5,7 +5,9 @@ from __future__ import annotations
 import psutil
 import pytest
 
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.minimizer.model import Budget
 from demi.minimizer.oracles import minimize_repeated
 from demi.scheduler.execute import Subject

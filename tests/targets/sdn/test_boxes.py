@@ -184,7 +184,8 @@ def test_a_question_may_come_before_the_cache_knows_the_answer(tmp_path: Path) -
 )
 def test_whatever_a_run_shows_was_decided_to_be_possible(given: tuple[str, str]) -> None:
     """Random runs, in random orders: no packet arrives anywhere that saturation did not foresee."""
-    from demi.fuzzer.run import FuzzPlan, one_run
+    from demi.fuzzer.plan import FuzzPlan
+    from demi.fuzzer.run import one_run
 
     settings = {"topology": given[0], "defect": given[1], "inputs": "send:1", "count": 12}
     config = configure(TARGET, "", settings)

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from demi.errors import TargetError
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.minimizer import minimize
 from demi.minimizer.certificate import minimality
 from demi.scheduler.execute import Subject

@@ -19,7 +19,8 @@ CASES = [
 ]
 RECORD = """
 import hashlib, sys
-from demi.fuzzer.run import FuzzPlan, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
 from demi.scheduler.execute import Subject
 from demi.target import configure
 from demi.trace.codec import encode

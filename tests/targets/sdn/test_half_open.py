@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from demi.events import External, Kind
-from demi.fuzzer.run import FuzzPlan, one_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
 from demi.target import configure
 from demi.targets.sdn import TARGET

@@ -11,7 +11,9 @@ from toy_controller import Toy
 
 from demi.errors import TargetError
 from demi.events import Event, External, Kind
-from demi.fuzzer.run import FuzzPlan, one_run, record_run
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.record import record_run
+from demi.fuzzer.run import one_run
 from demi.minimizer import minimize
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay

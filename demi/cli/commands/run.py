@@ -1,0 +1,97 @@
+"""`demi run TARGET`: one run, saved and shown whether it breaks something or not.
+
+It is run 0 of the hunt with the same seed and settings, so what `demi fuzz` says of a seed can be looked at.
+"""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from typing import Annotated
+
+import typer
+
+from demi.cli import WIDTH, Line
+from demi.cli.commands import (
+    Bug,
+    Depth,
+    Ignored,
+    Only,
+    Out,
+    Sets,
+    Strategy,
+    TargetName,
+)  # fmt: skip
+from demi.cli.commands.fuzz import ordered
+from demi.cli.context import (
+    CommandSession,
+    Wanted,
+    trace_path,
+)
+from demi.cli.shrink import target_words
+from demi.errors import ExitCode
+
+
+def run(
+    context: typer.Context,
+    target: TargetName,
+    seed: Annotated[
+        str | None,
+        typer.Option(help="The seed from which inputs and order follow [random, printed]."),
+    ] = None,
+    strategy: Strategy = None,
+    depth: Depth = None,
+    steps: Annotated[
+        int | None, typer.Option(help="End the run after so many events [the target's].")
+    ] = None,
+    bug: Bug = "",
+    set_: Sets = None,
+    invariant: Only = None,
+    ignore: Ignored = None,
+    out: Out = None,
+) -> int:
+    """Run a target once; save and show the trace.
+
+    The exit code is 1 when an invariant is violated. Settings of the target can follow it as options.
+
+    \b
+    Examples:
+      demi run raft --seed 7 --steps 60
+      demi run my_target.py --strategy fifo
+    """
+    from demi.cli.commands.view import picture
+    from demi.cli.messages import command, notice, summary
+    from demi.fuzzer.activity import Blind, unanswered_in
+    from demi.fuzzer.record import record_run
+    from demi.trace.codec import save
+
+    session: CommandSession = context.obj
+    given = {"strategy": strategy, "depth": depth, "seed": seed, "steps": steps, "out": out}
+    judged = Wanted("", tuple(invariant or ()), tuple(ignore or ()))
+    job = ordered(context, target, given, bug, set_ or (), judged)
+    seen: list[Blind | None] = []
+    trace = record_run(job.subject, job.plan, 0, lambda world: seen.append(unanswered_in(world)))
+    (unanswered,) = seen
+    job.subject.world.close()
+    path = trace_path(job.settings, f"{job.loaded.target.name}-seed{job.plan.seed}")
+    save(trace, path)
+    *shown, last = picture(trace, shutil.get_terminal_size((WIDTH, 24)).columns)
+    for message in shown:
+        session.writer.emit(message)
+    session.writer.emit(replace(last, type="end"))
+    session.writer.note(notice("saved", str(path), saved=str(path)))
+    words = target_words(job.loaded, trace)
+    commands = [command(verb, path, *words) for verb in ("view", "replay")]
+    code = ExitCode.VIOLATION if trace.violation else ExitCode.OK
+    found = trace.violation.fingerprint if trace.violation else None
+    lines = [] if found else [Line("result", "no violation in this run", "good")]
+    if unanswered is not None and not found:
+        said = f"{unanswered.why}. That it shows no violation says nothing"
+        lines = [Line("result", said, "bad"), Line("remedy", unanswered.remedy)]
+    session.writer.emit(
+        summary(
+            "violated" if found else "not found", code, lines, commands, steps=len(trace),
+            seed=job.plan.seed, fingerprint=found, saved=str(path),
+        )
+    )  # fmt: skip
+    return int(code)

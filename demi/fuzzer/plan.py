@@ -1,0 +1,186 @@
+"""What a hunt looks for, and what the outside does in each of its runs.
+
+Run i depends on `seed + i` only.  Externals have a stream of their own, so removing one never shifts
+another's draw.  They are drawn as by DEMi's fuzzer (Scott et al., NSDI 2016, section 5): prefix, weighted
+draws, postfix.
+
+Not here: making the runs (`run.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+from demi.events import External, Item, Kind, Program, Wait, number
+from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
+from demi.invariant import Violation
+from demi.scheduler import Outcome
+from demi.scheduler.execute import Subject, under
+from demi.scheduler.strategies import (
+    Draws,
+    make_strategy,
+)
+from demi.target import Choice, Config, Profile, Target, offer, varied
+
+PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
+
+
+def generate(
+    profile: Profile, names: Sequence[str], seed: int, follow: bool = False,
+    links: Callable[[], Collection[Link]] = tuple,
+) -> Program:  # fmt: skip
+    """What the outside does in the run of a seed.
+
+    follow: faults of messages go where messages are; else they have a link from the beginning.
+    links() -> those on which something is sent, among which faults of any link are drawn; without them,
+    among all.
+    """
+    whole = profile.program(seed) if profile.program is not None else None
+    if whole is not None:
+        return whole
+    draws = Draws(seed, PURPOSE)
+    items: list[Item] = list(profile.beginning(seed) if profile.beginning else profile.prefix)
+    low, high = profile.items
+    count = low + draws.below(high - low + 1) if profile.choices else 0
+    for i in range(count):
+        choice = _pick(profile.choices, draws)
+        made = offer(choice, draws.below, names, i)
+        if len(made) > 1:
+            group = f"{choice.name}#{i + 1}"
+            made = [replace(one, group=one.group or group) for one in made]
+        items.extend(made)
+        least, most = profile.spacing
+        pause = least + draws.below(most - least + 1)
+        if pause:  # Wait(steps=0) would mean: until quiescence
+            items.append(Wait(steps=pause))
+    items.extend(profile.postfix)
+    if any(of_any_link(item, follow) for item in items):
+        items = at_links(items, links(), follow)
+    if not follow:
+        items = [replace(i, among=()) if isinstance(i, External) and i.among else i for i in items]
+    return Program(number(items))
+
+
+def _pick(choices: Sequence[Choice], draws: Draws) -> Choice:
+    total = sum(choice.weight for choice in choices)
+    at = draws.unit() * total
+    for choice in choices:
+        at -= choice.weight
+        if at < 0:
+            return choice
+    return choices[-1]
+
+
+@dataclass(frozen=True, slots=True)
+class FuzzPlan:
+    """What to hunt.
+
+    strategy, depth: see `make_strategy`.  seed: of run 0; run i uses seed + i.
+    wanted: fingerprint prefix that counts as found; "" for any.  events_min: shorter violating runs
+    are passed over (to record an original of a given size).  each: keep one violation of each
+    fingerprint, and count the others.  only: invariants that count, all where none is named.
+    vary: settings that each run draws from these values.  links: those in use, as far as they are known, for
+    each combination of settings.
+    """
+
+    profile: Profile
+    strategy: str
+    depth: int = 3
+    seed: int = 0
+    steps: int = 1000
+    wanted: str = ""
+    events_min: int = 0
+    each: bool = False
+    only: tuple[str, ...] = ()
+    vary: Mapping[str, Sequence[Any]] = field(default_factory=dict)
+    links: dict[str, frozenset[Link]] = field(default_factory=dict, compare=False, repr=False)
+
+
+def make_plan(
+    target: Target, config: Config, chosen: Iterable[str], strategy: str, depth: int, steps: int,
+    **more: Any,
+) -> FuzzPlan:  # fmt: skip
+    """The plan of a hunt that varies no `chosen` setting; "" and 0 stand for what the target says."""
+    profile = target.profile(config)
+    profile = replace(profile, steps=steps or profile.steps)
+    name = strategy or profile.strategy
+    make_strategy(name, profile, depth)  # refuses an unknown name before anything runs
+    vary = varied(target, config, chosen)
+    return FuzzPlan(profile, name, depth, steps=profile.steps, vary=vary, **more)
+
+
+@contextmanager
+def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subject, FuzzPlan]]:
+    """The subject and the plan of one run, under the settings that its seed draws."""
+    if not plan.vary:
+        yield subject, plan
+        return
+    draws, config = Draws(plan.seed + number, SETTINGS), dict(subject.config)
+    for name, values in plan.vary.items():
+        config[name] = values[draws.below(len(values))]
+    profile = replace(subject.target.profile(config), steps=plan.steps)
+    with under(subject, config) as own:
+        yield own, replace(plan, profile=profile, vary={})
+
+
+def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
+    """What the outside does in one run of a hunt."""
+
+    def links() -> frozenset[Link]:
+        known, config = plan.links, repr(sorted(subject.config.items()))
+        if config not in known:
+            known[config] = links_of(subject)
+        return known[config]
+
+    return generate(plan.profile, subject.world.names, plan.seed + number, True, links)
+
+
+def links_of(subject: Subject) -> frozenset[Link]:
+    """The links on which a few ordinary runs send something."""
+    profile, names = subject.target.profile(subject.config), subject.world.names
+    scouts = [generate(profile, names, seed) for seed in range(SCOUTS)]
+    return links_in_use(subject, scouts, profile.steps)
+
+
+def is_request(external: External) -> bool:
+    """An input of the program, and no fault."""
+    from demi.interpose.asyncio.faults import RESERVED
+    from demi.interpose.disk import DISK_FAULTS
+
+    return external.kind is Kind.INJECT and external.label not in (*RESERVED, *DISK_FAULTS)
+
+
+def with_request(subject: Subject, profile: Profile, seed: int) -> Program:
+    """What is drawn once, to be explored; the first is an input where all would be faults, which alone do
+    nothing."""
+    names, links = subject.world.names, partial(links_of, subject)
+    program = generate(profile, names, seed, links=links)
+    count = profile.items[0]
+    if not count or any(is_request(one) for one in program.externals()):
+        return program
+    inputs = tuple(
+        choice
+        for choice in profile.choices
+        if any(is_request(one) for one in offer(choice, lambda bound: 0, names, 0))
+    )
+    if not inputs:
+        return program
+    first = generate(replace(profile, choices=inputs, items=(1, 1)), names, seed)
+    rest = replace(profile, prefix=first.items, items=(count - 1, count - 1))
+    return generate(rest, names, seed, links=links)
+
+
+def matches(plan: FuzzPlan, outcome: Outcome) -> bool:
+    """Is this what the hunt looks for?"""
+    found = outcome.violation
+    return found is not None and counts(plan, found) and outcome.steps >= plan.events_min
+
+
+def counts(plan: FuzzPlan, found: Violation) -> bool:
+    """Is this a violation of the kind that was asked for?"""
+    named = not plan.only or found.invariant in plan.only
+    return named and found.fingerprint.startswith(plan.wanted)

@@ -1,0 +1,153 @@
+"""The trace of a run of a hunt.
+
+A hunt records nothing.  A violating run is executed once more under the recorder, and replayed, which proves
+that it repeats.  One that ends its process is recorded by another process, which sends each event before it
+happens; it cannot be replayed or minimized, since both would end demi as well.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from multiprocessing.connection import Connection
+
+from demi.errors import (
+    DivergenceError,
+)
+from demi.events import Event, Kind, Program, parse_id
+from demi.fuzzer import FoundRun
+from demi.fuzzer.plan import FuzzPlan, drawn, program_of
+from demi.fuzzer.run import KEY, ends_process, one_run
+from demi.interpose import Step, World
+from demi.interpose.process_setup import begin_worker
+from demi.invariant import CRASH, Detail, Verdict, Violation
+from demi.scheduler import ExitReason, Outcome
+from demi.scheduler.execute import Recording, Subject, usual_causes
+from demi.scheduler.replay import replay, unrepeatable
+from demi.scheduler.strategies.swarm import weights_in
+from demi.trace import WEIGHTS, Footer, Trace
+from demi.trace.codec import decode, entry_line, header_line
+
+TRIES = 5  # runs until one shows it again, where runs do not repeat exactly
+
+
+def record_run(
+    subject: Subject, plan: FuzzPlan, number: int, look: Callable[[World], object] | None = None
+) -> Trace:
+    """Execute one run of a hunt again, recorded, and replay it.  Raises DivergenceError if that differs.
+
+    look: gets the world in which it was replayed, which is not the subject's where settings are drawn.
+    """
+    with drawn(subject, plan, number) as (own, its):
+        recording = Recording(own)
+        outcome = one_run(own, its, number, recording)
+        trace = recording.trace(outcome, plan.seed + number, plan.strategy)
+        classes = _classes(trace, program_of(own, its, number))
+        weights = weights_in(its.profile, its.strategy, plan.seed + number, classes)
+        if weights:
+            header = trace.header
+            extra = {**header.extra, WEIGHTS: weights}
+            trace = replace(trace, header=replace(header, extra=extra))
+        divergence = replay(own, trace, exact=True).divergence
+        if divergence is not None:
+            raise unrepeatable(own, trace, divergence)
+        if look is not None:
+            look(own.world)
+    return trace
+
+
+def _classes(trace: Trace, program: Program) -> set[str]:
+    """The classes of all events that happened or could have, as weights name them."""
+    ids = {one.id for one in program.externals()}
+    ids.update(one for entry in trace for one in (entry.id, *entry.out, *entry.armed))
+    for sent in ("out", "armed"):
+        ids.update(trace.header.boot.get(sent, ()))
+    found = set()
+    for name in map(parse_id, ids):
+        label = name.label or name.kind.name.lower()
+        found.add(f"!{label}" if name.kind == Kind.TIMER else label)
+    return found
+
+
+def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
+    """The trace of what a hunt found.  Raises DivergenceError when the run does not show the same again."""
+    if found.trace is not None:
+        return found.trace
+    if ends_process(found.violation):
+        return _record_end(subject, plan, found)
+    exact = subject.world.capabilities.exact
+    for _ in range(1 if exact else TRIES):
+        trace = record_run(subject, plan, found.number)
+        seen = trace.violation
+        if seen == found.violation or (
+            seen is not None and not exact and seen.fingerprint == found.violation.fingerprint
+        ):
+            return trace
+    shown = seen.fingerprint if seen else "no violation"
+    raise DivergenceError(
+        f"the run does not repeat: it showed {found.violation.fingerprint}, then {shown}",
+        where=f"seed {found.seed}, step {found.violation.step + 1}",
+        remedy=usual_causes(subject.world),
+    )
+
+
+def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
+    """The trace of a run that ends its process, written by another one."""
+    context = multiprocessing.get_context("fork")
+    ours, theirs = context.Pipe(duplex=False)
+    given = (theirs, os.getpid(), subject, plan, found.number)
+    process = context.Process(target=_report, args=given, daemon=True)
+    process.start()
+    theirs.close()
+    lines: list[bytes] = []  # the header; then each event twice, before and after it happened
+    try:
+        while True:
+            lines.append(ours.recv_bytes())
+    except EOFError:
+        process.join()
+    if len(lines) % 2 or not lines:
+        raise DivergenceError(
+            f"the run does not repeat: {found.violation.detail.text}, and not when it was recorded",
+            where=f"seed {found.seed}",
+            remedy="does it need much memory, or does something else end processes here?",
+        )
+    trace = decode([lines[0], *lines[2::2], lines[-1]], f"seed {found.seed}")
+    last = trace.entries[-1]
+    detail = Detail(last.touched[:1], f"{found.violation.detail.text}, in {last.id}", KEY)
+    violation = Violation(CRASH, detail, len(trace) - 1)
+    return replace(
+        trace, footer=Footer(Verdict.VIOLATED, ExitReason.VIOLATION.value, len(trace), violation)
+    )
+
+
+class _Reporting(Recording):
+    """Sends each event before and after it happens."""
+
+    def __init__(self, subject: Subject, pipe: Connection, plan: FuzzPlan, seed: int) -> None:
+        super().__init__(subject)
+        self._pipe = pipe
+        self._plan = plan
+        self._seed = seed
+
+    def began(self, boot: Step) -> None:
+        super().began(boot)
+        nothing = Outcome(ExitReason.STOPPED, 0)
+        self._pipe.send_bytes(
+            header_line(self.trace(nothing, self._seed, self._plan.strategy).header)
+        )
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        super().before(event, enabled)
+        self._pipe.send_bytes(entry_line(self.recorder.begun()))
+
+    def after(self, step: Step) -> None:
+        super().after(step)
+        self._pipe.send_bytes(entry_line(self.entries[-1]))
+
+
+def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, number: int) -> None:
+    begin_worker(parent)
+    with drawn(Subject(subject.target, subject.config), plan, number) as (own, its):
+        one_run(own, its, number, _Reporting(own, pipe, plan, plan.seed + number))
