@@ -509,7 +509,6 @@ class SyncedFiles:
         self._paths: dict[int, str] = {}
         self._failed: dict[int, int] = {}  # inode -> date of its last write, which is lost
         shutil.rmtree(self._pins, ignore_errors=True)
-        os.mkdir(self._pins)
         self.sync_all()
 
     def sync_all(self) -> None:
@@ -564,6 +563,8 @@ class SyncedFiles:
                     if entry.is_dir(follow_symlinks=False):
                         self._directory(entry.path, entry.inode())
         else:
+            if not self._content:
+                os.makedirs(self._pins, exist_ok=True)
             if inode not in self._content:
                 os.link(path, f"{self._pins}/{inode}")
             self._content[inode] = read(path)
