@@ -28,6 +28,7 @@ def acknowledged(
     faults: Mapping[str, Sequence[str]],
     loses: tuple[str, str, dict[str, Any]],
     client: Command = None,
+    others: Mapping[str, Command] | None = None,
     steps: int = 200,
     wait: Wait | None = None,
     **options: Any,
@@ -35,8 +36,8 @@ def acknowledged(
     """The target.  file, doc: of its module.  faults: what may happen -> to whom.
 
     loses: a bug: its name, what it is, and settings that have it.  client: None, or a `Server` without a
-    command, with an environment.  wait: until it is read; by default half of the steps.
-    options: those of `demi.processes`.
+    command, with an environment.  others: nodes that clients do not ask.  wait: until it is read; by default
+    half of the steps.  options: those of `demi.processes`.
     """
     bug, what, settings = loses
     hosts = ",".join(f"{{{server}}}" for server in servers)
@@ -48,7 +49,7 @@ def acknowledged(
         "bugs": [Bug(bug, what, settings, "nothing_lost")],
         **options,
     }
-    nodes = {**servers, "c1": client, "c2": client}
+    nodes = {**servers, **(others or {}), "c1": client, "c2": client}
     target = processes_in(Path(file).parent, name, nodes, None, "ordered", chosen)
     for fault, where in faults.items():
         target.fault(fault, *where, weight=1 / len(where))

@@ -16,6 +16,11 @@ from demi.target import Bug
 SERVERS = ("n1", "n2", "n3")
 _JOIN = " ".join(f"-retry-join={{{name}}}" for name in SERVERS)
 _CONF = '{"performance": {"raft_multiplier": 1}, "disable_update_check": true}'
+_READ = """
+answer=$(curl -s -m 30 -w ' %{http_code}' "$0")
+case $answer in *' 200') echo "${answer% *}" ;; *' 404') ;; *) exit 1 ;; esac
+"""
+"""That there is no such key is an answer, too."""
 
 
 def _server(name: str) -> Server:
@@ -23,7 +28,7 @@ def _server(name: str) -> Server:
         f"consul agent -server -bootstrap-expect=3 -node={name} -bind={{{name}}} -client=0.0.0.0"
         f" -data-dir=data -config-file=consul.json {_JOIN}",
         files={"consul.json": _CONF},
-        shows={"role": r"raft: (?:Entering )?(\w+)(?: at .*)? (?:\[?Node|entering leader)"},
+        shows={"role": r"raft: entering (\w+) state"},
     )
 
 
@@ -40,8 +45,8 @@ target = processes(
             "Linearizability",
         )
     ],
-    prefix=[Wait(seconds=10)],  # they elect a leader
-    items=(4, 9),
+    prefix=[Wait(seconds=3)],  # they elect a leader
+    items=(8, 16),
     spacing=(0, 0),
     steps=2000,
 )
@@ -57,6 +62,6 @@ def write(value: int) -> str:
 
 
 @target.input("c1", "c2", weight=2)
-def read(read: str) -> str:
+def read(read: str) -> list[str]:
     """Get the value of the key x."""
-    return f"curl -s -f -m 30 http://{{n2}}:8500/v1/kv/x?raw&{read}"
+    return ["sh", "-c", _READ, f"http://{{n2}}:8500/v1/kv/x?raw&{read}"]

@@ -4,8 +4,8 @@ With write concern `w: 1` a server acknowledges a document when it is in memory,
 ten times a second; so a loss of power takes what a client was told is stored.  With `journal=true` the client
 asks it to wait for the journal (`j: true`), and nothing is lost.
 
-In a replica set `w: 1` loses what the next primary was not yet sent; with `majority=true` it waits for two of
-three.
+In a replica set `w: 1` loses what the next primary was not yet sent; with `majority=true` a write waits for
+two of three, and a read makes sure that its server is still the primary.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ import json
 import sys
 from typing import Any
 
-from demi.authoring.events import input as put
-from demi.events import Wait
+from demi.authoring.events import cut
+from demi.authoring.inputs import Draw
+from demi.events import External, Wait
 from demi.interpose.processes import Server
 from demi.targets.acknowledged import acknowledged
 
@@ -40,30 +41,30 @@ target = acknowledged(
 )
 MEMBERS = ("m1", "m2", "m3")
 _MEMBER = Server(
-    "mongod --dbpath . --bind_ip_all --replSet set", shows={"role": r'"newState":"(\w+)"'}
+    "mongod --dbpath . --bind_ip_all --replSet set"
+    " --setParameter diagnosticDataCollectionEnabled=false",  # which reads how this machine is
+    shows={"role": r'"newState":"([A-Z\d]+)"'},
 )
+_HOSTS = ",".join(f"{{{one}}}" for one in MEMBERS)
 replica_set = acknowledged(
     __file__,
     "mongodb_set",
     __doc__,
     dict.fromkeys(MEMBERS, _MEMBER),
-    faults={"crash_stop": MEMBERS, "cut": MEMBERS},
+    faults={"crash_stop": ["m1"]},
     loses=("lost_write", "a failover loses an acknowledged document", {"majority": False}),
     client=lambda majority: _client(w="majority" if majority else 1),
+    others={"admin": Server([sys.executable, "-S", "client.py", _HOSTS, "initiate"], ends=True)},
     settings={"majority": False},
-    prefix=[put("c1", "initiate"), Wait(seconds=5)],
+    prefix=[Wait(seconds=4)],  # m1 is elected, and the others have its data
+    items=(4, 8),
+    spacing=(0, 0),
     steps=3000,
-    wait=Wait(seconds=5),
+    wait=Wait(seconds=4),
 )
 
 
-@replica_set.input("c1", weight=1e-9)  # at the beginning alone
-def initiate() -> list[str]:
-    """Make a replica set of the members."""
-    return [
-        sys.executable,
-        "-S",
-        "client.py",
-        ",".join(f"{{{one}}}" for one in MEMBERS),
-        "initiate",
-    ]
+@replica_set.external
+def cut_off(draw: Draw) -> list[External]:
+    """The first primary reaches its clients alone."""
+    return [cut("m1", "m2"), cut("m1", "m3")]

@@ -77,9 +77,18 @@ class Connection:
         if len(size) < 4:
             sys.exit("the connection is closed")
         answer = decoded(answers.read(int.from_bytes(size, "little") - 4), 17)
-        if not answer["ok"] or "writeErrors" in answer:
+        if not answer["ok"] or "writeErrors" in answer or "writeConcernError" in answer:
             sys.exit(json.dumps(answer))
         return answer
+
+
+def started(host: str) -> Connection:
+    """A connection to a server, once it listens."""
+    while True:
+        try:
+            return Connection(host)
+        except OSError:
+            time.sleep(0.2)
 
 
 def primary(hosts: list[str]) -> Connection:
@@ -97,16 +106,17 @@ def primary(hosts: list[str]) -> Connection:
 
 hosts, what, *rest = sys.argv[1:]
 members = hosts.split(",")
+concern = json.loads(os.environ.get("WRITE_CONCERN", "{}"))
 if what == "initiate":
     listed = [{"_id": at, "host": f"{host}:27017"} for at, host in enumerate(members)]
-    first = Connection(members[0])
+    first, *_ = map(started, members)
     soon = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 500}
     config = {"_id": "set", "members": listed, "settings": soon}
     first.ask(database="admin", replSetInitiate=config)
 elif what == "add":
-    concern = json.loads(os.environ["WRITE_CONCERN"])
     primary(members).ask(insert="x", documents=[{"_id": rest[0]}], writeConcern=concern)
     print("true")
 else:
-    found = primary(members).ask(find="x", batchSize=1000)["cursor"]["firstBatch"]
-    print(json.dumps([one["_id"] for one in found.values()]))
+    level = "linearizable" if concern["w"] == "majority" else "local"
+    found = primary(members).ask(find="x", batchSize=1000, readConcern={"level": level})
+    print(json.dumps([one["_id"] for one in found["cursor"]["firstBatch"].values()]))

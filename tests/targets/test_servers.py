@@ -26,6 +26,7 @@ FOUND = [
     ("postgres_failover", [], ["--seed", "2"], "nothing_lost"),
     ("nginx", ["nginx", "curl"], ["--seed", "1"], "paid_once"),
     ("mongodb", ["mongod"], ["--seed", "18"], "nothing_lost"),
+    ("consul", ["consul", "curl"], ["--seed", "5", "--bug", "stale_read"], "Linearizability"),
     ("etcd", ["etcd", "etcdctl"], ["--seed", "64", "--bug", "late_write"], "no_late_write"),
     ("market", ["redis-server", "node"], ["--seed", "2"], "paid_is_sent"),
     (
