@@ -10,6 +10,7 @@ Not here: the protocol of clients, which is gRPC and recognized by itself.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any
 
 from demi.interpose.framing import Decoder, Frame, FramedMessage, Pair, WireProtocol, http1
@@ -47,15 +48,20 @@ class _Streams:
 
     def feed(self, data: bytes) -> list[Frame]:
         return [
-            Frame(_label(frame), FramedMessage(frame.data, _READ["/msgapp" in frame.label]))
+            _named(frame.data, "/msgapp" in frame.label)
             if frame.label.startswith(_STREAM)
             else frame
             for frame in self._decoder.feed(data)
         ]
 
 
-def _label(frame: Frame) -> str:
-    kind, messages = _parts(frame.data, "/msgapp" in frame.label)
+@lru_cache(64)  # heartbeats come again and again
+def _named(piece: bytes, appends: bool) -> Frame:
+    return Frame(_label(piece, appends), FramedMessage(piece, _READ[appends]))
+
+
+def _label(piece: bytes, appends: bool) -> str:
+    kind, messages = _parts(piece, appends)
     if kind == _ENTRIES:
         return "append"
     message = messages[0] if messages else b""

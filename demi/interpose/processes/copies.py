@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import ctypes
 import os
-import shutil
 import signal
 from collections import OrderedDict
 from copy import deepcopy
@@ -31,7 +30,6 @@ from demi.interpose.processes.calls.readiness import Epoll, Interest
 from demi.interpose.processes.calls.unix import NodeUnix, owner_of
 from demi.interpose.processes.clock import PAGE_FD, untrap, write_clocks
 from demi.interpose.processes.launch import Command
-from demi.interpose.processes.mounts import LAYERS
 from demi.interpose.processes.native import (
     BELOW_STACK,
     NUMBERS,
@@ -122,21 +120,11 @@ class Copies:
 
     def __init__(self) -> None:
         self.none = OFF
-        self._new: set[int] = set()  # of this run
         self._block = -1  # of seeds
         self._begun: set[tuple[Any, int]] = set()
         self._kept: OrderedDict[Any, list[Copy]] = OrderedDict()
         self.tids: set[int] = set()
         self._finalizer = finalize(self, _end_all, self.tids, os.getpid())
-
-    def end_run(self, seen_as: str) -> None:
-        """Copies keep the mounts that their node had: what it wrote there goes.
-
-        seen_as: as in `Workspace`.
-        """
-        for tid in self.tids & self._new:
-            shutil.rmtree(f"/proc/{tid}/root{seen_as}/{LAYERS}", ignore_errors=True)
-        self._new.clear()
 
     def close(self) -> None:
         """End all of them."""
@@ -260,7 +248,6 @@ class Copies:
         if not tid:
             return
         self.tids.add(tid)
-        self._new.add(tid)
         made = Copy(
             Registers(tid), regs, youth.copy(node), node.time.now - youth.began, process.number,
             thread.clears, locks, process.clocks, {*process.changed_code}, {**process.loops},
@@ -313,7 +300,7 @@ def _locks(tid: int) -> int:
 
 def _enter(process: Process, machine: Registers, at: int, home: Home) -> None:
     """A copy is where its node is in this run.  at: an address that it does not use."""
-    if home.space >= 0:
+    if home.space >= 0 and not os.path.samefile(f"/proc/{process.pid}/ns/mnt", home.space):
         process.write(at, f"/proc/{os.getpid()}/fd/{home.space}\0".encode())
         space = machine.inject(NUMBERS["open"], at, os.O_RDONLY)
         machine.inject(NUMBERS["setns"], space, _NEW_MOUNTS)

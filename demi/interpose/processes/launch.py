@@ -177,9 +177,12 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
     folder, mounts = command.folder, []
     if command.seen_as:  # a constant path, where mounts of our own are allowed
         folder = os.path.join(command.seen_as, name)
-        mounts = own_mounts(place, command.seen_as, command.layers, put)
-    if command.space >= 0:
-        mounts = join(command.space)
+        joins = command.space >= 0
+        mounts = (
+            join(command.space)
+            if joins
+            else own_mounts(place, command.seen_as, command.layers, put)
+        )
     default, program = put(bytes(32)), filter_program()
     seccomp = put(struct.pack("HxxxxxxQ", len(program) // 8, put(program)))
     argv = [put(os.fsencode(part)) for part in command.argv]

@@ -13,6 +13,7 @@ Not here: the folder of a node (`program.py`), starting a program (`launch.py`).
 from __future__ import annotations
 
 import os
+import shutil
 import stat
 from collections.abc import Callable
 
@@ -56,8 +57,10 @@ def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
     made: Calls = [
         (_MOUNT, text("none"), text(LAYERS), text("tmpfs"), 0, text("mode=755")),
     ]
+    with open("/proc/self/mountinfo", encoding="utf-8") as file:
+        mounted = [line.split(" ", 5)[4] for line in file]
     for number, folder in enumerate(LAYERED):
-        if not _may_be_layered(folder):
+        if not _may_be_layered(folder, mounted):
             continue
         upper, work = f"{LAYERS}/{number}", f"{LAYERS}/{number}.work"
         mode = stat.S_IMODE(os.stat(folder).st_mode)
@@ -72,13 +75,11 @@ def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
     return [*made, (_MOUNT, text("."), text(place), 0, _BIND)]
 
 
-def _may_be_layered(folder: str) -> bool:
+def _may_be_layered(folder: str, mounted: list[str]) -> bool:
     """A file system that is mounted below would be hidden.  In `/run` it is of those who are logged in."""
     if not os.path.isdir(folder) or os.path.islink(folder):
         return False
-    with open("/proc/self/mountinfo", encoding="utf-8") as file:
-        below = [line for line in file if line.split(" ", 5)[4].startswith(f"{folder}/")]
-    return folder == "/run" or not below
+    return folder == "/run" or not any(one.startswith(f"{folder}/") for one in mounted)
 
 
 def layered(pid: int) -> tuple[str, ...]:
@@ -100,23 +101,57 @@ def listed(place: str, folders: tuple[str, ...]) -> dict[str, str]:
     return {folder: f"{place}/{LAYERS}/{LAYERED.index(folder)}" for folder in shared}
 
 
+class _Space:
+    """The mounts of a node.  mounts, layers: descriptors of them, and of what its layers have or -1."""
+
+    def __init__(self, pid: int, layers: str) -> None:
+        self.mounts = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
+        self._layers = os.open(f"/proc/{pid}/root{layers}", os.O_RDONLY) if layers else -1
+        self._names = os.listdir(self._layers) if layers else []
+        self._new = self._state()
+
+    def _state(self) -> list[int]:
+        """What changes with each file that is written there, also with one that is gone again."""
+        if not self._names:
+            return []
+        room = os.fstatvfs(self._layers)
+        dates = [os.stat(name, dir_fd=self._layers).st_ctime_ns for name in self._names]
+        return [room.f_ffree, room.f_bfree, *dates]
+
+    def is_new(self) -> bool:
+        """Has nobody written there?"""
+        return self._state() == self._new
+
+    def close(self) -> None:
+        """The mounts go with the last process, which may be a copy; what was written goes now."""
+        for name in self._names:
+            shutil.rmtree(name, ignore_errors=True, dir_fd=self._layers)
+        if self._layers >= 0:
+            os.close(self._layers)
+        os.close(self.mounts)
+
+
 class Spaces:
     """The mounts of each node, kept for its next processes."""
 
     def __init__(self) -> None:
-        self._kept: dict[str, int] = {}
+        self._kept: dict[str, _Space] = {}
 
     def of(self, node: str) -> int:
         """A descriptor; -1 for a node that has none yet."""
-        return self._kept.get(node, -1)
+        return self._kept[node].mounts if node in self._kept else -1
 
-    def keep(self, node: str, pid: int) -> None:
-        """The first process of a node has them."""
-        path = f"/proc/{pid}/ns/mnt"
-        if os.stat(path).st_ino != os.stat("/proc/self/ns/mnt").st_ino:
-            self._kept[node] = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    def keep(self, node: str, pid: int, layers: str) -> None:
+        """The first process of a node has them.  layers: where it sees what they have; "" without any."""
+        if os.stat(f"/proc/{pid}/ns/mnt").st_ino != os.stat("/proc/self/ns/mnt").st_ino:
+            self._kept[node] = _Space(pid, layers)
+
+    def forget_used(self) -> None:
+        """A run is over.  Those without a write serve the next one: they cost as much as a start."""
+        for node in [node for node, space in self._kept.items() if not space.is_new()]:
+            self._kept.pop(node).close()
 
     def forget(self) -> None:
-        """They go with the last process."""
+        """Nobody needs any."""
         while self._kept:
-            os.close(self._kept.popitem()[1])
+            self._kept.popitem()[1].close()

@@ -8,6 +8,7 @@
     16   the descriptor of an epoll that has nothing to tell
     20   a descriptor from which nothing can be read now
     24   the number of the process
+    28   1 if it is known to have no child
     32   calls that were answered here, a wait twice: when it began, and when it was over
     40   waits that may still be over here
     48   nothing else happens before this time, if the thread waits; 0: unknown
@@ -33,12 +34,22 @@
         je      clock
         cmp     $45, %eax               /* recvfrom */
         je      read
+        cmp     $61, %eax               /* wait4 */
+        je      child
         cmp     $39, %eax               /* getpid */
         jne     ask
         movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
         je      ask
         mov     24(%rcx), %eax
+        jmp     answered
+
+child:  movabs  $PAGE, %rcx
+        cmpq    $0, 8(%rcx)
+        je      ask
+        cmpl    $0, 28(%rcx)
+        je      ask
+        mov     $-10, %rax              /* ECHILD */
         jmp     answered
 
 read:   test    %rdx, %rdx              /* it wants nothing */

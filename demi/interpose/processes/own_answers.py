@@ -29,16 +29,17 @@ from demi.interpose.processes.process import Open, Process, Thread, mapped
 
 OFF = os.environ.get("DEMI_MACHINE_CODE") == "0"
 CODE = bytes.fromhex(
-    "3d190100000f848800000085c0745183f8230f84db0000003dca0000000f84d80000003de800000074693de6000000"
-    "0f84ae00000083f82d742683f8270f857001000048b900000000ff6f000048837908000f845b0100008b4118e94501"
-    "00004885d20f844a01000048b900000000ff6f000048837908000f84350100003b79140f852c01000048c7c0f5ffff"
-    "ffe91201000048b900000000ff6f000048837908000f840b0100003b79100f85020100004189c34489d085c00f84e6"
-    "0000000f88db0000004181fb1901000075094d85c00f85c90000004869c040420f00e98200000085f60f85c8000000"
-    "4189c34889d1eb2b4189c34889f9eb2381fe800000000f85ac00000039170f85a40000004c89d14885c90f84980000"
-    "004189c383790400757c48690100ca9a3b480341087e6f4889c148c1e920756648b900000000ff6f00004883790800"
-    "74554181fbca0000007411483d809698007709480301483b4138eb07480301483b4130733248ff4928782848890148"
-    "c74108c7000000488341200231c04181fbca000000750748c7c092ffffffff252400000048ff41284489d8eb0e48ff"
-    "490848ff4120ff250d0000000f05ff25050000000000000000"
+    "3d190100000f84c000000085c00f848500000083f8230f840f0100003dca0000000f840c0100003de80000000f8499"
+    "0000003de60000000f84de00000083f82d745683f83d742683f8270f859b01000048b900000000ff6f000048837908"
+    "000f84860100008b4118e97001000048b900000000ff6f000048837908000f846901000083791c000f845f01000048"
+    "c7c0f6ffffffe9450100004885d20f844a01000048b900000000ff6f000048837908000f84350100003b79140f852c"
+    "01000048c7c0f5ffffffe91201000048b900000000ff6f000048837908000f840b0100003b79100f85020100004189"
+    "c34489d085c00f84e60000000f88db0000004181fb1901000075094d85c00f85c90000004869c040420f00e9820000"
+    "0085f60f85c80000004189c34889d1eb2b4189c34889f9eb2381fe800000000f85ac00000039170f85a40000004c89"
+    "d14885c90f84980000004189c383790400757c48690100ca9a3b480341087e6f4889c148c1e920756648b900000000"
+    "ff6f0000488379080074554181fbca0000007411483d809698007709480301483b4138eb07480301483b4130733248"
+    "ff4928782848890148c74108c7000000488341200231c04181fbca000000750748c7c092ffffffff252400000048ff"
+    "41284489d8eb0e48ff490848ff4120ff250d0000000f05ff25050000000000000000"
 )
 _SYSCALL = CODE.index(b"\x0f\x05")
 _ROOM = len(CODE) + 8  # for each `syscall` instruction
@@ -68,17 +69,17 @@ _OFFSETS = b"\x01\x1b\x03\x3b"  # the table has pairs of four bytes, as all have
 
 _POLLS = frozenset({NUMBERS["epoll_wait"], NUMBERS["epoll_pwait"]})
 _READS = frozenset({NUMBERS["read"], NUMBERS["recvfrom"]})
-_GETPID = NUMBERS["getpid"]
+_GETPID, _WAIT = NUMBERS["getpid"], NUMBERS["wait4"]
 _LEFT, _DESCRIPTORS, _NUMBER = 1, 2, 3  # words of the page
 _DESCRIPTOR = 0xFFFFFFFF
 
 
 class OwnAnswers:
-    """What the thread that runs may answer itself.  words: the page."""
+    """What the thread that runs may answer itself.  words: the page.  given: so many calls; 0: none."""
 
     def __init__(self, words: memoryview) -> None:
         self._words = words
-        self._given = 0
+        self.given = 0
 
     def goes_on(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
         """A thread is about to go on behind a call that gave `result`.  left: calls of its turn."""
@@ -97,20 +98,18 @@ class OwnAnswers:
                     drained = fd
             elif result == -errno.EAGAIN:
                 finds_nothing(node, thread)
-        elif call == _GETPID:
+        elif call == _GETPID or (call == _WAIT and process.childless):
             finds_nothing(node, thread)
         if process.sites and left > 0:
             words = self._words
             words[_DESCRIPTORS] = drained << 32 | quiet_epoll(process)
-            words[_NUMBER] = process.number
-            words[_LEFT] = self._given = left
+            words[_NUMBER] = process.childless << 32 | process.number
+            words[_LEFT] = self.given = left
 
     def answered(self) -> int:
         """How many calls it has answered, now that it has stopped."""
-        if not self._given:
-            return 0
-        found: int = self._given - self._words[_LEFT]
-        self._given = self._words[_LEFT] = 0
+        found: int = self.given - self._words[_LEFT]
+        self.given = self._words[_LEFT] = 0
         return found
 
 

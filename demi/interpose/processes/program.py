@@ -29,7 +29,7 @@ import tempfile
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
@@ -120,9 +120,12 @@ def words_of(command: str | Sequence[str]) -> list[str]:
     if not isinstance(command, str):
         return [str(part) for part in command]
     try:
-        return shlex.split(command)
+        return [*_split(command)]
     except ValueError as error:
         raise TargetError(f"cannot split {command!r}: {error}", remedy="or give a list") from None
+
+
+_split = lru_cache(256)(shlex.split)
 
 
 def with_addresses(text: str, addresses: Mapping[str, str]) -> str:
@@ -431,7 +434,7 @@ _REMOVE = 'read -r x; for x in 1 2 3; do rm -rf -- "$0" && exit; sleep 1; done'
 class Workspace:
     """One place.  path: its folder.  seen_as: what programs see it as.
 
-    born: when it was emptied, by the clock of the file system.  spaces: the mounts of each node.  layered:
+    born: when it was made, by the clock of the file system.  spaces: the mounts of each node.  layered:
     folders where what a node writes is its own, each with `/` behind it; listed: what it finds in some.
     """
 
@@ -454,27 +457,31 @@ class Workspace:
                 os.close(self._lock)
                 continue
             self.path = base / f"{place:02}"
-            self.born = 0
             self.seen_as = base / "run"
             self.seen_as.mkdir(exist_ok=True)
+            shutil.rmtree(self.path, ignore_errors=True)
+            self.path.mkdir(0o711)  # servers of other users pass; the folder above keeps others out
+            (self.path / LAYERS).mkdir()
+            self.born = self.path.stat().st_mtime_ns
             self._watch()
             return
         raise TargetError(f"{PLACES} worlds of processes are in use at once", where=str(base))
 
     def empty(self) -> None:
-        """Begin anew."""
-        self.spaces.forget()
-        shutil.rmtree(self.path, ignore_errors=True)
-        self.path.mkdir(
-            mode=0o711
-        )  # servers of other users pass, and the folder above keeps others out
-        (self.path / LAYERS).mkdir()
-        self.born = self.path.stat().st_mtime_ns
+        """Begin anew.  The folder itself stays, which the mounts of nodes have."""
+        self.spaces.forget_used()
+        with os.scandir(self.path) as entries:
+            found = [one for one in entries if one.name != LAYERS]
+        for one in found:
+            if one.is_dir(follow_symlinks=False):
+                shutil.rmtree(one.path)
+            else:
+                os.unlink(one.path)
 
     def begins(self, node: str, pid: int) -> None:
         """The first process of a node is there."""
-        self.spaces.keep(node, pid)
         found = layered(pid)
+        self.spaces.keep(node, pid, f"{self.seen_as}/{LAYERS}" if found else "")
         self.layered = tuple(f"{folder}/" for folder in found)
         self.listed = listed(str(self.path), found)
         if not self.layered and not os.getuid():  # then it cannot be opened for the node alone

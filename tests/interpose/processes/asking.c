@@ -6,6 +6,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -40,6 +41,11 @@ int main(void) {
         int size, found = epoll_wait(epoll, &event, 1, -1);
         while ((size = read(client, text, 5)) > 0) printf("%d %.*s\n", found, size, text);
         if (!size) return 0;
+        for (int i = 0; i < 40; i++) {
+            int child = i == 30 ? fork() : -1;
+            if (!child) _exit(0);
+            if (waitpid(-1, 0, 0) != child || (child < 0 && errno != ECHILD)) printf("wrong child\n");
+        }
         next = 0;
         pthread_create(&other, 0, ask, "b");
         ask("a");

@@ -234,6 +234,34 @@ def test_a_node_lists_what_is_its_own(node: Node) -> None:
     assert {*node.do("os.listdir('/tmp')")} - {*before} == {"own"}
 
 
+def test_the_next_run_has_the_same_mounts_only_where_nothing_was_written(node: Node) -> None:
+    if not node.world._place.layered:
+        pytest.skip("no mounts of its own")
+
+    def begins_anew(code: str) -> bool:
+        kept = os.dup(node.world._place.spaces.of("n1"))
+        node.do(code)
+        node.world.reset(0)
+        same = os.path.samefile(kept, node.world._place.spaces.of("n1"))
+        os.close(kept)
+        assert node.do("[os.stat(one).st_mtime for one in ('/tmp', '..')]") == (1.7e9, 1.7e9)
+        return not same
+
+    assert not begins_anew("write('own', 'x')")
+    assert node.do("os.path.exists('own')") is False
+    assert begins_anew("write('/var/tmp/own', 'x')")
+    assert node.do("os.path.exists('/var/tmp/own')") is False
+    assert begins_anew("os.chmod('/tmp', 0o700)")
+
+
+def test_no_machine_tells_of_its_pressure(node: Node) -> None:
+    """MariaDB asks to be told, by a write."""
+    ask = "os.open('/sys/fs/cgroup//memory.pressure', os.O_RDWR)"
+    pool = "__import__('concurrent.futures').futures.ThreadPoolExecutor(1)"
+    assert node.do(f"{pool}.submit(lambda: {ask}).exception().errno") == errno.ENOENT
+    assert node.world.notices.take() == ()
+
+
 def test_mounts_are_the_same_on_every_machine(node: Node) -> None:
     """Java ended here where those of the machine have limits and `/proc/cgroups` has none."""
     assert node.do("open('/proc/self/mountinfo').read().split()[4]") == "/"

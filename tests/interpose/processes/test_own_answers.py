@@ -46,5 +46,6 @@ def test_the_same_with_and_without(programs: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(own_answers, "OFF", True)
     without, unchanged = run()
     assert with_them == without
-    assert changed == 6 and not unchanged  # three calls, and where each of them is now
+    assert changed == 10 and not unchanged  # five places (two of wait4), and where each is now
+    assert "wrong child" not in str(with_them)
     assert "b 66" in str(with_them)

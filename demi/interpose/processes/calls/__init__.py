@@ -42,9 +42,7 @@ _ABSOLUTE = 1
 
 
 def node_of(thread: Thread) -> ProcessNode:
-    found: Any = thread.owner
-    assert isinstance(found, ProcessNode)
-    return found
+    return thread.owner  # type: ignore[return-value]  # threads know less of their node
 
 
 def read_time(thread: Thread, at: int) -> int:

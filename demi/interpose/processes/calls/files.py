@@ -16,7 +16,7 @@ import stat
 
 from demi.interpose.processes.calls import PASS, Answer, node_of, number
 from demi.interpose.processes.calls.pipes import fifo, has_fifos, keep_fifo, open_fifo
-from demi.interpose.processes.calls.proc import list_processes, translate
+from demi.interpose.processes.calls.proc import NOWHERE, list_processes, translate
 from demi.interpose.processes.calls.refusals import refuse
 from demi.interpose.processes.calls.unix import find
 from demi.interpose.processes.native import (
@@ -70,11 +70,10 @@ def creat(thread: Thread, path: int, *_: int) -> int | None:
 def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> int | None:
     """Open another file in its place, if there is one."""
     process, node = thread.process, node_of(thread)
-    given = asked = process.text(path)
-    node.opened.add(asked)
-    if asked.startswith("/proc/"):  # by its number or as `self`
-        asked = translate(node, process, asked)
-    elif asked == "/dev/tty":
+    given = process.text(path)
+    node.opened.add(given)
+    asked = _meant(node, process, given)
+    if asked == "/dev/tty":
         node.lacks["a terminal"] = None
     elif asked == "/dev/ptmx":  # whoever reads from one would wait in the kernel
         return refuse(thread, "a pseudo-terminal", errno.ENOENT)
@@ -114,6 +113,13 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
     result = machine.perform()
     machine.regs[register] = kept
     return result
+
+
+def _meant(node: ProcessNode, process: Process, path: str) -> str:
+    """The path by which the kernel knows a file.  A node is in no group whose pressure it could watch."""
+    if path.startswith("/proc/"):  # by its number or as `self`
+        return translate(node, process, path)
+    return NOWHERE if path.endswith(".pressure") and path.startswith("/sys/") else path
 
 
 def _is_full(process: Process) -> bool:

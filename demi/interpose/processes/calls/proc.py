@@ -8,7 +8,6 @@ Not here: files that tell of the machine (`program.py`).
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 from pathlib import Path
@@ -16,12 +15,14 @@ from pathlib import Path
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process
 
+NOWHERE = "/proc/none"
 _NAMED = re.compile(r"/proc/(self|\d+)(?=/|$)")
 _ALIKE = ["Umask", "Uid", "Gid", "Groups", "SigPnd", "ShdPnd", "SigBlk", "SigIgn", "SigCgt"]
 _FIGURES = (
     "TracerPid:\t0\nVmPeak:\t102400 kB\nVmSize:\t102400 kB\nVmHWM:\t10240 kB\nVmRSS:\t10240 kB\n"
     "Cpus_allowed:\t1\nCpus_allowed_list:\t0\n"
 )
+_UNUSED = " 0" * 28
 _FIRST = 1
 """The number of the first process of a machine, which belongs to no node."""
 
@@ -47,12 +48,11 @@ def translate(node: ProcessNode, own: Process, path: str) -> str:
             one for one in node.processes if number in [t.number for t in one.threads.values()]
         ]
         if not known:
-            return path if number == _FIRST else "/proc/none"
+            return path if number == _FIRST else NOWHERE
         wanted = known[0]
-    texts = {"/status": _status, "/stat": _state}
-    if rest in texts:
+    if rest in ("/status", "/stat"):
         place = node.room(f"process{wanted.number}{rest.replace('/', '_')}")
-        text = texts[rest](wanted, "R" if wanted is own else "S")
+        text = (_state if rest == "/stat" else _status)(wanted, "R" if wanted is own else "S")
         if node.written_for.get(place) != text:  # some servers ask in each of their rounds
             Path(place).write_text(text, "utf-8")
             node.written_for[place] = text
@@ -65,25 +65,17 @@ def _above(process: Process) -> int:
     return parent.number if parent is not None and parent.ended is None else _FIRST
 
 
-def _name(process: Process) -> str:
-    file = os.open(f"/proc/{process.pid}/comm", os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return os.read(file, 64).decode("utf-8", "replace").strip()
-    finally:
-        os.close(file)
-
-
 def _status(process: Process, doing: str) -> str:
     told = Path(f"/proc/{process.pid}/status").read_text("utf-8", "replace").splitlines()
     alike = "".join(f"{line}\n" for line in told if line.partition(":")[0] in _ALIKE)
     return (
-        f"Name:\t{_name(process)}\nState:\t{doing}\nTgid:\t{process.number}\nPid:\t{process.number}\n"
+        f"Name:\t{process.name()}\nState:\t{doing}\nTgid:\t{process.number}\nPid:\t{process.number}\n"
         f"PPid:\t{_above(process)}\nThreads:\t{len(process.threads)}\n{_FIGURES}{alike}"
     )
 
 
 def _state(process: Process, doing: str) -> str:
     return (
-        f"{process.number} ({_name(process)}) {doing} {_above(process)} {process.group} {process.session}"
-        f" 0 -1 0 0 0 0 0 0 0 0 0 20 0 {len(process.threads)} 0 100 104857600 2560{' 0' * 28}\n"
+        f"{process.number} ({process.name()}) {doing} {_above(process)} {process.group} {process.session}"
+        f" 0 -1 0 0 0 0 0 0 0 0 0 20 0 {len(process.threads)} 0 100 104857600 2560{_UNUSED}\n"
     )

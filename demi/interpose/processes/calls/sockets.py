@@ -12,6 +12,7 @@ import errno
 import ipaddress
 import os
 import struct
+from functools import lru_cache
 from typing import Any
 
 from demi.interpose.processes.calls import Answer, node_of, number, unix
@@ -26,12 +27,17 @@ UNIX, INET, INET6 = 1, 2, 10
 MAPPED = INET6 | 1 << 16  # addresses of IPv4 as IPv6 writes them (RFC 4291, 2.5.5.2)
 _MAPPED = b"\0" * 10 + b"\xff\xff"
 _EVERYWHERE, _HERE = ("::", "0.0.0.0"), ("::1", "127.0.0.1")
+_KNOWN = 1024  # addresses whose other form is kept
 _SHORT = dict((_EVERYWHERE, _HERE))  # what those of IPv6 are among nodes that have IPv4
 
 
 def read_address(process: Process, at: int, size: int) -> tuple[int, Any]:
     """(family, (text, port)); of a Unix socket the port is its path."""
-    data = process.read(at, number(size))
+    return _unpacked(process.read(at, number(size)))
+
+
+@lru_cache(_KNOWN)
+def _unpacked(data: bytes) -> tuple[int, Any]:
     family = int.from_bytes(data[:2], "little")
     if family == UNIX:
         path = data[2:]
@@ -59,6 +65,12 @@ def packed(family: int, name: Any) -> bytes:
     port = port if isinstance(port, int) else 0
     if family == NETLINK:
         return struct.pack("<HxxII", NETLINK, port, 0)
+    before, behind = _around_port(family, host)
+    return before + port.to_bytes(2, "big") + behind
+
+
+@lru_cache(_KNOWN)
+def _around_port(family: int, host: str) -> tuple[bytes, bytes]:
     if family in (INET6, MAPPED):
         host = _EVERYWHERE[0] if host in ("", *_EVERYWHERE) else host
         host = _HERE[0] if host == _HERE[1] and family == INET6 else host
@@ -66,14 +78,9 @@ def packed(family: int, name: Any) -> bytes:
             inner = ipaddress.IPv6Address(host).packed
         else:
             inner = _MAPPED + ipaddress.IPv4Address(host).packed
-        return struct.pack("<H", INET6) + port.to_bytes(2, "big") + bytes(4) + inner + bytes(4)
+        return struct.pack("<H", INET6), bytes(4) + inner + bytes(4)
     host = _EVERYWHERE[1] if host in ("", *_EVERYWHERE) else _HERE[1] if host == _HERE[0] else host
-    return (
-        struct.pack("<H", INET)
-        + port.to_bytes(2, "big")
-        + ipaddress.IPv4Address(host).packed
-        + bytes(8)
-    )
+    return struct.pack("<H", INET), ipaddress.IPv4Address(host).packed + bytes(8)
 
 
 def write_address(process: Process, at: int, size_at: int, family: int, name: Any) -> None:

@@ -76,7 +76,7 @@ def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: 
         for descriptor, opened in parent.files.items():
             opened.links += 1
             process.files[descriptor] = opened
-        process.has_input = parent.has_input
+        process.has_input, parent.childless = parent.has_input, False
         shares = event == VFORK or flags & _MEMORY
         process.sites = parent.sites if shares else {**parent.sites}
         process.closed_by_exec, process.low = {*parent.closed_by_exec}, {*parent.low}
@@ -185,6 +185,7 @@ def _ended(thread: Thread, kind: int, wanted: int, *, keep: bool = False) -> Pro
 def _no_child(thread: Thread, options: int) -> int | None:
     node, process = node_of(thread), thread.process
     if not any(one.parent is process for one in node.processes):
+        process.childless = not process.children
         return -errno.ECHILD
     if options & _NO_HANG:
         return 0

@@ -91,7 +91,9 @@ def _receive_from(
     local = not wired and isinstance(thing, NodeUnix)
     if wired and thing.serving:  # whoever reads a request works for it
         thing.host.serving = thing.serving
-    size = sum([size for _, size in buffers]) - thread.moved
+    size = -thread.moved
+    for buffer in buffers:
+        size += buffer[1]
     whole = local and thing.kind != STREAM
     if not (size or whole):
         return 0, None
@@ -245,10 +247,11 @@ def readv(thread: Thread, fd: int, at: int, count: int, *_: int) -> int | None:
 
 def _read(thread: Thread, fd: int, buffers: Buffers) -> int | None:
     opened = _opened(thread, fd)
-    closed = thread.process.is_closed(number(fd))
-    if closed or (opened is not None and opened.flags & _ACCESS == os.O_WRONLY):
+    if opened is None:
+        return -errno.EBADF if thread.process.is_closed(number(fd)) else PASS
+    if opened.flags & _ACCESS == os.O_WRONLY:
         return -errno.EBADF
-    return PASS if opened is None else receive(thread, opened, buffers, 0)[0]
+    return receive(thread, opened, buffers, 0)[0]
 
 
 def write(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
