@@ -16,8 +16,11 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from demi.authoring.events import cut
 from demi.authoring.events import input as put
+from demi.authoring.inputs import Draw
 from demi.authoring.programs import processes
+from demi.events import External, Wait
 from demi.history import Register
 from demi.history.invariants import Linearizable
 from demi.interpose.processes import Server
@@ -120,13 +123,21 @@ keys = processes(
             "Linearizability",
         )
     ],
-    items=(4, 9),
+    prefix=[Wait(seconds=2)],  # they elect a leader
+    items=(8, 16),
     spacing=(0, 0),
     steps=1200,
 )
 for fault in ("cut", "pause", "crash"):
     keys.fault(fault, *SERVERS, weight=0.4)
 keys.check(Linearizable(Register()))
+
+
+@keys.external
+def cut_off(draw: Draw) -> list[External]:
+    """A server reaches its clients alone, for the rest of the run."""
+    one = draw.choice(SERVERS[:2])
+    return [cut(one, other) for other in SERVERS if other != one]
 
 
 @keys.input("c1", "c2", value=range(1, 100))

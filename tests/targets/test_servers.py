@@ -17,7 +17,7 @@ FOUND = [
     ("nats", ["nats-server"], ["--seed", "13"], "nothing_lost"),
     ("zookeeper", ["java", "/usr/share/java/zookeeper.jar"], ["--seed", "4"], "nothing_lost"),
     ("maelstrom", ["python3"], ["--seed", "1", "--bug", "old_read"], "Linearizability"),
-    ("etcd_kv", ["etcd", "etcdctl"], ["--seed", "86", "--bug", "stale_read"], "Linearizability"),
+    ("etcd_kv", ["etcd", "etcdctl"], ["--seed", "6", "--bug", "stale_read"], "Linearizability"),
     ("etcd", ["etcd", "etcdctl"], ["--seed", "14"], "one_holder"),
     ("postgres", [], ["--seed", "1"], "Transactions/lost-update"),
     ("postgres", [], ["--seed", "1", "--bug", "write_skew"], "Transactions/G2"),
