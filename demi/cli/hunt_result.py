@@ -46,6 +46,7 @@ REFUSED_SHOWN = 3  # kinds of errors that runs ended in; the first to be mended 
 
 UNTESTED = "nothing tested"  # the verdict where no run could have shown anything
 FREE = "free"  # timers that may overtake messages as they like
+ONE_CLOCK = "processes", "black box"  # whose timers cannot be free
 MAY_DIFFER = "a run may not repeat, so what is found is a rate, not a proof"
 
 
@@ -142,7 +143,7 @@ def conclude(
             commands = [command(*again, *same, "-n", 10 * job.settings.runs)]
         else:
             commands = [command(*again, *same, "-n", 10 * job.settings.runs, "--seed", after_last)]
-            if can.timers != FREE and _may_choose(job, "timers"):
+            if can.timers != FREE and can.how not in ONE_CLOCK and _may_choose(job, "timers"):
                 free = ["--set", f"timers={FREE}", "-n", job.settings.runs]
                 commands.insert(0, command(*again, *same, *free))
             other = "pct" if job.plan.strategy != "pct" else "random"
