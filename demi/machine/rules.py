@@ -27,7 +27,8 @@ class Rules:
     numbers.
     drawn: a process draws from the chance of its node from its start on, and not only when others notice it.
     few_protocols: messages of MySQL, MongoDB and AMQP have no names.
-    drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time.
+    drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time;
+    and each timeout of one that polls is an event, however long it has been silent.
     """
 
     machine: int = 2

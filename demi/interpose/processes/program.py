@@ -168,7 +168,7 @@ def command_of(
         found = shutil.which(program, path=f"{here}:{os.environ.get('PATH', '')}:{_PATH}")
     if found is None:
         how = INSTALLS.get(program, "install it, or name it by its path")
-        raise TargetError(f"no program {program!r}", remedy=how)
+        raise TargetError(f"no program {program!r} is installed", remedy=how)
     told = {name: with_addresses(value, addresses) for name, value in environment.items()}
     return Command(
         (found, *[_filled(word, addresses) for word in words[1:]]),

@@ -12,7 +12,7 @@ static long open_queue(void) { return syscall(SYS_mq_open, "/queue", O_CREAT | O
 
 int main(int argc, char **argv) {
     const char *what = argv[1];
-    if (!strcmp(what, "refuse")) return open_queue() < 0;
+    if (!strcmp(what, "refuse")) return write(1, "a queue\n", 8), open_queue() < 0;
     if (!strcmp(what, "absent") && syscall(SYS_io_uring_setup, 8, 0) < 0) return puts("no ring"), 1;
     if (!strcmp(what, "terminal") && open("/dev/tty", O_RDWR) < 0) return 1;
     if (!strcmp(what, "asks") && tcgetattr(0, &(struct termios){0})) return perror("settings"), 1;

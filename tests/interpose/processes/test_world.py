@@ -276,8 +276,16 @@ def test_nothing_is_left_when_demi_is_killed(programs: Path) -> None:
 @pytest.mark.parametrize(
     ("does", "said", "where"),
     [
-        ("refuse", "makes the system call mq_open, which is not supported", r"\bmain \(bad\) <"),
-        ("absent", "ended at its start: exit 1", r"no ring \(it asked for io_uring_setup"),
+        (
+            "refuse",
+            "makes the system call mq_open, which is not supported",
+            r"\bmain \(bad\) <.*; said last: a queue$",
+        ),
+        (
+            "absent",
+            "ended at its start: exit 1, without io_uring_setup",
+            r"no ring \(it asked for io_uring_setup",
+        ),
         ("terminal", "ended at its start: exit 1", r"no output \(it asked for a terminal"),
         ("asks", "ended at its start: exit 1", r"^bad: settings: Inappropriate ioctl for device$"),
         ("forks", "programs of n1 are more than 8 processes", "^$"),
@@ -311,6 +319,34 @@ def test_a_program_that_cannot_be_served_is_named_with_its_place(
 
 
 READS = "n2 reads /proc/interrupts, which says how this machine is: runs may differ"
+
+
+POLLS = """
+import select, sys, time
+began = time.monotonic()
+while time.monotonic() - began < float(sys.argv[2]):
+    select.select([], [], [], float(sys.argv[1]))
+print("now", round(time.monotonic() - began, 1), flush=True)
+while True:
+    select.select([], [], [], float(sys.argv[1]))
+"""
+
+
+def test_a_server_that_polls_comes_to_rest_in_few_events_and_overtakes_nobody() -> None:
+    def polling(every: float, says: float) -> Server:
+        return Server([sys.executable, "-S", "-c", POLLS, f"{every}", f"{says}"])
+
+    world = ProcessWorld({"n1": polling(0.5, 100.2), "n2": polling(99.9, 1)})
+    try:
+        world.reset(0)
+        steps = []
+        while world.enabled():
+            steps.append(world.take(world.enabled()[0]))
+        assert [line for step in steps for line in step.log] == ["now 99.9", "now 100.5"]
+        assert world.now > 400
+        assert len(steps) < 70  # of 800 timeouts
+    finally:
+        world.close()
 
 
 def outside(programs: Path) -> ProcessWorld:
