@@ -29,6 +29,8 @@ class Rules:
     few_protocols: messages of MySQL, MongoDB and AMQP have no names.
     drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time;
     and each timeout of one that polls is an event, however long it has been silent.
+    drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time.
+    zombies: a child can be waited for, though its parent ignores SIGCHLD.
     """
 
     machine: int = 2
@@ -39,6 +41,7 @@ class Rules:
     endless: bool = False
     few_protocols: bool = False
     drowsy: bool = False
+    zombies: bool = False
 
 
 NEWEST = Rules()
@@ -52,6 +55,7 @@ _RULES = {
         drawn=True,
         few_protocols=True,
         drowsy=True,
+        zombies=True,
     ),
     NEWEST.machine: NEWEST,
 }

@@ -12,7 +12,7 @@ Not here: calls that send signals and wait for them (`calls/signals.py`).
 from __future__ import annotations
 
 import ctypes
-import os
+import errno
 import signal
 import struct
 
@@ -28,13 +28,12 @@ from demi.interpose.processes.native import (
     libc,
 )
 from demi.interpose.processes.node import ProcessNode, Thing
-from demi.interpose.processes.process import Masks, Process, Thread
+from demi.interpose.processes.process import CARRIED, INFO, QUEUED, Masks, Process, Thread
 from demi.machine.tcp import IN
 
 INTERRUPTED = 1 << 41
 """As the result of a call: a signal ends it."""
 BY_KERNEL = 0, 128, 0  # a sender: number, code, user
-_BY_THREAD = -6  # the code of `tgkill`, by which all are sent here
 _HARMLESS = {
     signal.SIGCHLD, signal.SIGURG, signal.SIGWINCH, signal.SIGCONT,
     signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
@@ -46,11 +45,11 @@ _MADE_AGAIN = """
 """
 _AGAIN = _MADE_AGAIN.split()
 """Made again after a handler with `SA_RESTART`; a futex only without a timeout."""
+_NEVER_AGAIN = "epoll_pwait", "epoll_pwait2"  # not even where no handler runs
 _SLEEPS = {"nanosleep": RSI, "clock_nanosleep": R10}
 """Where they are told to put what is left of the time."""
 _ERESTARTSYS, _ERESTARTNOHAND = -512, -514
 _EXITED, _KILLED = 1, 2
-INFO = 128  # bytes of a `siginfo`
 
 
 def bit(number: int) -> int:
@@ -83,11 +82,8 @@ def send(
     sender: the number of that process, how it was sent (`si_code`), its user.
     """
     taker = _taker(process, number, only)
-    process.senders[number] = sender
-    if taker is not None or only is not None:
-        process.signal((taker or only).machine.tid, number)  # type: ignore[union-attr]
-    else:
-        os.kill(process.pid, number)
+    thread = taker or only
+    process.signal(number, sender, 0 if thread is None else thread.machine.tid)
     return arrived(node, process, number, taker)
 
 
@@ -126,23 +122,15 @@ def arrived(node: ProcessNode, process: Process, number: int, taker: Thread | No
     return False
 
 
-def child_ended(node: ProcessNode, parent: Process) -> None:
-    """The kernel has told a process that a child of it is over."""
+def child_ended(node: ProcessNode, parent: Process, child: Process) -> None:
+    """The kernel has told a process that a child of it is over, which it may wait for before it hears."""
+    parent.mourned[child.pid] = child.number, child.ended or 0
     arrived(node, parent, signal.SIGCHLD, _taker(parent, signal.SIGCHLD))
 
 
 def interrupts(thread: Thread) -> bool:
-    """Is there a signal for a thread that is about to wait?"""
-    if thread.signaled:
-        return True
-    if not thread.mask_at:
-        return False
-    masks = thread.masks()
-    there = masks.pending & ~thread.process.signals_at(thread.mask_at)
-    return any(
-        there & bit(one) and (masks.caught & bit(one) or is_fatal(masks, one))
-        for one in range(1, 65)
-    )
+    """Is there a signal for a thread that is about to wait?  One that it ignores counts, and is then gone."""
+    return thread.signaled or (thread.mask_at != 0 and is_there(thread))
 
 
 def is_there(thread: Thread) -> bool:
@@ -172,38 +160,33 @@ def end_call(node: ProcessNode, thread: Thread) -> int:
     elif not machine.is_made:
         regs[NR] = SKIPPED
         machine.perform()
-    regs[NR], regs[RAX] = call, (_ERESTARTSYS if again else _ERESTARTNOHAND) & SKIPPED
+    result = _ERESTARTSYS if again else -errno.EINTR if name in _NEVER_AGAIN else _ERESTARTNOHAND
+    regs[NR], regs[RAX] = call, result & SKIPPED
     return machine.go_on(changed=True)
 
 
-def rename_sender(node: ProcessNode, thread: Thread) -> None:
+def rename_sender(thread: Thread) -> None:
     """A handler is told of its sender, or of the child that ended, by the number that programs know."""
     info = ctypes.create_string_buffer(INFO)
     place = ctypes.addressof(info)
     libc().ptrace(GETSIGINFO, thread.machine.tid, None, place)
-    renamed = as_known(node, thread.process, info.raw)
+    renamed = as_known(thread.process, info.raw)
     if renamed != info.raw:
         info.raw = renamed
         libc().ptrace(SETSIGINFO, thread.machine.tid, None, place)
 
 
-_SENDER = struct.Struct("<iiixxxxii")  # signal, error, code, process, user
-
-
-def as_known(node: ProcessNode, process: Process, info: bytes) -> bytes:
-    """A `siginfo` of the kernel as programs of a node would see it."""
-    number, error, code, pid, _ = _SENDER.unpack_from(info)
-    if number == signal.SIGCHLD and code > 0:
-        child = next((one for one in process.children if one.pid == pid), None)
-        if child is None or child.ended is None:
-            return info
-        how, value = how_ended(child.ended)
-        head = _SENDER.pack(number, error, how, child.number, 0) + struct.pack("<i", value)
-        return head.ljust(INFO, b"\0")
-    if pid != os.getpid() or code not in (0, _BY_THREAD):
+def as_known(process: Process, info: bytes) -> bytes:
+    """A `siginfo` that a process takes from the kernel, as programs of a node would see it."""
+    number, error, code, pid, user, value = CARRIED.unpack_from(info)
+    if code == QUEUED:  # see `Process.signal`
+        return CARRIED.pack(number, error, value, pid, user, 0).ljust(INFO, b"\0")
+    if number != signal.SIGCHLD or pid not in process.mourned:
         return info
-    sender, code, user = process.senders.get(number, BY_KERNEL)
-    return _SENDER.pack(number, error, code, sender, user) + info[_SENDER.size :]
+    child, status = process.mourned[pid]
+    process.mourned.clear()  # of those that ended since, the kernel tells nothing
+    how, value = how_ended(status)
+    return CARRIED.pack(number, error, how, child, 0, value).ljust(INFO, b"\0")
 
 
 def how_ended(status: int) -> tuple[int, int]:

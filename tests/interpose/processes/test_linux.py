@@ -12,7 +12,7 @@ import pytest
 from demi.errors import TargetError
 from demi.interpose.processes import ProcessWorld, Server
 
-STEPS = 2000
+STEPS = 100_000
 
 
 def by_hand(command: list[str], folder: Path) -> list[str]:
@@ -67,6 +67,10 @@ def held(command: list[str], folder: Path) -> list[str]:
         "calls many",
         "calls sleepers",
         "calls children",
+        "drawn signals 0 80",
+        "drawn locks 0 20",
+        pytest.param("drawn signals 80 3000", marks=pytest.mark.slow),
+        pytest.param("drawn locks 20 1000", marks=pytest.mark.slow),
     ],
 )
 def test_a_program_prints_what_it_prints_on_linux(

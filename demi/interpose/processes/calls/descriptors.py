@@ -18,7 +18,7 @@ from demi.interpose.processes.calls import (
     read_time,
     write_time,
 )
-from demi.interpose.processes.calls.locks import WAITING, lock_part
+from demi.interpose.processes.calls.locks import ASKING, WAITING, lock_part, who_has
 from demi.interpose.processes.calls.proc import translate
 from demi.interpose.processes.calls.sockets import Socket
 from demi.interpose.processes.native import (
@@ -144,6 +144,8 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
     if process.is_closed(fd):
         return -errno.EBADF
     if opened is None:
+        if command in ASKING:
+            return who_has(thread, fd, command, argument)
         return lock_part(thread, fd, command, argument) if command in WAITING else PASS
     if command == _GETFD:
         return int(fd in process.closed_by_exec)

@@ -1,4 +1,4 @@
-"""Locks of files that a call waits for (`flock`, `fcntl`).
+"""Locks of files that a call waits for or asks about (`flock`, `fcntl`).
 
 The kernel has the locks, so it is asked without waiting, again and again when the node is at
 rest; only then can nobody of the node give one back.
@@ -17,6 +17,9 @@ from demi.interpose.processes.process import Thread
 _NO_WAIT = 4  # for `flock`
 WAITING = {7: 6, 38: 37}
 """Commands of `fcntl` that wait for a lock -> those that do not."""
+ASKING = 5, 36
+"""Commands of `fcntl` that ask who has a lock."""
+_OWNER_AT = 24  # in a `struct flock`
 
 
 def flock(thread: Thread, fd: int, operation: int, *_: int) -> int | None:
@@ -26,6 +29,17 @@ def flock(thread: Thread, fd: int, operation: int, *_: int) -> int | None:
 def lock_part(thread: Thread, fd: int, command: int, at: int) -> int | None:
     """`fcntl` for a part of a file."""
     return _lock(thread, "fcntl", fd, WAITING[command], at)
+
+
+def who_has(thread: Thread, fd: int, command: int, at: int) -> int:
+    """`fcntl` names the process that has a part of a file, by the number that programs know."""
+    result = thread.machine.make("fcntl", fd, command, at)
+    if not result:
+        owner = thread.process.word(at + _OWNER_AT)
+        for process in node_of(thread).processes:
+            if process.pid == owner:
+                thread.process.put(at + _OWNER_AT, process.number)
+    return result
 
 
 def _lock(thread: Thread, name: str, *arguments: int) -> int | None:

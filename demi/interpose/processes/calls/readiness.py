@@ -16,7 +16,7 @@ from demi.interpose.processes.calls import Answer, node_of, number, read_time
 from demi.interpose.processes.calls.refusals import refuse
 from demi.interpose.processes.node import ProcessNode, Thing
 from demi.interpose.processes.process import Open, Process, Thread
-from demi.interpose.processes.signals import BY_KERNEL, send
+from demi.interpose.processes.signals import BY_KERNEL, interrupts, send
 from demi.interpose.processes.stops import end
 from demi.interpose.threads.things import NVAL
 from demi.machine.tcp import IN, OUT
@@ -120,6 +120,11 @@ def _timeout(thread: Thread, duration: int | None, name: str) -> int | None:
     return None
 
 
+def _is_over(thread: Thread, duration: int | None) -> bool:
+    """Is the time of `poll` or `select` up?  A signal that its mask lets in comes before a timeout of 0."""
+    return thread.expired or (duration == 0 and not (thread.mask_at and interrupts(thread)))
+
+
 def epoll_create(thread: Thread, flags: int, *_: int) -> int:
     opened = Open(Epoll(node_of(thread)))
     return thread.process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
@@ -209,7 +214,7 @@ def _poll(thread: Thread, at: int, count: int, duration: int | None) -> int | No
         bits = 0 if fd < 0 else ready_for(thread, fd) & (events | ALWAYS | NVAL)
         ready += bits != 0
         answers.append(_POLL.pack(fd, events, bits))
-    if ready or duration == 0 or thread.expired:
+    if ready or _is_over(thread, duration):
         thread.process.write(at, b"".join(answers))
         return ready
     thread.wait_for(things(thread, [fd for fd, _, _ in asked]))
@@ -262,7 +267,7 @@ def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | N
             if asked[which] >> fd & 1 and bits & wanted:
                 found[which] |= 1 << fd
                 ready += 1
-    if ready or duration == 0 or thread.expired:
+    if ready or _is_over(thread, duration):
         for at, one in zip(sets, found, strict=True):
             if at:
                 process.write(at, one.to_bytes(size, "little"))

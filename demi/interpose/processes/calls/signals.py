@@ -15,9 +15,8 @@ import struct
 
 from demi.interpose.processes.calls import Answer, node_of, number, read_time
 from demi.interpose.processes.native import BELOW_STACK, RSP
-from demi.interpose.processes.process import NON_BLOCKING, Open, Process, Thread
+from demi.interpose.processes.process import INFO, NON_BLOCKING, Open, Process, Thread
 from demi.interpose.processes.signals import (
-    INFO,
     Signals,
     as_known,
     bit,
@@ -99,7 +98,7 @@ def _take(thread: Thread, wanted: int) -> bytes:
     process.write(at, struct.pack("<QQQ", wanted, 0, 0))
     if thread.machine.make("rt_sigtimedwait", at, at + 32, at + 8, 8) <= 0:
         return b""
-    return as_known(node_of(thread), process, process.read(at + 32, INFO))
+    return as_known(process, process.read(at + 32, INFO))
 
 
 def rt_sigtimedwait(

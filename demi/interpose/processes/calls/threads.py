@@ -17,8 +17,8 @@ import struct
 from demi.interpose.processes.calls import PASS, Answer, node_of, number, read_time
 from demi.interpose.processes.calls.handles import give_handle, process_behind
 from demi.interpose.processes.native import RAX, RDI, VFORK, WALL, signed
-from demi.interpose.processes.process import Process, Thread
-from demi.interpose.processes.signals import INFO, how_ended
+from demi.interpose.processes.process import INFO, Process, Thread
+from demi.interpose.processes.signals import how_ended
 from demi.interpose.processes.stops import (
     FutexKey,
     end,

@@ -229,7 +229,7 @@ def _send_to(
         return _waits(thread, opened, "write")
     told = not local or thing.kind == STREAM
     if done == -errno.EPIPE and told and not (flags & _NO_SIGNAL or thread.moved):
-        process.signal(thread.machine.tid, signal.SIGPIPE)
+        process.signal(signal.SIGPIPE, (process.number, 0, 0), thread.machine.tid)
     return thread.moved or done
 
 
