@@ -32,9 +32,13 @@ _ABSENT = {
     },
     _UDP: {1: "UDP_CORK", 100: "UDP_ENCAP", 103: "UDP_SEGMENT", 104: "UDP_GRO"},
 }  # fmt: skip
+ABSENT = {
+    (level, option): name for level, names in _ABSENT.items() for option, name in names.items()
+}
+"""Their names, by level and option."""
 
 
 def absent(level: int, option: int, value: bytes | int | None) -> str:
     """The name of an option that a program switches on and the machine does not have; else empty."""
-    name = _ABSENT.get(level, {}).get(option, "")
+    name = ABSENT.get((level, option), "")
     return name if name and (any(value) if isinstance(value, bytes) else value) else ""

@@ -15,7 +15,7 @@ from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.messaging import Maelstrom, Mqtt, Nats
 from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
-from demi.interpose.framing.recognize import KNOWN, Framed, decoders, shown
+from demi.interpose.framing.recognize import KNOWN, Framed, shown, streams
 
 Said = list[tuple[str, object]]
 
@@ -212,7 +212,7 @@ def test_both_directions_are_recognized_named_and_readable(name: str) -> None:
     protocol, (asked, answered, asks, answers) = TALKS[name]
     server_first = protocol.begins(answered, True)
     assert server_first or protocol.begins(asked, False)
-    client, server = decoders(None)
+    client, server = streams(None)
     if server_first:  # it says who it is
         hello = protocol.pair()[1].feed(answered)[0].data
         assert cut(server, hello) == answers[:1]
@@ -251,7 +251,7 @@ def test_no_two_protocols_begin_alike() -> None:
 
 
 def test_a_class_in_place_of_its_framing_is_as_good() -> None:
-    assert cut(decoders(Resp)[1], b"+OK\r\n") == [("ok", "OK")]
+    assert cut(streams(Resp)[1], b"+OK\r\n") == [("ok", "OK")]
 
 
 def test_a_long_value_is_cut_and_still_differs_from_others() -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from demi.interpose.framing import Decoder
-from demi.interpose.framing.recognize import decoders, shown
+from demi.interpose.framing.recognize import shown, streams
 
 SECONDS = 20  # a client that waits longer for an answer has not understood it
 
@@ -32,7 +32,7 @@ class Heard:
         self.thread.start()
 
     def _serve(self) -> None:
-        client, server = decoders(None)
+        client, server = streams(None)
         with self._listener, self._listener.accept()[0] as connection:
             connection.settimeout(SECONDS)
 
@@ -70,7 +70,7 @@ class Between:
         self.thread.start()
 
     def _serve(self) -> None:
-        asks, answers = decoders(None)
+        asks, answers = streams(None)
         with self._listener, self._listener.accept()[0] as client:
             server = socket.create_connection(("127.0.0.1", self._to))
             back = Thread(target=self._pass, args=(server, client, answers, self.answered))

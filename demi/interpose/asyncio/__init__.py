@@ -252,7 +252,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         if not self.timers.armed:
             return events
         middle = bisect_left(events, _FIRST_TIMER)
-        since = self.net.waiting_since(self.paused) if self.net.now is not None else None
+        since = self.net.waiting_since(self.paused)
         timers = self.timers.enabled(self.clocks, middle > 0, since)
         return events[:middle] + timers + events[middle:] if timers else events
 
@@ -280,24 +280,26 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         """`step` for an event known to be enabled."""
         step = self._begin(event)
         kind, node, _, _ = event
-        if kind != TIMER and self.timers.calm:
-            self.timers.calm.clear()
-        if kind == DELIVER:
-            lane, packet = self.net.take(event)
-            self._last = (event, packet)
-            clock = self.clocks[node]
-            if self.net.sent_at and (sent_at := self.net.sent_at.pop(event, 0.0)) > clock.now:
-                clock.now = sent_at  # it is never behind its causes
-            clock.now += DELIVERY_SECONDS
-            step.received = self.run(node, self.wires.arrive, lane, packet) is not False
-        elif kind == TIMER:
-            self._fire(event)
-        else:
-            self._outside.take(event)
-        self._finish(node)
         if kind == TIMER:
+            self._fire(event)
+            self._finish(node)
             idle = not (step.sent or step.log or step.cancelled)
             self.timers.fired(event, idle and all(one[1:3] == event[1:3] for one in step.armed))
+        else:
+            if self.timers.calm:
+                self.timers.calm.clear()
+            if kind == DELIVER:
+                net, clock = self.net, self.clocks[node]
+                lane, packet = net.take(event)
+                self._last = (event, packet)
+                if net.sent_at and (sent_at := net.sent_at.pop(event, 0.0)) > clock.now:
+                    clock.now = sent_at  # it is never behind its causes
+                clock.now += DELIVERY_SECONDS
+                if self.run(node, self.wires.arrive, lane, packet) is False:
+                    step.received = False
+            else:
+                self._outside.take(event)
+            self._finish(node)
         if self._passed:
             self._view.touched, self._passed = tuple(sorted({node, *self._passed})), set()
         if self._outside.watching:
@@ -356,19 +358,20 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             if host.log:
                 step.log = [*step.log, *host.log]
                 host.log = []
-        if len(step.sent) > 1:  # the program's sets may have decided the order among channels
+        if step.sent:  # the program's sets may have decided the order among channels
             step.sent.sort()
-        if len(step.armed) > 1:
-            step.armed = sorted(step.armed)
-        if len(step.cancelled) > 1:
-            step.cancelled = sorted(step.cancelled)
+        if step.armed:
+            step.armed.sort()
+        if step.cancelled:
+            step.cancelled.sort()
         if host is not None and host.turns is not None and host.between_turns:
             self._view.touched = ()  # invariants see a node at rest, or else no older than its messages
             if host.state is not None and host.turns.told(step):
                 self._view.forget(node)
             return
-        self._view.touched = (node,)
-        self._view._cache[node] = UNREAD
+        view = self._view
+        view.touched = (node,)
+        view._cache[node] = UNREAD
 
     def _touch(self, node: int) -> None:
         """A step of another host changed this one."""

@@ -90,4 +90,4 @@ class FaultyHosts(ServiceLifecycle):
         assert host is not None
         until = host.clock.now + seconds
         self.timers.last_until(until, seconds)
-        self.timers.arm_named(host, "delay", until, function, (), host.context)
+        self.timers.arm(host, "delay", until, function, (), host.context)

@@ -15,6 +15,8 @@ import json
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
+from msgspec.structs import replace
+
 from demi.calls import ARRIVED, RESPONSE, SENT, CallTree
 from demi.errors import DemiError
 from demi.events import Event
@@ -88,7 +90,7 @@ class Modeled:
         for event in others:
             if event in self._net.flight:
                 self._net.drop(event)
-        request = packet._replace(label=packet.label.partition(" ")[2])
+        request = replace(packet, label=packet.label.partition(" ")[2])
         answer = self._happens(end, request, outcome)
         return bool(end.receive(answer))
 

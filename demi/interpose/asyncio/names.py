@@ -15,6 +15,8 @@ from demi.machine.addresses import EVERYWHERE, is_local, local_address
 from demi.machine.tcp import ANYWHERE
 
 _LOOPBACK = ("localhost", "127.0.0.1", "::1", "0.0.0.0", "::", "", None)
+_PASSIVE = int(socket.AI_PASSIVE)  # enumerations are slow
+_KINDS = {int(one): one for one in socket.SocketKind}
 
 
 def numeric(name: Any, anywhere: str) -> str:
@@ -57,8 +59,8 @@ def getaddrinfo(name: Any, port: Any, *args: Any, **options: Any) -> list[Any]:
         int(port) if port and str(port).isdigit() else {"http": 80, "https": 443}.get(str(port), 0)
     )
     flags = options.get("flags") or (args[3] if len(args) > 3 else 0)
-    address = (numeric(name, ANYWHERE if flags & socket.AI_PASSIVE else "127.0.0.1"), number)
-    return [(socket.AF_INET, socket.SocketKind(kind), proto, "", address)]
+    address = (numeric(name, ANYWHERE if int(flags) & _PASSIVE else "127.0.0.1"), number)
+    return [(socket.AF_INET, _KINDS.get(kind) or socket.SocketKind(kind), proto, "", address)]
 
 
 def by_address(address: str) -> tuple[str, list[str], list[str]]:

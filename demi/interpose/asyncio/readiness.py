@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextvars
 from collections import deque
 from collections.abc import Callable
+from operator import call
 from typing import Any
 
 import msgspec
@@ -23,19 +24,23 @@ from demi.machine.tcp import ERR, HUP, IN, OUT
 READABLE, WRITABLE = IN | ERR | HUP, OUT | ERR | HUP
 
 
-class Ready(msgspec.Struct, eq=False):
-    """A callback to be run; what asyncio calls a Handle.  A Struct, as `Step` is, since so many are made."""
+_CANCELLED = (bool,)  # does nothing, so that nobody has to ask before a call
 
-    callback: Callable[..., Any] | None
-    args: tuple[Any, ...]
+
+class Ready(msgspec.Struct, eq=False):
+    """A callback to be run; what asyncio calls a Handle.  A Struct, as `Step` is, since so many are made.
+
+    call: the function, and its arguments.
+    """
+
+    call: tuple[Any, ...]
     context: contextvars.Context
 
     def cancel(self) -> None:
-        self.callback = None
-        self.args = ()
+        self.call = _CANCELLED
 
     def cancelled(self) -> bool:
-        return self.callback is None
+        return self.call is _CANCELLED
 
 
 class SocketReadiness:
@@ -56,25 +61,25 @@ class SocketReadiness:
             )
         return found
 
-    def _add_reader(self, fd: Any, callback: Any, *args: Any) -> Ready:
-        return self.reads(self._watched(fd, "add_reader"), callback, args)
+    def _add_reader(self, fd: Any, *what: Any) -> Ready:
+        return self.reads(self._watched(fd, "add_reader"), what)
 
-    def reads(self, sock: Any, callback: Any, args: tuple[Any, ...]) -> Ready:
+    def reads(self, sock: Any, what: tuple[Any, ...]) -> Ready:
         """Call this whenever a socket can be read."""
         if sock.reader is not None:
             sock.reader.cancel()
-        sock.reader = made = Ready(callback, args, contextvars.copy_context())
+        sock.reader = made = Ready(what, contextvars.copy_context())
         if sock.bits & READABLE:
-            self.ready.append(Ready(self._reads, (sock, made), made.context))
+            self.ready.append(Ready((self._reads, sock, made), made.context))
         return made
 
-    def _add_writer(self, fd: Any, callback: Any, *args: Any) -> Ready:
+    def _add_writer(self, fd: Any, *what: Any) -> Ready:
         sock = self._watched(fd, "add_writer")
         if sock.writer is not None:
             sock.writer.cancel()
-        sock.writer = made = Ready(callback, args, contextvars.copy_context())
+        sock.writer = made = Ready(what, contextvars.copy_context())
         if sock.bits & WRITABLE:
-            self.ready.append(Ready(self._writes, (sock, made), made.context))
+            self.ready.append(Ready((self._writes, sock, made), made.context))
         return made
 
     def _remove_reader(self, fd: Any) -> bool:
@@ -97,9 +102,9 @@ class SocketReadiness:
         """What its own machine did to a socket may make it ready."""
         reader, writer = sock.reader, sock.writer
         if reader is not None and sock.bits & READABLE:
-            self.ready.append(Ready(self._reads, (sock, reader), reader.context))
+            self.ready.append(Ready((self._reads, sock, reader), reader.context))
         if writer is not None and sock.bits & WRITABLE:
-            self.ready.append(Ready(self._writes, (sock, writer), writer.context))
+            self.ready.append(Ready((self._writes, sock, writer), writer.context))
 
     def arrived(self, sock: Any) -> None:
         """A step begins with something for a socket: who waits for it is called at once."""
@@ -111,13 +116,13 @@ class SocketReadiness:
             self.call_now(writer.context, self._writes, sock, writer)
 
     def _reads(self, sock: Any, reader: Ready) -> None:
-        if sock.reader is reader and reader.callback is not None and sock.bits & READABLE:
-            reader.callback(*reader.args)
+        if sock.reader is reader and reader.call is not _CANCELLED and sock.bits & READABLE:
+            call(*reader.call)
             if sock.reader is reader and sock.bits & READABLE:
-                self.ready.append(Ready(self._reads, (sock, reader), reader.context))
+                self.ready.append(Ready((self._reads, sock, reader), reader.context))
 
     def _writes(self, sock: Any, writer: Ready) -> None:
-        if sock.writer is writer and writer.callback is not None and sock.bits & WRITABLE:
-            writer.callback(*writer.args)
+        if sock.writer is writer and writer.call is not _CANCELLED and sock.bits & WRITABLE:
+            call(*writer.call)
             if sock.writer is writer and sock.bits & WRITABLE:
-                self.ready.append(Ready(self._writes, (sock, writer), writer.context))
+                self.ready.append(Ready((self._writes, sock, writer), writer.context))

@@ -27,13 +27,13 @@ import os
 import sys
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from types import CodeType, FrameType
 from typing import Any
 
 from demi.events import Event, Kind
 from demi.interpose import Step
-from demi.interpose.asyncio.host import Host, HostClock, host_of
+from demi.interpose.asyncio.host import Host, HostClock
 from demi.interpose.network.faults import DURATIONS_MAX
 from demi.interpose.network.model import TURN, TimerPolicy, timer_slot
 from demi.machine import lanes
@@ -48,32 +48,29 @@ _WAITS = {
 _HERE = os.path.dirname(__file__)
 _RUNS = os.path.join(_HERE, "lifecycle.py")  # calls the program
 _BETWEEN = tuple(os.path.dirname(one) + os.sep for one in (asyncio.__file__, _HERE, lanes.__file__))
-_names: dict[CodeType, str] = {}  # "": nothing to name a timer after
-_ABOVE = "?"  # nothing of the program called that
+_names: dict[tuple[int, str], tuple[str, CodeType]] = {}
+"""By the address of the code, which is kept: its hash is computed anew from all of it each time."""
+_NAMES_MAX = 10_000  # a program may compile its code anew in each run
 _INSTALLED = f"{os.sep}site-packages{os.sep}"
 _of_libraries: set[str] = set()  # names of timers
 
 
 class LoopTimer:
-    """One armed timer; what asyncio calls a TimerHandle.
+    """One armed timer; what asyncio calls a TimerHandle.  `Timers.make` makes it.
 
     due, and delay from its arming on: in virtual seconds.
     """
 
     __slots__ = ("_timers", "args", "callback", "context", "delay", "due", "event", "host")
 
-    def __init__(
-        self, timers: Timers, due: float, callback: Callable[..., Any] | None, args: Any,
-        context: contextvars.Context, host: Host, event: Event,
-    ) -> None:  # fmt: skip
-        self._timers = timers
-        self.delay = due - host.clock.now
-        self.due = due
-        self.callback = callback
-        self.args = args
-        self.context = context
-        self.host = host
-        self.event = event
+    _timers: Timers
+    due: float
+    delay: float
+    callback: Any
+    args: tuple[Any, ...]
+    context: contextvars.Context
+    host: Host
+    event: Event
 
     def when(self) -> float:
         """The deadline, in the loop's time."""
@@ -121,38 +118,29 @@ class Timers:
         self.paused: set[int] = set()
         self.step: Step  # set when one begins
 
-    def arm(self, when: float, callback: Any, args: Any, context: contextvars.Context) -> LoopTimer:
-        """Arm a timer of the host whose context it is."""
-        host = host_of(context)
-        return self.arm_named(host, _named(callback), when - host.ahead, callback, args, context)
+    def make(
+        self, host: Host, slot: int, when: float, callback: Any, args: Any, context: contextvars.Context
+    ) -> LoopTimer:  # fmt: skip
+        """The next timer of a slot of a host, not yet armed.  when: in virtual seconds."""
+        key = host.index, slot
+        self._nth[key] = n = self._nth.get(key, -1) + 1
+        timer = LoopTimer()
+        timer._timers, timer.host, timer.event = self, host, (TIMER, host.index, slot, n)
+        timer.due, timer.delay = when, when - host.clock.now
+        timer.callback, timer.args, timer.context = callback, args, context
+        return timer
 
-    def arm_after(
-        self, delay: float, callback: Any, args: Any, context: contextvars.Context
-    ) -> LoopTimer:
-        """`arm`, by its host's clock from now."""
-        host = host_of(context)
-        return self.arm_named(
-            host, _named(callback), host.clock.now + delay, callback, args, context
-        )
-
-    def arm_named(
-        self,
-        host: Host,
-        name: str,
-        when: float,
-        callback: Any,
-        args: Any,
-        context: contextvars.Context,
-    ) -> LoopTimer:
-        """`arm` under a given name.  when: in virtual seconds."""
+    def arm(
+        self, host: Host, name: str, when: float, callback: Any, args: Any, context: contextvars.Context
+    ) -> LoopTimer:  # fmt: skip
+        """Arm a timer of a host.  when: in virtual seconds."""
         slot = timer_slot(name)
         self.names[slot] = name
-        event = self._next(host, slot)
-        timer = LoopTimer(self, when, callback, args, context, host, event)
+        timer = self.make(host, slot, when, callback, args, context)
         if len(self.durations) < DURATIONS_MAX:
-            self.durations.add(when - host.clock.now)
+            self.durations.add(timer.delay)
         if when > self._life:
-            self._beyond[event] = timer
+            self._beyond[timer.event] = timer
         else:
             self._put(timer)
         return timer
@@ -189,22 +177,15 @@ class Timers:
             del self._beyond[timer.event]
             self._put(timer)
 
-    def _next(self, host: Host, slot: int) -> Event:
-        key = (host.index, slot)
-        n = self._nth.get(key, 0)
-        self._nth[key] = n + 1
-        return TIMER, host.index, slot, n
-
     def arm_turn(self, host: Host) -> None:
         """What is ready at a host waits; that it goes on is an event."""
         if host.index in self.turns:
             return
         self.names[TURN] = "next turn"
-        event = self._next(host, TURN)
-        timer = LoopTimer(self, host.clock.now, _go_on, (), host.context, host, event)
-        self.armed[event] = self.turns[host.index] = timer
+        timer = self.make(host, TURN, host.clock.now, _go_on, (), host.context)
+        self.armed[timer.event] = self.turns[host.index] = timer
         step = self.step
-        step.armed = [*step.armed, event]
+        step.armed = [*step.armed, timer.event]
 
     def disarm_turn(self, host: Host) -> None:
         """The host has come to rest by another event."""
@@ -218,13 +199,13 @@ class Timers:
             return
         self._forget(timer)
         step = self.step
-        if timer.event in step.armed:  # armed and disarmed in one step: it never was
-            step.armed = [one for one in step.armed if one != timer.event]
+        if step.armed and timer.event in step.armed:  # armed and disarmed in one step: it never was
+            step.armed.remove(timer.event)
         else:
             step.cancelled = [*step.cancelled, timer.event]
 
     def _forget(self, timer: LoopTimer) -> None:
-        if self.turns.get(timer.host.index) is timer:
+        if self.turns and self.turns.get(timer.host.index) is timer:
             del self.turns[timer.host.index]
             return
         due = self._due[timer.host.index]
@@ -302,14 +283,13 @@ class Timers:
         if deliveries and word == "ordered":
             return []
         first = [due[0] for due in self._due if due]
-        if not first:
-            return []
-        earliest = min(first)[0]
-        limit = earliest
+        if len(first) < 2 and not deliveries:
+            return [first[0][2]] if first else []
+        limit = min(first)[0] if first else 0.0
         if word == "bounded":
             reach = (clocks[0].now if since is None else since) + self._policy.horizon
-            limit = reach if deliveries else max(earliest, reach)
-        return sorted(event for when, _, event in first if when <= limit)
+            limit = reach if deliveries else max(limit, reach)
+        return [event for when, _, event in first if when <= limit]  # by host, and so sorted
 
     def next_due(self, host: int | None) -> Due | None:
         """The earliest timer of a host, or of all."""
@@ -328,34 +308,36 @@ def _go_on() -> None:
     """Nothing of its own: the host goes on with what is ready."""
 
 
-def _named(callback: Any) -> str:
-    """`function.sleep`: the innermost function outside asyncio that waits, and how."""
+def timer_name(callback: Any) -> str:
+    """`function.sleep`: the innermost function outside asyncio that waits, and how.  Asked by the loop."""
     how = getattr(callback, "__name__", "") or type(callback).__name__
-    frame: FrameType | None = sys._getframe(3)
-    known = _names
+    frame: FrameType | None = sys._getframe(2)
     while frame is not None:
-        code = frame.f_code
-        name = known.get(code)
-        if name is None:
-            name = known[code] = _name_of(code)
+        try:
+            name = _names[id(frame.f_code), how][0]
+        except KeyError:
+            code = frame.f_code
+            name = _name_of(code, _WAITS.get(how, how))
+            if len(_names) >= _NAMES_MAX:
+                _names.clear()
+            _names[id(code), how] = name, code
         if name:
-            if name is _ABOVE:
-                break
-            found = f"{name}.{_WAITS.get(how, how)}"
-            if _INSTALLED in code.co_filename:
-                _of_libraries.add(found)
-            return found
+            return name
         frame = frame.f_back
     return _WAITS.get(how, how)
 
 
-def _name_of(code: CodeType) -> str:
-    """What a timer is called that this function waits for; see `_names`."""
+def _name_of(code: CodeType, how: str) -> str:
+    """What a timer is called that this function waits for; "" where its caller names it."""
     file = code.co_filename
-    if file == _RUNS:
-        return _ABOVE
-    between = file.startswith(_BETWEEN) or "async_timeout" in file
-    return "" if between else code.co_qualname.replace("<locals>.", "")[-48:]
+    if file == _RUNS:  # nothing of the program called that
+        return how
+    if file.startswith(_BETWEEN) or "async_timeout" in file:
+        return ""
+    name = f"{code.co_qualname.replace('<locals>.', '')[-48:]}.{how}"
+    if _INSTALLED in file:
+        _of_libraries.add(name)
+    return name
 
 
 class Turns:

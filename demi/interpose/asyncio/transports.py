@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from demi.interpose.asyncio.sockets import HeldSocket
 
 _own: Any = asyncio.selector_events
+_Stream = _own._SelectorSocketTransport
 
 
 class _Unnumbered(_own.trsock.TransportSocket):  # type: ignore[misc]
@@ -30,28 +31,31 @@ class _Unnumbered(_own.trsock.TransportSocket):  # type: ignore[misc]
         return -1
 
 
-class StreamTransport(_own._SelectorSocketTransport):  # type: ignore[misc]
+class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
     """That of a TCP connection.  end: its simulated socket.  buffered: its protocol has its own buffer."""
 
     buffered = False
     _closing: bool
 
-    def __init__(self, loop: Any, sock: HeldSocket, *args: Any) -> None:
+    def __init__(
+        self, loop: Any, sock: HeldSocket, protocol: Any, waiter: Any, extra: Any, server: Any
+    ) -> None:
+        # Here and below not `super()`, which takes long before Python 3.12: many runs are many connections.
         self.end: Any = sock.end
-        self.silent = loop.wires.rules.silent
-        super().__init__(loop, sock, *args)
+        self.silent: bool = loop.wires.rules.silent
+        _Stream.__init__(self, loop, sock, protocol, waiter, extra, server)
         if self.silent:
             self._extra["socket"] = _Unnumbered(sock)
 
     def set_protocol(self, protocol: Any) -> None:
-        super().set_protocol(protocol)
+        _Stream.set_protocol(self, protocol)
         self.buffered = isinstance(protocol, asyncio.BufferedProtocol)
         if self.end.reader is not None:
             self._shorten()
 
-    def _add_reader(self, fd: int, callback: Any, *args: Any) -> None:
+    def _add_reader(self, fd: int, *call: Any) -> None:
         if not (self._closing or self._paused):
-            self._loop.reads(self.end, callback, args)
+            self._loop.reads(self.end, call)
             self._shorten()
 
     def close(self) -> None:
@@ -98,7 +102,7 @@ class StreamTransport(_own._SelectorSocketTransport):  # type: ignore[misc]
         super()._fatal_error(error, message)
 
     def _call_connection_lost(self, error: Any) -> None:
-        super()._call_connection_lost(error)
+        _Stream._call_connection_lost(self, error)
         self._read_ready_cb = None  # a circle, which only the collector would find
 
     # ---- as machine 1 had it: see `Rules`
@@ -129,9 +133,9 @@ class DatagramTransport(_own._SelectorDatagramTransport):  # type: ignore[misc]
         super().set_protocol(protocol)
         self._shorten()
 
-    def _add_reader(self, fd: int, callback: Any, *args: Any) -> None:
+    def _add_reader(self, fd: int, *call: Any) -> None:
         if not (self._closing or self._paused):
-            self._loop.reads(self.end, callback, args)
+            self._loop.reads(self.end, call)
             self._shorten()
 
     def _shorten(self) -> None:

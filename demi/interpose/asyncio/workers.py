@@ -58,9 +58,8 @@ class ThreadTimers(Timers):
         """A thread waits for its turn."""
         slot = timer_slot(name)
         self.names[slot] = name
-        event = self._next(host, slot)
-        now = host.clock.now
-        timer = LoopTimer(self, now, resume, (), host.context.copy(), host, event)
+        timer = self.make(host, slot, host.clock.now, resume, (), host.context.copy())
+        event = timer.event
         self.armed[event] = timer
         self.going.add(event)
         if overtaken:
@@ -312,7 +311,7 @@ def wait(waiting: list[HostThread], seconds: float | None, why: str) -> bool:
     host = me.host
     timer = None
     if seconds is not None:
-        timer = host.loop.timers.arm_named(
+        timer = host.loop.timers.arm(
             host,
             f"{me.name}.{why}",
             host.clock.now + seconds,

@@ -30,7 +30,10 @@ from demi.interpose.framing.messaging import Inflater, WebSocketFrames
 START = re.compile(rb"[A-Z]{3,12} [^ \r\n]+ HTTP/1\.[01]\r\n")
 UPGRADES = 101
 HEAD_MAX = 1 << 20  # bytes of a head; more is something else
-_KNOWN_MAX, _KNOWN_SIZE = 4096, 2048  # heads, and bytes of each, that are not read again
+_KNOWN_MAX, _KNOWN_SIZE = (
+    4096,
+    2048,
+)  # heads and messages, and bytes of each, that are not read again
 Headers = Mapping[bytes, bytes]
 _DULL = frozenset({
     b"host", b"user-agent", b"accept", b"accept-encoding", b"content-length", b"content-type", b"date",
@@ -86,23 +89,14 @@ class Direction:
         """As of `Buffered`: most messages are written at once."""
         if self._buffer or self._begun is not None or self._exchange.upgraded:
             return None
-        try:
-            found = self._first(data)
-        except (FramingError, ValueError):  # `feed` says so
-            return None
-        if found is None or found[2] != len(data) or found[1] == UPGRADES:
-            return None
-        return Frame(self._label(found[0], found[1]), FramedMessage(data, read))
+        read_one = _known_message if len(data) <= _KNOWN_SIZE else _one_message
+        found = read_one(bytes(data), self._responses, self._to_head())
+        return None if found is None else Frame(self._label(found[0], found[1]), found[2])
 
-    def _first(self, data: bytes | bytearray) -> tuple[Sequence[str], int, int, Headers] | None:
-        """(start line, status, size, headers) of the message that `data` begins with, if it is complete."""
-        end = data.find(b"\r\n\r\n")
-        if end < 0:
-            return None
-        start, headers = head_of(bytes(data[:end]))
-        status = int(start[1]) if self._responses else 0
-        size = self._body(status, headers, data, end + 4)
-        return None if size is None else (start, status, end + 4 + size, headers)
+    def _to_head(self) -> bool:
+        """Is the next message the answer to HEAD, which has no body whatever it says?"""
+        asked = self._exchange.asked
+        return self._responses and len(asked) > 0 and asked[0][0] == "HEAD"
 
     def _inflater(self) -> Inflater | None:
         agreed = self._exchange.extensions
@@ -145,7 +139,7 @@ class Direction:
                 if self._begun.over:
                     self._begun = None
                 continue
-            found = self._first(buffer)
+            found = _first(buffer, self._responses, self._to_head())
             if found is None:
                 if len(buffer) > HEAD_MAX and b"\r\n\r\n" not in buffer:
                     raise FramingError(f"{len(buffer)} bytes without the end of a head")
@@ -174,18 +168,42 @@ class Direction:
         method, path = asked[0] if interim else asked.popleft()
         return fit(f"{status} {method} {path}")
 
-    def _body(self, status: int, headers: Headers, data: bytes | bytearray, at: int) -> int | None:
-        """Bytes of the body that starts at `at`; None while it is not there in full."""
-        if self._responses:
-            asked = self._exchange.asked
-            if status < 200 or status in (204, 304) or (asked and asked[0][0] == "HEAD"):
-                return 0
-        if b"chunked" in headers.get(b"transfer-encoding", b"").lower():
-            return chunked_size(data, at)
-        if b"content-length" in headers:
-            size = int(headers[b"content-length"])
-            return size if len(data) - at >= size else None
-        return None if self._responses else 0
+
+def _first(
+    data: bytes | bytearray, response: bool, to_head: bool
+) -> tuple[Sequence[str], int, int, Headers] | None:
+    """(start line, status, size, headers) of the message that `data` begins with, if it is complete."""
+    at = data.find(b"\r\n\r\n") + 4
+    if at < 4:
+        return None
+    start, headers = head_of(bytes(data[: at - 4]))
+    status = int(start[1]) if response else 0
+    size: int | None
+    if response and (status < 200 or status in (204, 304) or to_head):
+        size = 0
+    elif b"chunked" in headers.get(b"transfer-encoding", b"").lower():
+        size = chunked_size(data, at)
+    elif b"content-length" in headers:
+        size = int(headers[b"content-length"])
+    else:
+        size = None if response else 0
+    return None if size is None or at + size > len(data) else (start, status, at + size, headers)
+
+
+def _one_message(
+    data: bytes, response: bool, to_head: bool
+) -> tuple[Sequence[str], int, FramedMessage] | None:
+    """(start line, status, itself) of bytes that are exactly one message, behind which HTTP goes on."""
+    try:
+        found = _first(data, response, to_head)
+    except (FramingError, ValueError):  # `feed` says so
+        return None
+    if found is None or found[2] != len(data) or found[1] == UPGRADES:
+        return None
+    return found[0], found[1], FramedMessage(data, read)
+
+
+_known_message = lru_cache(maxsize=_KNOWN_MAX)(_one_message)
 
 
 class _Body:

@@ -81,74 +81,38 @@ def check_formats(framing: object, codec: object = None) -> None:
 
 
 class _Connection:
-    """What both directions have learnt.  found: None until one of them has spoken."""
-
-    __slots__ = ("exchange", "found", "known", "unknown")
-
-    def __init__(self, unknown: Callable[[], None], known: Sequence[WireProtocol]) -> None:
-        self.exchange = http1.Exchange()
-        self.known = known
-        self.found: Pair | None = None
-        self.unknown = unknown
-
-
-class _Recognized:
-    """The decoder of one direction, until something was said.  answers: which of the two."""
-
-    def __init__(self, connection: _Connection, answers: bool) -> None:
-        self._connection, self._answers = connection, answers
-        self.exchange = connection.exchange
-
-    def feed(self, data: bytes) -> list[Frame]:
-        if not data:
-            return []
-        connection = self._connection
-        if connection.found is None:
-            connection.found = _recognize(data, self._answers, connection)
-            if connection.found is None:
-                connection.found = Chunks(), Chunks()
-                connection.unknown()
-        return connection.found[self._answers].feed(data)
-
-    def settled(self) -> Decoder | None:
-        """The one to be used from now on, once it is known."""
-        found = self._connection.found
-        return None if found is None else found[self._answers]
-
-    def rest(self) -> bytes:
-        found = self._connection.found
-        return b"" if found is None else found[self._answers].rest()
-
-
-def _recognize(data: bytes, answers: bool, connection: _Connection) -> Pair | None:
-    """The decoders of the protocol that begins with `data`.  answers: the server spoke first."""
-    exchange = connection.exchange
-    if not answers and http1.START.match(data):
-        exchange.calls = True
-        return http1.Direction(exchange, False), http1.Direction(exchange, True)
-    found = next((one for one in connection.known if one.begins(data, answers)), None)
-    return None if found is None else found.pair()
-
-
-def decoders(
-    make: MakeDecoder | None,
-    unknown: Callable[[], None] = lambda: None,
-    known: Sequence[WireProtocol] = KNOWN,
-) -> Pair:
-    """Both directions of a connection; without `make` they are recognized.
+    """What both directions of a connection without a given framing have learnt.
 
     unknown() is called when what is said first is none of the known protocols.
     """
-    protocol: Any = make() if isinstance(make, type) and issubclass(make, WireProtocol) else make
-    if isinstance(protocol, WireProtocol):
-        return protocol.pair()
-    if make is not None:
-        return make(), make()
-    connection = _Connection(unknown, known)
-    return _Recognized(connection, False), _Recognized(connection, True)
+
+    __slots__ = ("_found", "_known", "_unknown", "exchange")
+
+    def __init__(self, unknown: Callable[[], None], known: Sequence[WireProtocol]) -> None:
+        self.exchange = http1.Exchange()
+        self._unknown, self._known = unknown, known
+        self._found: Pair | None = None
+
+    def decoder(self, data: bytes, answers: bool) -> Decoder:
+        """That of a direction which begins with `data`; whoever speaks first decides for both."""
+        if self._found is None:
+            self._found = self._recognize(data, answers)
+        return self._found[answers]
+
+    def _recognize(self, data: bytes, answers: bool) -> Pair:
+        exchange = self.exchange
+        if not answers and http1.START.match(data):
+            exchange.calls = True
+            return http1.Direction(exchange, False), http1.Direction(exchange, True)
+        for one in self._known:
+            if one.begins(data, answers):
+                return one.pair()
+        self._unknown()
+        return Chunks(), Chunks()
 
 
 _NONE_KNOWN: Mapping[bytes, Frame] = {}
+_UNSAID = Chunks()  # the decoder of a direction in which nothing was said yet
 
 
 class Framed:
@@ -157,13 +121,10 @@ class Framed:
     report(why) is called once, when the decoder failed; from then on a message is what one send wrote.
     """
 
-    __slots__ = ("_ahead", "_at_once", "_decoder", "_known", "_report", "_settled", "pending")
+    __slots__ = ("_ahead", "_at_once", "_decoder", "_known", "_report", "pending")
 
     def __init__(self, make: MakeDecoder | None, report: Callable[[str], None]) -> None:
-        self._begin(Chunks() if make is None else make(), report)
-
-    def _begin(self, decoder: Decoder, report: Callable[[str], None]) -> None:
-        self._use(decoder)
+        self._use(Chunks() if make is None else make())
         self._report = report
         self._ahead = 0  # bytes of the incomplete message that `part` gave
         self.pending = 0  # bytes of it that nobody was given
@@ -172,7 +133,6 @@ class Framed:
         self._decoder = decoder
         self._at_once: Whole | None = getattr(decoder, "whole", None)
         self._known: Mapping[bytes, Frame] = getattr(decoder, "known", _NONE_KNOWN)
-        self._settled: Callable[[], Decoder | None] | None = getattr(decoder, "settled", None)
 
     def whole(self, data: bytes) -> Frame | None:
         """`data` as the message that it is, if nothing is incomplete and it is exactly one; else feed it."""
@@ -197,8 +157,6 @@ class Framed:
             frames = self._decoder.feed(data)
         except Exception as error:
             return self._give_up(str(error) + raised_at(error))
-        if self._settled is not None and (decoder := self._settled()) is not None:
-            self._use(decoder)
         self.pending += len(data)
         if frames:
             if self._ahead:
@@ -254,22 +212,47 @@ class RecognizedStream(Framed):
     exchange: what is known of them; None where the framing was given.  answers: which direction it is.
     """
 
-    __slots__ = ("answers", "exchange")
+    __slots__ = ("_connection", "answers", "exchange")
 
-    def __init__(self, decoder: Decoder, report: Callable[[str], None], answers: bool) -> None:
-        self._begin(decoder, report)
-        self.answers = answers
+    def __init__(
+        self, decoder: Decoder | _Connection, report: Callable[[str], None], answers: bool
+    ) -> None:
+        self._report, self.answers = report, answers
+        self._ahead = self.pending = 0
         self.exchange: http1.Exchange | None = getattr(decoder, "exchange", None)
+        self._connection: _Connection | None = None  # until something is said this way
+        if isinstance(decoder, _Connection):
+            self._connection, self._decoder = decoder, _UNSAID
+            self._at_once, self._known = None, _NONE_KNOWN
+        else:
+            self._use(decoder)
+
+    def goes_on(self, data: bytes) -> list[Frame]:
+        connection = self._connection
+        if connection is None or not data:
+            return Framed.goes_on(self, data)
+        self._connection = None
+        self._use(connection.decoder(data, self.answers))
+        return self.feed(data)
 
 
 def streams(
     make: MakeDecoder | None,
-    report: Callable[[str], None],
-    unknown: Callable[[], None],
+    report: Callable[[str], None] = lambda why: None,
+    unknown: Callable[[], None] = lambda: None,
     known: Sequence[WireProtocol] = KNOWN,
 ) -> tuple[RecognizedStream, RecognizedStream]:
-    """Both directions, as `decoders` has them.  report(why): a framing was given up."""
-    asks, answers = decoders(make, unknown, known)
+    """Both directions of a connection; without `make` they are recognized.
+
+    report(why): a framing was given up.  unknown(): what is said first is none of the known protocols.
+    """
+    asks: Decoder | _Connection
+    answers: Decoder | _Connection
+    if make is None:
+        asks = answers = _Connection(unknown, known)
+    else:
+        kind: Any = make() if isinstance(make, type) and issubclass(make, WireProtocol) else make
+        asks, answers = kind.pair() if isinstance(kind, WireProtocol) else (make(), make())
     return RecognizedStream(asks, report, False), RecognizedStream(answers, report, True)
 
 

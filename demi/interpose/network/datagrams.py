@@ -8,7 +8,7 @@ from __future__ import annotations
 from errno import ECONNREFUSED
 from typing import Any
 
-from demi.interpose.network.streams import WirePacket, quick_packet
+from demi.interpose.network.streams import WirePacket
 from demi.machine.lanes import Lane
 from demi.machine.tcp import ANYWHERE, REFUSED, Address, MachinePorts
 from demi.machine.udp import LARGEST, UdpSocket
@@ -16,8 +16,9 @@ from demi.machine.udp import LARGEST, UdpSocket
 DATAGRAM = "datagram"
 _UNNAMED = DATAGRAM, None
 UNREACHABLE = "unreachable"  # nobody has that port: what ICMP says to whoever is connected to it
-_Way = tuple[Lane, Address, tuple[Address, Address, None], bool]
-"""Its lane, where it ends, the `args` of what nobody has to be told of, and: does it arrive at once?"""
+_Way = tuple[Lane, tuple[Address, Address, "DatagramSocket | None"], bool]
+"""Its lane; the `args` of a message: where it ends, its sender, and who is told if nobody is there; and: does
+it arrive at once?"""
 
 
 class DatagramSocket(UdpSocket):
@@ -43,27 +44,32 @@ class DatagramSocket(UdpSocket):
         else:
             self.wires.astray(self, data, address)
 
+    def connect(self, address: Address) -> int:
+        self.known.clear()
+        return super().connect(address)
+
+    def disconnect(self) -> int:
+        self.known.clear()
+        return super().disconnect()
+
     def send(self, data: bytes, address: Address | None = None) -> int:
-        known = self.known.get(address or self.remote)
-        if known is None or self.error or self.shut or len(data) > LARGEST:
+        known, size = self.known.get(address or self.remote), len(data)
+        if known is None or self.error or self.shut or size > LARGEST:
             return super().send(data, address)
-        lane, there, args, near = known
+        lane, args, near = known
         wires = self.wires
         net = wires.net
         if self.outgoing is not None:
             self.outgoing.append((lane.dst, 0, data))
         if (net.cut or net.held) and wires.loses(lane):
-            return len(data)  # on the way, as datagrams are
-        label, read = _UNNAMED if wires.nameless else wires.name_datagram(data, there[1])
-        told: Any = args
-        if self.remote[1] and (address is None or address == self.remote):
-            told = *args[:2], self
-        packet = quick_packet(WirePacket, (DATAGRAM, label, data, "", "", read, told))
+            return size  # on the way, as datagrams are
+        label, read = _UNNAMED if wires.nameless else wires.name_datagram(data, args[0][1])
+        packet = WirePacket(DATAGRAM, label, data, "", "", read, args)
         if near:
             wires.hears(self.host, packet)
         else:
             net.push(lane, packet)
-        return len(data)
+        return size
 
     def _way(self, address: Address) -> _Way | None:
         """How to reach whom a program names so, as what, and what it sees of this socket; None: no way."""
@@ -75,9 +81,9 @@ class DatagramSocket(UdpSocket):
         own = self.local[0]
         if own == ANYWHERE:
             own = "127.0.0.1" if there[0].startswith("127.") else host.address
-        ends = there, (own, self.local[1]), None
+        ends = there, (own, self.local[1]), self if address == self.remote else None
         near = host.index == index and not wires.inside
-        return wires.net.datagrams(host.index, index), there, ends, near
+        return wires.net.datagrams(host.index, index), ends, near
 
     def hears(self, data: bytes, sender: Address) -> None:
         """A datagram has come for this one."""

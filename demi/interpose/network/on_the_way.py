@@ -12,6 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, ClassVar, Protocol
 
+from msgspec.structs import replace
+
 from demi.calls import ARRIVED, RESPONSE
 from demi.events import DELAY, Event, Kind
 from demi.interpose.network.datagrams import DATAGRAM
@@ -102,9 +104,9 @@ class MessageActions:
                 self._net.notes.append((ARRIVED, lane.src, lane.dst, packet))
             if seconds:
                 self._hold(lane, lane.dst, seconds)
-            self._arrives(lane, packet._replace(data=first))
+            self._arrives(lane, replace(packet, data=first))
         else:
-            self._arrives(lane, packet._replace(data=first, kind=""))
+            self._arrives(lane, replace(packet, data=first, kind=""))
             self._sever(lane)
 
     def _arrives(self, lane: Lane, packet: WirePacket) -> None:

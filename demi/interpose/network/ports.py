@@ -13,7 +13,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from errno import EHOSTUNREACH
-from typing import Any, NamedTuple
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
 
 from demi.calls import REFUSED as NOT_MADE
 from demi.events import Event
@@ -38,7 +41,7 @@ from demi.machine.tcp import (
 from demi.machine.udp import hearer, nearest
 
 
-class PendingConnection(NamedTuple):
+class PendingConnection(msgspec.Struct, frozen=True):
     """What a server is told of a new connection.  address: that was asked for; answer: the client waits."""
 
     address: Address
@@ -364,11 +367,9 @@ class Ports:
         back.deaf = True
         client = lane.begin
         address = client.remote
-        ask, reply = streams(
-            self._framing(address[1]), lambda text: None, lambda: None, self._known
-        )
+        ask, reply = streams(self._framing(address[1]), known=self._known)
         ask.feed(packet.data)  # so that the reply is recognized
         opening = PendingConnection(
             address, (next(iter(client.ports.addresses)), 1), reply, back, False
         )
-        self.net.push(again, packet._replace(args=opening))
+        self.net.push(again, replace(packet, args=opening))

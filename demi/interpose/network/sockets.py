@@ -24,7 +24,7 @@ from socket import (
 )
 from typing import Any
 
-from demi.machine.options import absent
+from demi.machine.options import ABSENT, absent
 from demi.machine.tcp import ANYWHERE, LISTEN, Address, TcpSocket
 
 # Members of an enumeration would make each call microseconds longer.
@@ -64,9 +64,10 @@ class SocketCalls:
 
     def setsockopt(self, level: int, option: int, value: Any, length: int = 0) -> None:
         end = self.end
-        name = absent(level, option, value if type(value) is int or value is None else bytes(value))
-        if name:
-            raise self.refuses(f"the socket option {name} is not supported", "do without it")
+        if (level, option) in ABSENT:
+            name = absent(level, option, value if isinstance(value, int | None) else bytes(value))
+            if name:
+                raise self.refuses(f"the socket option {name} is not supported", "do without it")
         if level != _LEVEL:
             return
         if option == _REUSE:

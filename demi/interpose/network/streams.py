@@ -9,7 +9,10 @@ subclass says.  Not here: the states of a connection (`machine/tcp.py`), who con
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec.structs import replace
 
 from demi.calls import BROKEN, REQUEST, RESPONSE
 from demi.machine.lanes import Lane, LaneNet
@@ -30,11 +33,11 @@ if TYPE_CHECKING:
     from demi.interpose.framing.recognize import RecognizedStream
 
 
-class WirePacket(NamedTuple):
-    """One message.  op: what arriving does.  call: the causal id of the request it belongs to.
-    kind: request, response or empty.
+class WirePacket(msgspec.Struct, frozen=True):
+    """One message; a Struct, whose fields are read three times as fast as those of a named tuple.
 
-    read: the parser of `data` for people and fingerprints; None shows the bytes.
+    op: what arriving does.  call: the causal id of the request it belongs to.  kind: request, response or
+    empty.  read: the parser of `data` for people and fingerprints; None shows the bytes.
     """
 
     op: str
@@ -49,7 +52,6 @@ class WirePacket(NamedTuple):
 OUTCOME = (
     "outcome"  # an `op`: one of several answers that something in the place of a node may give
 )
-quick_packet = tuple.__new__  # what `WirePacket(...)` does, at half the cost
 
 
 class StreamSocket(TcpSocket):
@@ -157,7 +159,7 @@ class StreamSocket(TcpSocket):
             if shared is not None:
                 kind, call = self._one_of_many(shared)
             read, data = getattr(data, "read", None), bytes(data)
-        packet = quick_packet(WirePacket, (DATA, label, data, call, kind, read, None))
+        packet = WirePacket(DATA, label, data, call, kind, read)
         if self.opens is None and not self.out.deaf:
             self.net.push(self.out, packet)
         else:
@@ -182,15 +184,19 @@ class StreamSocket(TcpSocket):
         """
         out, net = self.out, self.net
         if out.deaf:
-            net.step.wide = True  # earlier, it would have been sent
+            self.unheard(packet)
             return
         if self.opens is not None:
-            packet = quick_packet(WirePacket, (*packet[:6], self.opens))
+            packet = replace(packet, args=self.opens)
             self.opens = None
         elif packet.op != DATA and out.end is not None and out.end.gone:
-            net.step.wide = True  # as above
+            self.unheard(packet)
             return
         net.push(out, packet)
+
+    def unheard(self, packet: WirePacket) -> None:
+        """No program at the other end would read it."""
+        self.net.step.wide = True  # earlier, it would have been sent
 
     # ---- what ends it
 

@@ -125,7 +125,10 @@ class ConnectedWorld(Lifecycle):
         return found
 
     def fingerprint(self, event: Event) -> object:
-        return self.packet(event)[1:3] if event[0] == DELIVER else None
+        if event[0] != DELIVER:
+            return None
+        packet = self.packet(event)
+        return packet.label, packet.data
 
     def payload(self, event: Event) -> Any:
         if event[0] != DELIVER:
@@ -164,7 +167,7 @@ class ConnectedWorld(Lifecycle):
 
     def digest(self) -> bytes:
         flight = [
-            (lane.dst, lane.src, DELAY in lane.holds, [self.packet(one)[1:3] for one in lane.queue])
+            (lane.dst, lane.src, DELAY in lane.holds, [*map(self.fingerprint, lane.queue)])
             for lane in self.links.busy()
         ]
         whole = [
