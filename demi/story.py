@@ -23,7 +23,7 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from demi.events import EventName, Kind
-from demi.interpose.disk import CRASHES
+from demi.machine.disk import CRASHES
 from demi.trace import Entry, RunHeader, Trace
 
 VALUE_MAX = 24  # characters of one value in a change

@@ -20,10 +20,10 @@ from demi.debugger.http_question import HttpQuestion
 from demi.errors import DivergenceError, TargetError, UsageError, nearest
 from demi.events import FIRST_EXTERNAL, External, Kind
 from demi.interpose import Step, World
-from demi.interpose.disk import Disk
 from demi.interpose.processes import ProcessWorld, processes
 from demi.interpose.processes.program import unknown_names, words_of
 from demi.invariant import Failure
+from demi.machine.disk import Disk
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.deviate import OrdinaryOrder

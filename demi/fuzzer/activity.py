@@ -151,8 +151,9 @@ class Activity:
 
     def requests(self) -> int:
         """How many inputs of the program happened."""
-        from demi.interpose.disk import CRASHES, DISK_FAULTS  # only where inputs fail
         from demi.interpose.network.service_faults import SERVICE
+        from demi.machine.disk import CRASHES
+        from demi.machine.synced import DISK_FAULTS  # only where inputs fail
 
         faults = {*CRASHES, *DISK_FAULTS, *SERVICE, *PAUSES, INTERRUPT, TIME_PASSES, "skew"}
         return sum(

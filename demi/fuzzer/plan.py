@@ -149,7 +149,7 @@ def links_of(subject: Subject) -> frozenset[Link]:
 def is_request(external: External) -> bool:
     """An input of the program, and no fault."""
     from demi.interpose.asyncio.faults import RESERVED
-    from demi.interpose.disk import DISK_FAULTS
+    from demi.machine.synced import DISK_FAULTS
 
     return external.kind is Kind.INJECT and external.label not in (*RESERVED, *DISK_FAULTS)
 

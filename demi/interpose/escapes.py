@@ -312,7 +312,7 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
 
 
 def _in_memory(fd: int) -> bool:
-    from demi.interpose.disk import OPEN_FILES  # not for commands that run nothing
+    from demi.machine.disk import OPEN_FILES  # not for commands that run nothing
 
     return fd in OPEN_FILES
 

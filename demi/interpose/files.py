@@ -6,7 +6,7 @@ copied first.  A list of the directories that were made and the names of all fil
 directories.
 
 The same for services and threaded programs: each registers how to find the node that runs.  Not here: what a
-crash leaves (`disk.py`); links and memory maps.
+crash leaves (`machine/disk.py`); links and memory maps.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ import tempfile
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
-from demi.interpose.disk import (
+from demi.interpose.substitutes import Substitutes
+from demi.machine.disk import (
     FILE,
     FIRST_FD,
     FLAGS,
@@ -38,7 +39,6 @@ from demi.interpose.disk import (
     new_descriptor,
     prepared,
 )
-from demi.interpose.substitutes import Substitutes
 
 
 class FileHost(Protocol):
@@ -117,7 +117,10 @@ def held_open(
     if opener is not None and not isinstance(file, int):
         file = opener(file, FLAGS[text])
     if isinstance(file, int):  # a descriptor from `os.open`
-        return buffered(OPEN_FILES[file][1], mode, buffering, encoding, errors, newline)
+        found = OPEN_FILES[file][1]
+        if not closefd and isinstance(found, Raw):
+            found = found.copy(own=False)
+        return buffered(found, mode, buffering, encoding, errors, newline)
     name, disk = _path(file), host.disk
     if not set(mode) & set("wax+") and disk.find(name) == FILE and name not in disk.files:
         return REAL_OPEN(file, mode, buffering, encoding, errors, newline, closefd, opener)
@@ -237,7 +240,7 @@ def close(host: FileHost, fd: int) -> None:
     if fd < FIRST_FD:
         REAL["close"](fd)
     elif isinstance(raw := OPEN_FILES.get(fd, (None, None))[1], Raw):
-        raw.unlock()
+        raw.release()
 
 
 def write(host: FileHost, fd: int, data: Any) -> int:
@@ -285,7 +288,9 @@ def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
 
 
 def duplicate(host: FileHost, fd: int) -> int:
-    """os.dup: both descriptors share one position."""
+    """os.dup: both descriptors share one position, and one lock."""
+    if isinstance(raw := OPEN_FILES.get(fd, (None, None))[1], Raw):
+        return raw.copy(own=True).fileno()
     return new_descriptor(*OPEN_FILES[fd]) if fd in OPEN_FILES else int(REAL["dup"](fd))
 
 
@@ -301,9 +306,9 @@ def take_lock(fd: Any, operation: int) -> bool:
     if not isinstance(raw, Raw):
         return True
     if operation & fcntl.LOCK_UN:
-        raw.unlock()
+        raw.file.lock.leave(raw.opened)
         return True
-    return raw.file.lock.take(raw, bool(operation & fcntl.LOCK_EX))
+    return raw.file.lock.take(raw.opened, bool(operation & fcntl.LOCK_EX))
 
 
 def lock_of(fd: Any) -> Lock:

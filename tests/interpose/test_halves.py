@@ -9,8 +9,8 @@ import pytest
 
 import demi
 from demi.calls import REQUEST, RESPONSE
-from demi.interpose.disk import File, Write
 from demi.interpose.network.service_faults import ServiceFaults
+from demi.machine.disk import File, Write
 
 
 class Faults(ServiceFaults):

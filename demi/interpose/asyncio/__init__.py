@@ -36,7 +36,6 @@ from demi.interpose.asyncio.modeled import Modeled
 from demi.interpose.asyncio.network import Reading, ServicesView, said
 from demi.interpose.asyncio.ports import ServicePorts
 from demi.interpose.asyncio.timers import TIMER, Timers, Turns
-from demi.interpose.disk import Disk, forget_descriptors
 from demi.interpose.escapes import watch
 from demi.interpose.framing import MakeDecoder
 from demi.interpose.framing.recognize import Codec, check_formats
@@ -45,6 +44,7 @@ from demi.interpose.network.model import DELIVERY_SECONDS, parse_policy
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.payload import Freezer
 from demi.interpose.process_setup import import_late
+from demi.machine.disk import Disk, forget_descriptors
 from demi.machine.lanes import DELIVER, MODEL, LaneNet
 from demi.machine.rules import NEWEST, Rules
 

@@ -21,11 +21,12 @@ from demi.errors import TargetError
 from demi.events import Event, External, Kind
 from demi.interpose import Capabilities, Step
 from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgram
-from demi.interpose.disk import CRASHES, DISK_FAULTS
 from demi.interpose.network.service_faults import SERVICE
 from demi.interpose.processes import ProcessWorld
 from demi.interpose.processes.lifecycle import SKEW
 from demi.interpose.processes.program import command_of, copy_files
+from demi.machine.disk import CRASHES
+from demi.machine.synced import DISK_FAULTS
 
 SILENCE_SECONDS = 1.0  # timeouts that are longer do not come when nothing else happens
 _IMPOSSIBLE = (SKEW, *CRASHES, *DISK_FAULTS, *SERVICE)

@@ -26,8 +26,8 @@ from typing import Any, ClassVar, Protocol
 from demi.errors import TargetError
 from demi.events import Event, External, Kind, remove_sorted
 from demi.interpose import Step
-from demi.interpose.disk import CRASHES
 from demi.interpose.payload import to_json
+from demi.machine.disk import CRASHES
 
 
 class FaultyHost(Protocol):

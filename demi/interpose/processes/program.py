@@ -36,10 +36,10 @@ from typing import TYPE_CHECKING, Any
 
 from demi.errors import TargetError
 from demi.history import FAIL, INFO, OK, Journal
-from demi.interpose.disk import give
 from demi.interpose.processes.launch import Command, ids_of
 from demi.interpose.processes.mounts import LAYERS, Spaces, layered, listed
 from demi.interpose.processes.node import CHANCE, ProcessNode
+from demi.machine.synced import give
 
 if TYPE_CHECKING:
     _Content = str | bytes

@@ -21,9 +21,9 @@ from typing import Any, Protocol
 from demi.errors import ContractError
 from demi.interpose import files
 from demi.interpose.actors import Stream, stream_seed
-from demi.interpose.disk import Disk
 from demi.interpose.network.model import timer_slot
 from demi.interpose.refusals import call_site
+from demi.machine.disk import Disk
 
 
 class Task:

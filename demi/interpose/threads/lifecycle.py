@@ -18,7 +18,6 @@ from demi.calls import CallTree
 from demi.errors import DemiError, TargetError
 from demi.events import Event, External, remove_sorted
 from demi.interpose.canonical import canonical
-from demi.interpose.disk import CRASHES, Disk
 from demi.interpose.network.faults import INTERRUPT, PAUSES, turns_of
 from demi.interpose.network.model import DELIVER, TIMER
 from demi.interpose.network.service_faults import SERVICE
@@ -30,6 +29,7 @@ from demi.interpose.threads.program import Image
 from demi.interpose.threads.things import unread_of
 from demi.interpose.threads.threadlets import Kernel
 from demi.invariant import View, is_quiescent
+from demi.machine.disk import CRASHES, Disk
 
 _new: Any = object.__new__  # an object without running Python code
 Observe = Callable[[Any, Mapping[str, Any]], Any]

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from demi.events import External, Kind
 from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.interpose.disk import Disk
+from demi.machine.disk import Disk
 
 NAMES = ("/a", "/b")
 OPS = st.lists(

@@ -15,10 +15,10 @@ import pytest
 import demi
 from demi.events import Kind
 from demi.interpose.actors import Stream
-from demi.interpose.disk import SyncedFiles
 from demi.interpose.processes import ProcessWorld, Server
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import copy_files
+from demi.machine.synced import SyncedFiles
 
 PROGRAM = """
 import json, os, sys

@@ -62,6 +62,23 @@ def calls(seed, count, folder):
         try: file.close()
         except OSError: pass
     return [str(one) for one in said]
+def locks(seed, count, folder):
+    """What random calls of flock give, on open files and copies of their descriptors."""
+    draw, said = random.Random(seed), []
+    os.makedirs(folder, exist_ok=True)
+    def opened(): return os.open(folder + draw.choice(("/a", "/a", "/b")), os.O_RDWR | os.O_CREAT)
+    fds = [opened() for _ in range(4)]
+    for _ in range(count):
+        at, what = draw.randrange(4), draw.choice(("SH", "SH", "EX", "EX", "UN", "open", "dup"))
+        open(fds[at], "rb", closefd=False).close()
+        if what.islower():
+            fds.append(opened() if what == "open" else os.dup(draw.choice(fds)))
+            os.close(fds.pop(at))
+            continue
+        try: said.append((at, what, fcntl.flock(fds[at], getattr(fcntl, "LOCK_" + what) | fcntl.LOCK_NB)))
+        except OSError as error: said.append((at, what, error.errno))
+    for fd in fds: os.close(fd)
+    return [str(one) for one in said]
 def tools(folder, there):
     """there: files that were made outside: `kept`, `gone`, `old`, `log`."""
     said = []
@@ -130,11 +147,14 @@ def by_hand(program: Path) -> dict[str, Any]:
     return module
 
 
-def test_random_calls_answer_as_on_linux(program: Path, world: Any, tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["calls", "locks"])
+def test_random_calls_answer_as_on_linux(
+    kind: str, program: Path, world: Any, tmp_path: Path
+) -> None:
     module = by_hand(program)
     for seed in range(RUNS):
-        expected = module["calls"](seed, CALLS, f"{tmp_path}/{seed}")
-        assert do(world, "calls", seed, CALLS, f"/made/by/{seed}") == expected, seed
+        expected = module[kind](seed, CALLS, f"{tmp_path}/{seed}")
+        assert do(world, kind, seed, CALLS, f"/made/by/{seed}") == expected, seed
 
 
 def test_the_usual_tools_work_and_change_nothing_here(

@@ -3,7 +3,7 @@
 What a machine says of itself is read from a few paths, and a run leaves its folder only by a
 path, so the calls that name files are trapped, and the rest of a file's life is left to the kernel.
 
-Not here: what a power loss leaves (`demi/interpose/disk.py`), descriptors (`descriptors.py`).
+Not here: what a power loss leaves (`demi/machine/synced.py`), descriptors (`descriptors.py`).
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from demi.interpose import disk, files
+from demi.interpose import files
 from demi.interpose.process_setup import CPUS, random_bits
 from demi.interpose.refusals import MissingError, call_site, escape
 from demi.interpose.substitutes import StandIn, refused
@@ -31,6 +31,7 @@ from demi.interpose.threads.stdlib.signals import end_program, signals_itself
 from demi.interpose.threads.stdlib.socket import Socket
 from demi.interpose.threads.things import pipe
 from demi.interpose.threads.threadlets import kernel
+from demi.machine import disk
 
 _NO_SSL = "an encrypted stream cannot be cut into messages"
 _PLAIN = "use plain sockets for the run"

@@ -1,4 +1,4 @@
-"""The disk of a host: files in memory or in a folder, and what a crash of each kind leaves of them.
+"""The disk of a host: files in memory, their locks, and what a crash of each kind leaves of them.
 
 Durability is a difference between two states, what was written and what was synced, so a
 file keeps its synced content and the writes since, and a power loss is "take the first", a torn write "take
@@ -8,12 +8,7 @@ process: every write is kept, as the page cache does.  power: what was synced is
 is kept once its file or its directory was synced.  torn: power, and of each file a drawn prefix of the
 writes since.
 
-Processes write real files at full speed, and only `fsync` and its kin are trapped; so at each of them the
-file is copied, and a power loss puts the copies back.  Files are known by inode, so a rename that nobody
-synced is undone: the directory remembers the names that it had at its last sync.  A full disk and one that
-fails are limits of the process (`RLIMIT_FSIZE`): the kernel stops the write, and the error is ours.
-
-Not here: the functions that programs call (`files.py`).
+Not here: the functions that programs call (`interpose/files.py`), real files (`synced.py`).
 """
 
 from __future__ import annotations
@@ -21,12 +16,10 @@ from __future__ import annotations
 import errno
 import io
 import os
-import shutil
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cached_property
 from typing import Any, NamedTuple
-from weakref import finalize
 
 CRASHES = {"power_loss": "power", "torn_write": "torn"}  # inputs that are crashes of a mode
 
@@ -49,18 +42,21 @@ class Lock:
         self.watch: list[Callable[[], None]] = []
 
     def take(self, holder: Any, exclusive: bool) -> bool:
-        """Does an open file get it?  One that has it changes its kind."""
-        others = [one for one in self.holders if one is not holder]
-        if others and (exclusive or self.exclusive):
+        """Does an open file get it?  One that has it of the other kind gives that up first (flock(2))."""
+        if holder in self.holders and exclusive == self.exclusive:
+            return True
+        self.leave(holder)
+        if self.holders and (exclusive or self.exclusive):
             return False
-        self.holders, self.exclusive = [*others, holder], exclusive
+        self.holders, self.exclusive = [*self.holders, holder], exclusive
         return True
 
-    def leave(self, holder: Any) -> bool:
-        """Did it have the lock, which is free for others now?"""
-        had = holder in self.holders
-        self.holders = [one for one in self.holders if one is not holder]
-        return had
+    def leave(self, holder: Any) -> None:
+        """An open file has it no more; who waits may ask again."""
+        if holder in self.holders:
+            self.holders.remove(holder)
+            for wake in [*self.watch]:
+                wake()
 
 
 class File:
@@ -324,34 +320,54 @@ def new_descriptor(disk: Disk, thing: Any) -> int:
     return fd
 
 
-class Raw(io.RawIOBase):
-    """An open file on a host's disk, without a buffer."""
+class OpenFile:
+    """What the copies of a descriptor share.  at: the position.  descriptors: how many are open."""
 
-    def __init__(self, disk: Disk, name: str, file: File, mode: str) -> None:
+    __slots__ = ("at", "descriptors")
+
+    def __init__(self, at: int) -> None:
+        self.at, self.descriptors = at, 0
+
+
+class Raw(io.RawIOBase):
+    """A descriptor of a file on a host's disk, without a buffer.
+
+    opened: that of another one, of which it is a copy.  fd: it is no new one, and closing it closes nothing.
+    """
+
+    def __init__(
+        self, disk: Disk, name: str, file: File, mode: str, opened: OpenFile | None = None, fd: int = -1
+    ) -> None:  # fmt: skip
         super().__init__()
         self.disk = disk
         self.name = name
         self.mode = mode[0] + "b" + mode[1:]  # as that of `io.FileIO`
         self.file = file
-        self._at = len(file.data) if "a" in mode else 0
+        self.opened = opened or OpenFile(len(file.data) if "a" in mode else 0)
         self._append = "a" in mode
         self._reads = "r" in mode or "+" in mode
         self._writes = bool(set(mode) & set("wax+"))
-        self._fd = new_descriptor(disk, self)
+        self._counts = fd < 0
+        self.opened.descriptors += self._counts
+        self._fd = new_descriptor(disk, self) if self._counts else fd
 
     def fileno(self) -> int:
         return self._fd
 
-    def unlock(self) -> None:
-        """Others may have its lock."""
-        lock = self.file.lock
-        if lock.leave(self):
-            for wake in [*lock.watch]:
-                wake()
+    def copy(self, *, own: bool) -> Raw:
+        """The same open file.  own: under a new descriptor (`dup`); else under this one (`closefd=False`)."""
+        mode, fd = self.mode.replace("b", ""), -1 if own else self._fd
+        return Raw(self.disk, self.name, self.file, mode, self.opened, fd)
+
+    def release(self) -> None:
+        """Its descriptor is closed; the lock of an open file goes with the last one."""
+        self.opened.descriptors -= self._counts
+        self._counts = False
+        if not self.opened.descriptors:
+            self.file.lock.leave(self.opened)
 
     def close(self) -> None:
-        if not self.closed:
-            self.unlock()
+        self.release()
         super().close()
 
     def readable(self) -> bool:
@@ -364,19 +380,19 @@ class Raw(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = 0) -> int:
-        base = (0, self._at, len(self.file.data))[whence]
-        self._at = max(0, base + offset)
-        return self._at
+        base = (0, self.opened.at, len(self.file.data))[whence]
+        self.opened.at = max(0, base + offset)
+        return self.opened.at
 
     def tell(self) -> int:
-        return self._at
+        return self.opened.at
 
     def readinto(self, buffer: Any) -> int:
         if not self._reads:
             raise io.UnsupportedOperation("File not open for reading")
-        data = self.file.data[self._at : self._at + len(buffer)]
+        data = self.file.data[self.opened.at : self.opened.at + len(buffer)]
         buffer[: len(data)] = data
-        self._at += len(data)
+        self.opened.at += len(data)
         return len(data)
 
     def write(self, data: Any) -> int:
@@ -384,16 +400,16 @@ class Raw(io.RawIOBase):
             raise io.UnsupportedOperation("File not open for writing")
         data = bytes(data)
         if self._append:
-            self._at = len(self.file.data)
-        self.file.write(self._at, data)
+            self.opened.at = len(self.file.data)
+        self.file.write(self.opened.at, data)
         self.file.changed = self.disk.now()
-        self._at += len(data)
+        self.opened.at += len(data)
         return len(data)
 
     def truncate(self, size: int | None = None) -> int:
         if not self._writes:
             raise io.UnsupportedOperation("File not open for writing")
-        size = self._at if size is None else size
+        size = self.opened.at if size is None else size
         self.file.cut(size)
         self.file.changed = self.disk.now()
         return size
@@ -441,226 +457,3 @@ def prepared(disk: Disk, name: str, mode: str) -> File:
         found.cut(0)
         found.changed = disk.now()
     return found
-
-
-SECTOR = 512  # bytes that reach a disk together
-DISK_FULL, DISK_ERROR, DISK_WORKS = "disk_full", "disk_error", "disk_works"
-DISK_FAULTS = {DISK_FULL: errno.ENOSPC, DISK_ERROR: errno.EIO, DISK_WORKS: 0}
-"""Inputs with reserved names -> how writes fail from then on."""
-Draw = Callable[[int], int]
-
-
-class Content(NamedTuple):
-    """A file: its size, what it has where (the rest is zeros), and its rights."""
-
-    size: int
-    parts: tuple[tuple[int, bytes], ...]
-    mode: int
-
-    def write(self, path: str) -> None:
-        """Make such a file."""
-        with open(path, "wb") as file:
-            for at, data in self.parts:
-                os.pwrite(file.fileno(), data, at)
-            os.ftruncate(file.fileno(), self.size)
-            os.fchmod(file.fileno(), self.mode & 0o7777)
-
-
-_EMPTY = Content(0, (), 0o644)
-
-
-def read(path: str) -> Content:
-    """The content of a file; what was reserved and not written costs nothing."""
-    with open(path, "rb") as file:
-        descriptor, parts, end = file.fileno(), [], 0
-        found = os.fstat(descriptor)
-        while end < found.st_size:
-            try:
-                start = os.lseek(descriptor, end, os.SEEK_DATA)
-            except OSError:  # nothing but zeros follows
-                break
-            end = os.lseek(descriptor, start, os.SEEK_HOLE)
-            parts.append((start, os.pread(descriptor, end - start, start)))
-        return Content(found.st_size, tuple(parts), found.st_mode)
-
-
-OPEN_MAX = 100  # directories of a node; of more, a removed one may be taken for a new one
-
-
-def _close(descriptors: list[int]) -> None:
-    for one in descriptors:
-        os.close(one)
-
-
-class SyncedFiles:
-    """The last synced state of a folder.  always: inodes of files whose writes are synced at once.
-
-    Links to files and open directories keep the file system from using an inode again.
-    """
-
-    def __init__(self, folder: str) -> None:
-        self._folder, self._pins = folder, f"{folder}.synced"
-        self._open: list[int] = []
-        finalize(self, _close, self._open)
-        self.always: set[int] = set()
-        self._content: dict[int, Content] = {}
-        self._names: dict[int, dict[str, int]] = {}  # of a directory -> inode
-        self._named: dict[int, set[tuple[int, str]]] = {}  # inode -> where it has a name there
-        self._paths: dict[int, str] = {}
-        self._failed: dict[int, int] = {}  # inode -> date of its last write, which is lost
-        shutil.rmtree(self._pins, ignore_errors=True)
-        self.sync_all()
-
-    def sync_all(self) -> None:
-        """`sync`: every folder lasts with the names that it has now."""
-        for path, inode in self._walk():
-            self._save(path, inode)
-
-    def sync(self, inode: int, name: str = "") -> None:
-        """`fsync` of a file or directory.  One that has no name here is left alone.
-
-        name: where it may be, from the folder above this one on.
-        """
-        path = self._path_of(inode, name)
-        if path is not None and self._failed.get(inode) != os.stat(path).st_mtime_ns:
-            self._failed.pop(inode, None)
-            self._sync(path, inode)
-
-    def fail(self, inode: int, date: int) -> None:
-        """`fsync` failed: what was written counts as clean now, so the next one saves nothing of it.
-
-        date: nanoseconds that its last write gets, and no later one has, so that a program that writes again
-        is known.  Source: fsync(2), ERRORS; PostgreSQL's manual, `data_sync_retry`.
-        """
-        path = self._path_of(inode)
-        if path is not None:
-            os.utime(path, ns=(date, date))
-            self._failed[inode] = os.stat(path).st_mtime_ns
-
-    def _path_of(self, inode: int, name: str = "") -> str | None:
-        path = os.path.join(os.path.dirname(self._folder), name)
-        for known in (
-            self._paths.get(inode),
-            path if path.startswith(f"{self._folder}/") else None,
-        ):
-            if known and os.path.lexists(known) and os.lstat(known).st_ino == inode:
-                self._paths[inode] = known
-                return known
-        self._paths = {found: path for path, found in self._walk()}
-        return self._paths.get(inode)
-
-    def _save(self, path: str, inode: int) -> None:
-        """What a file contains, or which names are in a folder."""
-        if os.path.isdir(path):
-            names = self._directory(path, inode)
-            with os.scandir(path) as entries:
-                found = {entry.name: entry for entry in entries}
-            for name in [name for name in names if name not in found]:
-                self._named[names.pop(name)].discard((inode, name))
-            for name, entry in found.items():
-                if names.get(name) != entry.inode():
-                    self._name(inode, name, entry.inode())
-                    if entry.is_dir(follow_symlinks=False):
-                        self._directory(entry.path, entry.inode())
-        else:
-            if not self._content:
-                os.makedirs(self._pins, exist_ok=True)
-            if inode not in self._content:
-                os.link(path, f"{self._pins}/{inode}")
-            self._content[inode] = read(path)
-
-    def _sync(self, path: str, inode: int) -> None:
-        self._save(path, inode)
-        while path != self._folder:  # with a file last the names that lead to it, and no older ones
-            for directory, name in self._named.pop(inode, ()):
-                del self._names[directory][name]
-            path, name = os.path.split(path)
-            above = os.stat(path).st_ino
-            self._directory(path, above)
-            self._name(above, name, inode)
-            inode = above
-
-    def _name(self, directory: int, name: str, inode: int) -> None:
-        """What has this name in a directory, whatever had it before."""
-        before = self._names[directory].get(name)
-        if before is not None:
-            self._named[before].discard((directory, name))
-        self._names[directory][name] = inode
-        self._named.setdefault(inode, set()).add((directory, name))
-
-    def _directory(self, path: str, inode: int) -> dict[str, int]:
-        """The synced names of a directory."""
-        if inode not in self._names:
-            self._names[inode] = {}
-            if len(self._open) < OPEN_MAX:
-                self._open.append(os.open(path, os.O_PATH))
-        return self._names[inode]
-
-    def _walk(self) -> Iterator[tuple[str, int]]:
-        """(path, inode) of the folder and all directories and plain files in it."""
-        yield self._folder, os.stat(self._folder).st_ino
-        left = [self._folder]
-        while left:
-            with os.scandir(left.pop()) as entries:
-                found = sorted(entries, key=lambda one: one.name)
-            folders = [one for one in found if one.is_dir(follow_symlinks=False)]
-            files = [one for one in found if one.is_file(follow_symlinks=False)]
-            for one in (*folders, *files):
-                yield one.path, one.inode()
-            left += [one.path for one in reversed(folders)]
-
-    def lose_power(self, draw: Draw | None) -> None:
-        """Put the folder back.  draw: for a torn write, a number below n."""
-        for inode in sorted(self.always):
-            self.sync(inode)
-        if draw is not None:
-            for path, inode in [*self._walk()]:
-                if inode in self._names or not (inode in self._content or draw(2)):
-                    continue
-                before = self._content.get(inode, _EMPTY)
-                self._sync(path, inode)
-                self._content[inode] = torn(before, self._content[inode], draw)
-        old = f"{self._folder}.old"
-        os.rename(self._folder, old)
-        was = os.stat(old)
-        self._restore(self._folder, was.st_ino)
-        os.chmod(self._folder, stat.S_IMODE(was.st_mode))
-        give(self._folder, was.st_uid, was.st_gid)
-        shutil.rmtree(old)
-
-    def _restore(self, path: str, inode: int) -> None:
-        if inode not in self._names:  # a file whose name alone was synced is empty
-            self._content.get(inode, _EMPTY).write(path)
-            return
-        os.mkdir(path, 0o700)
-        for name, inner in sorted(self._names[inode].items()):
-            self._restore(os.path.join(path, name), inner)
-
-
-def give(folder: str, user: int, group: int) -> None:
-    """A folder with all that is in it belongs to a user."""
-    if user == os.getuid():
-        return
-    os.chown(folder, user, group)
-    for above, folders, names in os.walk(folder):
-        for name in (*folders, *names):
-            os.chown(os.path.join(above, name), user, group, follow_symlinks=False)
-
-
-def torn(synced: Content, written: Content, draw: Draw) -> Content:
-    """Some of the sectors that were written since the last sync, and not the others."""
-    if synced == written:
-        return synced
-    before, after = _flat(synced, written.size), _flat(written, written.size)
-    for at in range(0, written.size, SECTOR):
-        if before[at : at + SECTOR] != after[at : at + SECTOR] and draw(2):
-            before[at : at + SECTOR] = after[at : at + SECTOR]
-    return Content(written.size, ((0, bytes(before)),), written.mode)
-
-
-def _flat(content: Content, size: int) -> bytearray:
-    data = bytearray(max(size, content.size))
-    for at, part in content.parts:
-        data[at : at + len(part)] = part
-    del data[size:]
-    return data
