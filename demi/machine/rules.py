@@ -29,7 +29,6 @@ class Rules:
     few_protocols: messages of MySQL, MongoDB and AMQP have no names.
     drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time;
     and each timeout of one that polls is an event, however long it has been silent.
-    drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time.
     zombies: a child can be waited for, though its parent ignores SIGCHLD.
     """
 
