@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pytest
 from systems import LOCK_PROFILE, inject, lock, never, program, subject_of
 
 from demi.events import number
@@ -145,16 +146,18 @@ class Adder(Node):
             ctx.send("store", self.wrote)
 
 
-def test_two_inputs_that_must_come_together_need_no_third_before_them() -> None:
+@pytest.mark.parametrize(("who", "moments"), [("bab", (0, 5, 6)), ("aaab", (0, 3, 5, 7))])
+def test_two_inputs_that_must_come_together_need_no_third_before_them(
+    who: str, moments: tuple[int, ...]
+) -> None:
     """Without the first, the others kept their moments, of which one was over at once and one was not."""
     nodes = {"store": Store, "a": Adder, "b": Adder}
     lost = never(lambda view: view["a"]["wrote"] == view["b"]["wrote"] > 0)
     subject = subject_of(lambda: ActorWorld(nodes), lost)
-    first, second, third = number([inject("b", "add"), inject("a", "add"), inject("b", "add")])
-    plan = [(first, 0), (second, 5), (third, 6)]
+    plan = zip(number([inject(node, "add") for node in who]), moments, strict=True)
     events = [Chosen(one.id, one, (0.0, at)) for one, at in plan]
     choices = Choices(subject.world)
     assert execute(subject, Scheduled(events, 50), 1, observer=choices).violation is not None
     original = record(subject, choices.taken, 1, strategy="test")
-    assert original.externals == 3
+    assert original.externals == len(who)
     assert small_of(subject, original).externals == 2

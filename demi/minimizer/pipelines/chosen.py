@@ -229,10 +229,13 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
         return _in_order([*others, *(one for group in kept for one in group)])
 
     def fewer(start: int) -> Iterator[tuple[tuple[int, list[Group]], list[Chosen]]]:
-        """One group less, from there on; then with those behind it closed up."""
-        for at in range(start, len(groups)):
+        """One group less, from there on; then with those behind it closed up.
+
+        The first ones are closed up once more: they may only have delayed what was left out since.
+        """
+        for at in (*range(start, len(groups)), *range(start)):
             rest, closed = groups[:at] + groups[at + 1 :], _closed_up(groups, at)
-            for left in (rest, closed) if closed != rest else (rest,):
+            for left in [rest] * (at >= start) + [closed] * (closed != rest):
                 yield (at, left), plan_of(left)
 
     others = [one for one in run.moments if one.external is None]
