@@ -4,8 +4,8 @@ A candidate is a list of requested events.  One question is asked of it: does a 
 events show the violation with the same fingerprint?  Candidates are ordered by (externals, events), and
 everything defers to that one order: a run is better exactly when it is smaller.
 
-Passes go from great cuts to small ones: rows of timers, prefixes, clusters by clock, externals, nodes that
-may be left out, trees of sends, internals in chunks and one by one, a bounded forward search, values,
+Passes go from great cuts to small ones: rows of timers, prefixes, clusters by clock, stretches, externals,
+nodes that may be left out, trees of sends, internals in chunks and one by one, a bounded search, values,
 another order of what is left.  Each asks about plans made from the best run (`engine.py`) and starts from
 the best run of the one before, so stopping at any time gives the best so far.  Rounds of passes end when
 none of them improves: a local minimum under all of them.  Passes that may run in any order are ordered by

@@ -77,12 +77,22 @@ def by_cause(plan: Candidate) -> Candidate:
     return matching(plan, Match.CAUSE)
 
 
+def behind(plan: Candidate) -> Candidate:
+    """As `by_cause`; a message that nobody asks for arrives where it blocks one that is asked for."""
+    return matching(plan, Match.BEHIND)
+
+
 def exact(plan: Candidate) -> Candidate:
     """Deliveries match their own content."""
     return plan
 
 
 WAYS: tuple[Way, ...] = (by_cause, exact, newest)
+
+
+def smaller_than(run: ShorterRun) -> Callable[[Any, ShorterRun], bool]:
+    """What fits where a replay may take more events than its plan has."""
+    return lambda plan, found: found.size < run.size
 
 
 @dataclass(slots=True)

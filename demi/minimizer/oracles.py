@@ -30,12 +30,11 @@ from demi.minimizer.problem import Problem, Progress
 from demi.scheduler import Observers
 from demi.scheduler.candidate import DELIVER, CandidateRecorder, RequestedEvent, trace_to_candidate
 from demi.scheduler.execute import Choices, Recording, Subject, execute
-from demi.scheduler.lenient import FollowRecorded, Lenient
+from demi.scheduler.lenient import NOBODY, FollowRecorded, Lenient
 from demi.scheduler.record import Taken
 from demi.trace import Trace
 
 PEEK = 10  # messages let through while one is waited for, as in DEMi
-NOBODY = -2  # the place of what no candidate asks for
 EXECUTIONS = 20  # of a search around one candidate
 
 

@@ -33,18 +33,20 @@ class Match(Enum):
     """How a wanted delivery finds its message.
 
     CAUSE: what the same event sent, whatever it says now; SAME: that too, if it is still of its type.
+    BEHIND: as SAME, else the oldest of its type; what stands before it in its channel is delivered first.
     """
 
     EXACT = "exact"
     CAUSE = "cause"
     SAME = "same"
+    BEHIND = "behind"
     NEWEST = "newest"
     OLDEST = "oldest"
 
     @property
     def by_cause(self) -> bool:
         """Does it depend on who sent what?"""
-        return self in (Match.CAUSE, Match.SAME)
+        return self in (Match.CAUSE, Match.SAME, Match.BEHIND)
 
 
 @dataclass(frozen=True, slots=True)

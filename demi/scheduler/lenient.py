@@ -15,8 +15,9 @@ Timers of equal threads or tasks are told apart by a number (`serve.2`), which i
 less; by cause, a timer is found as the one that the same event armed, whatever its number.
 
 On a lossy fifo channel a match behind the head loses what it overtakes, and order is kept.  On a strict
-one only the head can match.  Messages in flight do not change, so each is read once and found by its
-content or type.  Not here: choosing which subsequences to try (`demi/minimizer`).
+one only the head can match, so one message that is no longer requested blocks all behind it; `Match.BEHIND`
+delivers it.  Messages in flight do not change, so each is read once and found by its content or type.
+Not here: choosing which subsequences to try (`demi/minimizer`).
 """
 
 from __future__ import annotations
@@ -102,6 +103,8 @@ class PendingEvents:
 
 
 TIMER = int(Kind.TIMER)
+BEHIND = Match.BEHIND
+NOBODY = -2  # the place of what no plan asks for
 
 
 Mask = Callable[[str, Any], Any]
@@ -182,6 +185,9 @@ class Lenient:
             self._remember(last)
         while self._at < len(plan):
             at = self._at
+            if plan[at].match is BEHIND and (first := self._in_the_way(plan[at])) is not None:
+                self._place, self.apart = NOBODY, list(self._watch)
+                return first
             self._at = at + 1
             event = self._match(plan[at], enabled)
             if event is not None:
@@ -213,6 +219,19 @@ class Lenient:
         if choice[0] == TIMER:
             return self._timer(want, choice, enabled)
         return self._delivery(want, choice)
+
+    def _in_the_way(self, want: RequestedEvent) -> Event | None:
+        """The oldest message that has to arrive before the wanted one can."""
+        if isinstance(want.choice, External) or want.is_timer:
+            return None
+        world, _, dst, src = self._world, *want.choice[:3]
+        flight = list(world.in_flight(dst, src))
+        typed = [event for event in flight if world.label(event) == want.label]
+        sent = self._sent.get((want.source[0], dst, want.source[1])) if want.source else None
+        wanted = sent if sent in typed else next(iter(typed), None)
+        if wanted is None or world.allowed(wanted):
+            return None
+        return next((one for one in flight[: flight.index(wanted)] if world.allowed(one)), None)
 
     def _outside(self, external: External) -> Event | None:
         event = self._world.offer((external,))[0]

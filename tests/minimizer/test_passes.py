@@ -10,27 +10,31 @@ from pathlib import Path
 
 import pytest
 from baselines.cdd import cdd
+from systems import Relay as TableRelay
 from systems import field_is, inject, never, program, subject_of
 
+from demi.events import External, Kind
 from demi.interpose.actors import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.invariant import View
 from demi.minimizer import first_run, minimize
-from demi.minimizer.engine import Engine, by_cause
+from demi.minimizer.engine import WAYS, Engine, behind, by_cause
 from demi.minimizer.model import Bound, Budget, ShorterRun, Stage
 from demi.minimizer.passes.clusters import (
     clocks_of,
     cut_tails,
     exchange_nodes,
     remove_clocks,
+    replace_trees,
     trees,
 )
 from demi.minimizer.passes.forward_search import races, search
 from demi.minimizer.passes.inputs import postpone, remove_externals
-from demi.minimizer.passes.internals import drop_beginnings, remove_chunks
+from demi.minimizer.passes.internals import drop_beginnings, remove_chunks, remove_stretches
 from demi.minimizer.pipelines import DEFAULT, by_yield
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject, record
+from demi.scheduler.record import Taken
 from demi.targets.raft import TARGET as RAFT
 from demi.trace import Trace
 from demi.trace.codec import load
@@ -227,6 +231,95 @@ def test_another_node_may_do_it_sooner() -> None:
     found = Engine(problem).run(exchange_nodes, problem.best)
     assert [want.label for want in found.plan] == ["tick", "ask", "yes"]
     assert isinstance(asked := found.plan[1].choice, tuple) and asked[1] == 2
+
+
+class Writer(Node):
+    """Writes to `b` at each tick; says hello before its first line."""
+
+    def on_start(self, ctx: Context) -> None:
+        self.lines = 0
+        ctx.set_timer("tick", 1)
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        if not self.lines:
+            ctx.send("b", "hello")
+        self.lines += 1
+        ctx.send("b", "line")
+        ctx.set_timer("tick", 1)
+
+
+class Reader(Node):
+    """Keeps the last two messages."""
+
+    def on_start(self, ctx: Context) -> None:
+        self.last: tuple[str, ...] = ()
+
+    def on_message(self, ctx: Context, sender: str, msg: str) -> None:
+        self.last = (*self.last[-1:], msg)
+
+
+def by_hand(subject: Subject, *steps: External | tuple[int, int]) -> Problem:
+    """Inputs, and (node, sender) for the first message there; a node as its own sender is its timer."""
+    world, taken = subject.world, list[Taken]()
+    world.reset(0)
+    for step in steps:
+        if isinstance(step, External):
+            event = world.offer([step])[0]
+        elif step[0] == step[1]:
+            event = next(one for one in world.enabled() if one[:2] == (Kind.TIMER, step[0]))
+        else:
+            event = world.in_flight(*step)[0]
+        world.take(event)
+        taken.append(step if isinstance(step, External) else event)
+    original = record(subject, taken, 0, strategy="by hand")
+    return Problem(subject, original, first_run(subject, original), Budget())
+
+
+def lines_and_an_end(more: int) -> Problem:
+    """The end must not follow a line; it comes after the first, and so many more."""
+    nodes = {"a": Writer, "b": Reader}
+    wrong = never(lambda view: tuple((view.state(1) or {}).get("last", ())) == ("line", "end"))
+    subject = subject_of(lambda: ActorWorld(nodes, inputs={"end": lambda args: "end"}), wrong)
+    rounds = [(0, 0), (1, 0)] * more
+    return by_hand(subject, (0, 0), (1, 0), (1, 0), *rounds, inject("b", "end"))
+
+
+def test_a_message_that_nobody_asks_for_arrives_where_it_is_in_the_way() -> None:
+    """Without the first tick, the second says hello, which blocks its line."""
+    problem = lines_and_an_end(20)
+    ending = problem.best.plan[-3:]
+    assert [problem.test(way(ending)) for way in WAYS] == [None] * 3
+    assert len(Engine(problem).run(remove_stretches, problem.best).plan) <= 30
+    found = problem.test(behind(ending))
+    assert found is not None
+    assert [want.label for want in found.plan] == ["tick", "hello", "line", "end"]
+
+
+def test_a_tree_is_replaced_by_a_message_that_never_arrived() -> None:
+    """`c` has to hear twice; `a` has said it twice, but the second came from `b`, who had to be asked."""
+
+    class Counter(Node):
+        def on_start(self, ctx: Context) -> None:
+            self.heard = 0
+
+        def on_message(self, ctx: Context, sender: str, msg: str) -> None:
+            self.heard += 1
+
+    nodes = {
+        "a": lambda: TableRelay([("c", "word"), ("c", "word"), ("b", "ask")], None),
+        "b": lambda: TableRelay([], {"ask": [("c", "word")]}),
+        "c": Counter,
+    }
+    subject = subject_of(lambda: ActorWorld(nodes), never(field_is(2, "heard", 2)))
+    problem = by_hand(subject, (2, 0), (1, 0), (2, 1))
+    found = Engine(problem).run(replace_trees, problem.best)
+    assert [want.choice for want in found.plan] == [(Kind.DELIVER, 2, 0, nth) for nth in (0, 1)]
+
+
+def test_trees_in_a_row_leave_in_few_replays() -> None:
+    problem = lines_and_an_end(63)
+    assert len(Engine(problem).run(cut_tails, problem.best).plan) == 4
+    assert problem.replays <= 8, "1, 2, 4, ..., 32 trees"
 
 
 def test_ranges_of_clocks_take_their_inputs_along() -> None:

@@ -82,6 +82,13 @@ def test_a_number_goes_down_to_the_lowest_that_matters_and_never_below_what_is_d
     assert [e.msg for e in minimize(subject, found(subject)).trace] == [{"by": 3, "to": "ann"}]
 
 
+def test_numbers_that_have_to_be_equal_go_down_together() -> None:
+    subject = till(lambda draw, i: 1 + draw(20), lambda got: len(set(got)) < len(got), (2, 2))
+    original = found(subject)
+    assert original.entries[0].msg > 1
+    assert [entry.msg for entry in minimize(subject, original).trace] == [1, 1]
+
+
 def test_a_list_keeps_the_elements_that_matter() -> None:
     def drawn(draw: Draw, i: int) -> list[int]:
         return [draw(50) for _ in range(draw(8))]

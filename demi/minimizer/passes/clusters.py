@@ -2,7 +2,8 @@
 
 *Trees*: an election that leads nowhere is a timer and its tree of messages; no part of the tree can go alone
 without another being missed, and all of it can go at once.  Of a tree that is needed, what comes after the
-part that matters is its end, found by halving.
+part that matters is its end, found by halving.  Where a tree is needed only for what its messages do in
+passing, such as ending a term, messages of these types that never arrived may do it as well.
 
 *Clock clusters* (DEMi's ClockClusterizer): everything that carries some values of a logical clock goes;
 later values are renamed, and by cause the rest still finds its messages.  The target names its clock
@@ -29,12 +30,24 @@ from dataclasses import replace
 
 from demi.errors import TargetError
 from demi.events import Event, External
-from demi.minimizer.engine import Asking, Plans, Way, exact, halves, newest, singles, smallest
+from demi.interpose import Step, World
+from demi.minimizer.engine import (
+    Asking,
+    Plans,
+    Way,
+    by_cause,
+    exact,
+    halves,
+    newest,
+    singles,
+    smaller_than,
+    smallest,
+)
 from demi.minimizer.model import Candidate, ShorterRun, homes_of
 from demi.minimizer.passes.internals import starts, sweep
 from demi.minimizer.problem import Problem, whole
-from demi.scheduler.candidate import Match, RequestedEvent
-from demi.scheduler.execute import Subject, invariants_of
+from demi.scheduler.candidate import Match, RequestedEvent, sends
+from demi.scheduler.execute import Scripted, Subject, execute, invariants_of
 from demi.target import Parts
 
 LENGTH_MAX = 200  # longer runs have too many beginnings: chunks pay better
@@ -51,6 +64,12 @@ def cut_tails(problem: Problem, run: ShorterRun) -> Asking:
         if first is None:
             return run
         (number, size, whole_tree), run = first
+        count = 2  # rounds of a periodic timer come in rows: twice as many each time
+        while size == whole_tree and count <= number:
+            gone = [at for tree in trees(run)[number - count : number] for at in tree]
+            if not (first := (yield Plans([(None, _less(run, gone))], 1))):
+                break
+            number, count, run = number - count, 2 * count, first.run
         more = size < whole_tree and number < len(trees(run))
         sizes = _halves(size // 2) if more else []  # one twice as long could not go
 
@@ -65,8 +84,12 @@ def _tails(
         length = len(found[at])
         left += [(at, size, length) for size in (_halves(length) if length >= LONG else [length])]
     for key in left:
-        gone = frozenset(found[key[0]][-key[1] :])
-        yield key, tuple([want for at, want in enumerate(run.plan) if at not in gone])
+        yield key, _less(run, found[key[0]][-key[1] :])
+
+
+def _less(run: ShorterRun, positions: Iterable[int]) -> Candidate:
+    gone = frozenset(positions)
+    return tuple([want for at, want in enumerate(run.plan) if at not in gone])
 
 
 def _halves(size: int) -> list[int]:
@@ -84,6 +107,69 @@ def trees(run: ShorterRun) -> list[list[int]]:
         if want.external is None:
             found.setdefault(mine, []).append(at)
     return list(found.values())
+
+
+REPLACED_MAX = 64  # events
+COMBINATIONS_MAX = 16  # of other messages, for one tree
+
+
+class SentMessages:
+    """An Observer that keeps a request for each message that is sent."""
+
+    def __init__(self, world: World) -> None:
+        self._world, self._place = world, -1
+        self.requests: list[RequestedEvent] = []
+
+    def began(self, boot: Step) -> None:
+        self.after(boot)
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        self._place += 1
+
+    def after(self, step: Step) -> None:
+        for node, nth, event in sends(step):
+            if event in self._world.in_flight(node, event[2]):
+                label = self._world.label(event)
+                self.requests.append(RequestedEvent("", event, label, source=(self._place, nth)))
+
+
+def replace_trees(problem: Problem, run: ShorterRun) -> Asking:
+    """Each tree, the last first, by messages that never arrived."""
+    while len(run.plan) <= REPLACED_MAX and problem.subject.world.capabilities.exact:
+        sent, choices = SentMessages(problem.subject.world), [want.choice for want in run.plan]
+        execute(problem.subject, Scripted(choices), problem.seed, observer=sent)
+        spare = [one for one in sent.requests if one.choice not in choices]
+        if not (first := (yield Plans(_replaced(run, spare), fits=smaller_than(run)))):
+            break
+        run = first.run
+    return run
+
+
+def _replaced(run: ShorterRun, spare: Sequence[RequestedEvent]) -> Iterator[tuple[None, Candidate]]:
+    """The plans without a tree in which some of its messages are replaced."""
+    for tree in reversed(trees(run)):
+        kept = [(want.place, want) for want in _less(run, tree)]
+        free = [one for one in spare if one.source[0] not in tree]
+        options = [[None, *_in_place_of(run, run.plan[at], free)] for at in tree[1:]]
+        for others in itertools.islice(itertools.product(*options), 1, COMBINATIONS_MAX):
+            placed = sorted([*kept, *filter(None, others)], key=lambda pair: pair[0])
+            yield None, by_cause(tuple([want for _, want in placed]))
+
+
+def _in_place_of(
+    run: ShorterRun, lost: RequestedEvent, spare: Sequence[RequestedEvent]
+) -> Iterator[tuple[int, RequestedEvent]]:
+    """Messages of its type to its node, each at the place of the lost one, or the first it can have."""
+    for other in spare:
+        link = _link(other)
+        if (link[:2], other.label) == (_link(lost)[:2], lost.label):
+            ahead = [w.place for w in run.plan if _link(w) == link and w.source < other.source]
+            yield max(lost.place, other.source[0], *ahead), replace(other, place=lost.place)
+
+
+def _link(want: RequestedEvent) -> tuple[int, ...]:
+    """Kind, node and sender; nothing of an input."""
+    return () if isinstance(want.choice, External) else want.choice[:3]
 
 
 DENSE = 7  # values: 28 ranges

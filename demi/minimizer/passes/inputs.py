@@ -11,15 +11,15 @@ an early answer alive.
 *Simpler arguments*: a smaller value need not be a simpler input: an empty name or a time of 0 may be what no
 client ever sends, and breaks something else.  So not the value gets smaller but the numbers that it was
 drawn from, and the target makes the arguments anew (Hypothesis: MacIver and Donaldson, ECOOP 2020).  Lengths
-of lists get smaller, then their elements leave, then single numbers go towards 0.  What depends on the
-number of the choice in its program gets the number that it has without those that left.  Kept when as many
-events happen and the same breaks.  What was written by hand, or recorded by an older demi, has no draws and
-stays as it is, unless the target itself proposes simpler inputs (`Target.simpler`), each simpler by a
-measure that cannot fall for ever."""
+of lists get smaller, then their elements leave, then single numbers go towards 0, and equal ones of several
+inputs together: a bug may need one key twice.  What depends on the number of the choice in its program gets
+the number that it has without those that left.  Kept when as many events happen and the same breaks.  What
+was written by hand, or recorded by an older demi, has no draws and stays as it is, unless the target itself
+proposes simpler inputs (`Target.simpler`), each simpler by a measure that cannot fall for ever."""
 
 from __future__ import annotations
 
-from collections import abc
+from collections import abc, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -159,11 +159,33 @@ def shrink_values(problem: Problem, run: ShorterRun) -> Asking:
             one = _Redrawing(run, generator, number)
             yield from one.shrink(earlier + 1)
             run, earlier = one.run, one.drawn.number
+        if first := (yield Plans(_lowered_together(run, generator), fits=_as_long)):
+            run = first.run
         if [_behind(want.external) for want in run.plan] == [_behind(w.external) for w in before]:
             break
     if run.size == problem.best.size:
         problem.best = run
     return run
+
+
+def _lowered_together(run: ShorterRun, generator: Generator) -> Iterator[tuple[None, Candidate]]:
+    """The plans in which a number that several inputs have drawn at the same place is 0 in all."""
+    equal = defaultdict[tuple[int, int], list[int]](list)
+    for number in sorted(_numbers(run.plan)):
+        for at, value in enumerate(_Redrawing(run, generator, number).drawn.draws):
+            equal[at, value].append(number)
+    for (at, value), numbers in equal.items():
+        plan: Candidate | None = run.plan if value and len(numbers) > 1 else None
+        for number in numbers:
+            if plan is not None:
+                one = _Redrawing(replace(run, plan=plan), generator, number)
+                plan = one.plan(_with(one.drawn, at, 0)) if one.plan(one.drawn) == plan else None
+        if plan is not None:
+            yield None, by_cause(plan)
+
+
+def _as_long(asked: Candidate, found: ShorterRun) -> bool:
+    return len(found.plan) == len(asked)
 
 
 def _behind(external: External | None) -> Drawn | None:
@@ -246,12 +268,12 @@ class _Redrawing:
     def _known(self) -> bool:
         """Does the generator make these very inputs?  A draw among nodes is adapted to a smaller system."""
         drawn = self.drawn
-        if self._plan(drawn) == self.run.plan:
+        if self.plan(drawn) == self.run.plan:
             return True
         for at, number in enumerate(drawn.draws):
             for lower in range(min(number, NODES_MAX)):
                 other = _with(drawn, at, lower)
-                plan = self._plan(other)
+                plan = self.plan(other)
                 if plan == self.run.plan:
                     self.run = replace(self.run, plan=plan)
                     return True
@@ -288,20 +310,18 @@ class _Redrawing:
 
     def _take(self, drawn: Drawn) -> Redrawn:
         """Go on with other draws, if they are fewer or smaller and the run fails with them."""
-        plan = self._plan(drawn)
+        plan = self.plan(drawn)
         if plan is None:
             return False
         if plan == self.run.plan:  # the same arguments: nothing to ask
             self.run = replace(self.run, plan=plan)
             return True
-        first = yield Plans(
-            [(0, by_cause(plan))], fits=lambda asked, found: len(found.plan) == len(asked)
-        )
+        first = yield Plans([(0, by_cause(plan))], fits=_as_long)
         if first is not None:
             self.run = first.run
         return first is not None
 
-    def _plan(self, drawn: Drawn) -> Candidate | None:
+    def plan(self, drawn: Drawn) -> Candidate | None:
         """The run's plan with what other draws give; None unless that is the same inputs."""
         plan, length = list(self.run.plan), len(self.drawn.draws)
         inputs = [(at, one) for at in self._at if (one := plan[at].external) is not None]

@@ -1,4 +1,4 @@
-"""Removing deliveries and timers: prefixes, chunks, windows, and stretches of timers.
+"""Removing deliveries and timers: prefixes, chunks, windows, stretches, and rows of timers.
 
 *Prefixes*: a random run wanders for long before the part that matters, so the first k internal events are
 dropped, for every k, the largest first; sizes of what is kept grow by a factor.
@@ -8,7 +8,11 @@ dropped, for every k, the largest first; sizes of what is kept grow by a factor.
 on a strict fifo channel what is behind it is then absent too; on a lossy one a later message overtakes it
 and it is lost.  Both are runs that the model allows.
 
-*Stretches of timers*: where timers fire in the order of their deadlines, what waits a minute needs the 600
+*Stretches*: all events between two places, inputs too.  What follows then finds other messages in its
+channels, a heartbeat more or less, and where nothing can be overtaken the first of them would end the replay.
+So here what is in the way arrives.
+
+*Rows of timers*: where timers fire in the order of their deadlines, what waits a minute needs the 600
 ticks of a timer of a tenth of a second before it.  They become one event `time_passes`, within which the
 world fires the same timers in the same order; at the end, of its seconds as many leave as can, by halving.
 """
@@ -20,7 +24,7 @@ from typing import Any
 
 from demi.events import TIME_PASSES, Event, External, Kind
 from demi.interpose import Step, ageing, due_of
-from demi.minimizer.engine import Asking, Plans, by_cause
+from demi.minimizer.engine import Asking, Plans, behind, by_cause, smaller_than
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.problem import Problem, whole
 from demi.scheduler.candidate import RequestedEvent
@@ -94,6 +98,39 @@ def _without_windows(
                     yield at, rest
                 if len(inputs) < end - at:
                     yield at, (*plan[:at], *inputs, *plan[end:])
+
+
+LONG = 12  # events: there are few such stretches, and each that goes makes all later replays short
+PARTS_MAX = 20  # of a run; what is shorter is left to chunks
+
+
+def remove_long_stretches(problem: Problem, run: ShorterRun) -> Asking:
+    """Before the passes that leave nothing to spare, which a run needs to go on in another state."""
+    return remove_stretches(problem, run, LONG)
+
+
+def remove_stretches(problem: Problem, run: ShorterRun, least: int = 3) -> Asking:
+    """Each length from the end, from half of the run down to `least` events; a short run has windows."""
+    size = len(run.plan) // 2
+    while size >= max(least, len(run.plan) // PARTS_MAX) and len(run.plan) > WINDOWS_MAX:
+        end = len(run.plan)
+        while first := (yield Plans(_without_stretches(run, size, end), fits=smaller_than(run))):
+            end, run = first
+        size = min(size * 2 // 3, len(run.plan) // 2)
+    return run
+
+
+def _without_stretches(run: ShorterRun, size: int, end: int) -> Iterator[tuple[int, Candidate]]:
+    """Where the stretch begins, and the plan without it and its atomic groups; stretches overlap."""
+    plan = run.plan
+    for stop in range(min(end, len(plan) - 1), 0, -max(2, size // 3)):
+        start = max(0, stop - size)
+        groups = {want.external.group for want in plan[start:stop] if want.external} - {""}
+        rest = (*plan[:start], *plan[stop:])
+        kept = [want for want in rest if not want.external or want.external.group not in groups]
+        yield start, behind(tuple(kept))
+        if not start:
+            break
 
 
 def remove_chunks(problem: Problem, run: ShorterRun, largest: float = 0.5) -> Asking:
@@ -173,11 +210,11 @@ class Clocks:
 
 
 def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
-    """Each stretch of timers as one event: all at once, or else the last first."""
+    """Each row of timers as one event: all at once, or else the last first."""
     world: Any = problem.subject.world
     if ageing(world) is None:
         return run
-    left = stretches(run)
+    left = timer_rows(run)
     while left:
         clocks = Clocks(world)
         choices = [want.choice for want in run.plan]
@@ -194,7 +231,7 @@ def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
     return run
 
 
-def stretches(run: ShorterRun) -> list[tuple[int, int]]:
+def timer_rows(run: ShorterRun) -> list[tuple[int, int]]:
     """(first, behind the last) of each long row of timers, and of what was folded beside others."""
     found, start = [], 0
     for at in range(len(run.plan) + 1):
@@ -214,19 +251,19 @@ def _passes(want: RequestedEvent) -> bool:
 def _folded(
     names: Sequence[str], plan: Candidate, rows: Sequence[tuple[int, int]], clocks: Clocks
 ) -> Candidate:
-    """The plan with one event in place of each of these stretches."""
+    """The plan with one event in place of each of these rows."""
     for start, end in reversed(rows):
         choice = plan[start].choice
         node = choice.nodes[0] if isinstance(choice, External) else names[choice[1]]
         until = clocks.after_each[end - 1]
         if end < len(plan) and clocks.next_due[end] > until:
-            # a message less, and the stretch begins a moment sooner: the same timers have to fire
+            # a message less, and the row begins a moment sooner: the same timers have to fire
             until = (until + clocks.next_due[end]) / 2
         seconds = round(until - clocks.before_each[start], PLACES)
-        before, behind = plan[:start], plan[end:]
-        used = {want.external.nth for want in (*before, *behind) if want.external and _passes(want)}
+        before, after = plan[:start], plan[end:]
+        used = {want.external.nth for want in (*before, *after) if want.external and _passes(want)}
         nth = next(number for number in range(1, len(used) + 2) if number not in used)
-        plan = (*before, _passing(node, nth, seconds), *behind)
+        plan = (*before, _passing(node, nth, seconds), *after)
     return by_cause(plan)
 
 

@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from demi.minimizer.certificate import Why, certify
-from demi.minimizer.engine import Pass
+from demi.minimizer.engine import Asking, Pass
 from demi.minimizer.model import Candidate, ShorterRun, Stage
 from demi.minimizer.passes import reorder
 from demi.minimizer.passes.clusters import (
@@ -30,6 +30,7 @@ from demi.minimizer.passes.clusters import (
     leave_out,
     leave_out_loosely,
     remove_clocks,
+    replace_trees,
 )
 from demi.minimizer.passes.forward_search import races, search
 from demi.minimizer.passes.inputs import external_ddmin, postpone, remove_externals, shrink_values
@@ -37,6 +38,8 @@ from demi.minimizer.passes.internals import (
     drop_beginnings,
     fold_timers,
     remove_chunks,
+    remove_long_stretches,
+    remove_stretches,
     remove_windows,
     shorten_time,
 )
@@ -129,6 +132,14 @@ def early_search(problem: Problem, run: ShorterRun) -> ShorterRun:
     return bounded_search(problem, run) if len(run.plan) > FAR_EVENTS else run
 
 
+def early_delay(problem: Problem, run: ShorterRun) -> Asking:
+    """Where no search can follow, what only keeps an early input waiting leaves before single events."""
+    if problem.subject.world.capabilities.checkpoint or len(run.plan) <= FAR_EVENTS:
+        return run
+    later = yield from postpone(problem, run)
+    return run if later is run else (yield from remove_long_stretches(problem, later))
+
+
 def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
     """Forward search within a fixed effort, once for each run."""
     if problem.proven or problem.known.searched is run:
@@ -165,16 +176,20 @@ DEFAULT = Pipeline(
         "periodic-timers": fold_timers,
         "prefixes": drop_beginnings,
         "clock-values": remove_clocks,
+        "long-stretches": remove_long_stretches,
         "externals": remove_externals,
         "timers-between": fold_timers,
         "values": shrink_values,
         "loose-topology": leave_out_loosely,
         "causal-tails": cut_tails,
+        "early-delay": early_delay,
         "early-search": early_search,
         "internals": remove_chunks,
         "topology": leave_out,
         "short-search": bounded_search,
         "delay-inputs": postpone,
+        "stretches": remove_stretches,
+        "other-messages": replace_trees,
         "windows": remove_windows,
         "other-nodes": exchange_nodes,
         "forward-search": searched,
