@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from baselines.demi_sts import channel_tails, halves
 from baselines.provenance import provenance
@@ -22,6 +23,7 @@ from demi.scheduler.lenient import Lenient
 Key = tuple[Any, ...]
 Sent = frozenset[tuple[Key, Key]]
 DELIVER = int(Kind.DELIVER)
+_SENT: WeakKeyDictionary[Problem, Sent] = WeakKeyDictionary()  # by the original of each
 
 
 def key_of(world: World, event: Event) -> Key:
@@ -75,12 +77,12 @@ class _Sends:
 
 def faithful(problem: Problem, plan: Candidate) -> Lenient:
     """The oracle; what the original sent is collected at its first use."""
-    known = problem.notes.get("sent")
+    known = _SENT.get(problem)
     if known is None:
         observer = _Sends(problem.subject.world)
         strategy = Lenient(problem.first.plan)
         execute(problem.subject, strategy, problem.seed, observer=observer)
-        known = problem.notes["sent"] = frozenset(observer.pairs)
+        known = _SENT[problem] = frozenset(observer.pairs)
     return Faithful(plan, known)
 
 

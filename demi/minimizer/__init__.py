@@ -108,22 +108,18 @@ def minimize(
     problem.levels = levels
     recorder = RecordedRun(problem, trace, keep)
     problem.keep = recorder.better if keep is not None else None
-    if workers > 1:
-        from demi.minimizer.ahead import Ahead  # few want its processes
-
-        problem.ahead = Ahead(problem, workers, problem.replayer)
+    engine = Engine(problem, workers)
     stages: list[Stage] = []
     interrupted = exhausted = False
     whys: Sequence[Why | None] = ()
     try:
-        whys = _shrunk(problem, chosen, stages)
+        whys = _shrunk(engine, chosen, stages)
     except BudgetSpent:
         exhausted = True
     except KeyboardInterrupt:
         interrupted = True
     finally:
-        if problem.ahead is not None:
-            problem.ahead.close()
+        engine.close()
     if progress:
         progress(VERIFYING, len(problem.best.plan), problem.replays)
     verified = 1 if interrupted else VERIFICATIONS  # who presses Ctrl-C waits for this
@@ -167,11 +163,10 @@ class RecordedRun:
         return _recorded(problem, problem.best, self._original)
 
 
-def _shrunk(problem: Problem, pipeline: Pipeline, stages: list[Stage]) -> Sequence[Why | None]:
+def _shrunk(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> Sequence[Why | None]:
     """All passes, and rounds until nothing changes; then the certificate, and anew if it found less."""
     whys: list[Why | None] = []
-    engine = Engine(problem)
-    certify = pipeline.certificate
+    problem, certify = engine.problem, pipeline.certificate
     for name, work in pipeline.once.items():
         timed(engine, name, work, stages)
     while True:
@@ -184,7 +179,7 @@ def _shrunk(problem: Problem, pipeline: Pipeline, stages: list[Stage]) -> Sequen
             def attempt(
                 problem: Problem, run: ShorterRun, certify: Certify = certify
             ) -> ShorterRun:
-                whys[:] = certify(problem)
+                whys[:] = engine.result(certify(problem))
                 return problem.best
 
             timed(engine, "certify", attempt, stages)

@@ -19,7 +19,7 @@ In the trace: the key `why` of an entry, the keys `minimality`, `bound` and `exp
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -29,7 +29,8 @@ from demi.scheduler.candidate import Match
 from demi.trace import Entry, Trace
 
 if TYPE_CHECKING:  # who only reads a certificate needs no scheduler
-    from demi.minimizer.model import Bound, Candidate, DecidingRace, ShorterRun, States, Trial
+    from demi.minimizer.engine import Questioning, Way
+    from demi.minimizer.model import Bound, Candidate, DecidingRace, End, ShorterRun, States, Trial
     from demi.minimizer.problem import Problem
 
 ONE_MINIMAL = "1-minimal"
@@ -61,32 +62,65 @@ class Why:
     ends: Mapping[str, Mapping[str, tuple[Any, Any]]] = field(default_factory=dict)
 
 
-def certify(problem: Problem) -> tuple[Why, ...]:
-    """One Why for each event of the best run, which may become smaller on the way.
-
-    Raises BudgetSpent.
-    """
+def certify(problem: Problem) -> Questioning[tuple[Why, ...]]:
+    """One Why for each event of the best run, which may become smaller on the way."""
     while True:
-        run = problem.best
-        whys = _attempt(problem, run)
+        whys = yield from _attempt(problem, problem.best)
         if whys is not None:
             return whys
 
 
-def _attempt(problem: Problem, run: ShorterRun) -> tuple[Why, ...] | None:
-    """The certificate of a run, or None as soon as a smaller one fails too."""
-    end = _final_states(problem, run)
-    if end is None:
+def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[Why, ...] | None]:
+    """The certificate of a run, or None where a smaller one fails too."""
+    from demi.minimizer.engine import by_cause, exact, newest
+
+    def untried(match: Match) -> list[int]:
+        """Where no replay so far would have been the same in that way."""
+        ends = (*contents.items(), *types.items())
+        return sorted(contents.keys() - {at for at, end in ends if match in end.trial.same})
+
+    whole = problem.ending(run.plan)
+    if whole.trial.run is None:
         return ()  # the best run does not repeat leniently: nothing can be said
-    problem.expect(tuple(run.plan[i] for i in without(run, at)) for at in range(len(run.plan)))
-    whys = []
+    contents: dict[int, End] = {}
+    types: dict[int, End] = {}
+    if (
+        (yield from _some_can_go(problem, exact, range(len(run.plan)), contents))
+        or (yield from _some_can_go(problem, newest, untried(Match.NEWEST), types))
+        or (
+            not problem.proven
+            and (yield from _some_can_go(problem, by_cause, untried(Match.CAUSE)))
+        )
+    ):
+        return None
+    # what was not judged and another bug are what a reader must know; else the run that came further
+    rank, whys = {NOT_JUDGED: 0, ANOTHER: 1}, []
     for at in range(len(run.plan)):
-        kept = without(run, at)
-        why = _without_event(problem, run, kept, end)
-        if why is None:
-            return None
-        whys.append(why)
+        both = [
+            why_of(ends[at].trial, without(run, at), ends is types, whole.states, ends[at].states)
+            for ends in (contents, types)
+            if at in ends
+        ]
+        whys.append(min(both, key=lambda why: (rank.get(why.result, 2), len(why.absent))))
     return tuple(whys)
+
+
+def _some_can_go(
+    problem: Problem, way: Way, positions: Iterable[int], ends: dict[int, End] | None = None
+) -> Questioning[bool]:
+    """Does the best run fail without one of these events?  Then those behind it leave too, if they can."""
+    from demi.minimizer.engine import Plans, smaller_than
+
+    def each(run: ShorterRun, positions: Iterable[int]) -> Iterator[tuple[int, Candidate]]:
+        return ((at, way(tuple([run.plan[i] for i in without(run, at)]))) for at in positions)
+
+    # a higher oracle level, which is asked where no ends are wanted, may find a longer run
+    fits = smaller_than(problem.best) if ends is None else None
+    found = first = yield Plans(each(problem.best, positions), fits=fits, ends=ends)
+    while first is not None:
+        run = problem.best
+        first = yield Plans(each(run, range(first.key, len(run.plan))), fits=smaller_than(run))
+    return found is not None
 
 
 def without(run: ShorterRun, at: int) -> tuple[int, ...]:
@@ -100,37 +134,6 @@ def without(run: ShorterRun, at: int) -> tuple[int, ...]:
         if i != at and not together:
             kept.append(i)
     return tuple(kept)
-
-
-def _final_states(problem: Problem, run: ShorterRun) -> States | None:
-    end = problem.ending(run.plan)
-    return None if end.trial.run is None else end.states
-
-
-def _without_event(
-    problem: Problem, run: ShorterRun, kept: Sequence[int], end: States
-) -> Why | None:
-    from demi.minimizer.engine import by_cause, newest
-
-    plan: Candidate = tuple(run.plan[i] for i in kept)
-    whys, known = [], set[Match]()
-    for by_type in (False, True):
-        ended = problem.ending(newest(plan) if by_type else plan)
-        if ended.trial.run is not None:
-            return None
-        whys.append(why_of(ended.trial, kept, by_type, end, ended.states))
-        known.update(ended.trial.same)
-        if Match.NEWEST in known:
-            break
-    if Match.CAUSE not in known and not problem.proven:
-        problem.test(by_cause(plan))
-        if (
-            problem.best is not run
-        ):  # a replay of inputs alone may show the violation in a longer run
-            return None
-    # what was not judged and another bug are what a reader must know; else the run that came further
-    rank = {NOT_JUDGED: 0, ANOTHER: 1}
-    return min(whys, key=lambda why: (rank.get(why.result, 2), len(why.absent), why.by_type))
 
 
 def why_of(trial: Trial, kept: Sequence[int], by_type: bool, end: States, seen: States) -> Why:

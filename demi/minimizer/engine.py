@@ -11,8 +11,9 @@ matching lets a shortened run go on (by content, by what the same event sent, by
 and on how much has been cut already, so it is measured: a way pays by the events it removed per replay,
 older trials fade, and ties keep the listed order.
 
-A pass may also be a function that asks `Problem.test` one question at a time and returns the run that it
-ended with.  Not here: which plans are tried (`passes/`), what a replay is (`problem.py`).
+A pass that searches, tries other systems or comes from another package may also be a function that returns
+the run that it ended with; it can ask `Problem.test`, whose answers are kept for both.
+Not here: which plans are tried (`passes/`), what a replay is (`problem.py`), the processes (`replayers.py`).
 """
 
 from __future__ import annotations
@@ -20,14 +21,18 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from demi.minimizer.model import Candidate, ShorterRun
+from demi.minimizer.model import Candidate, End, ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import Match
 from demi.scheduler.lenient import Lenient
 
+if TYPE_CHECKING:
+    from demi.minimizer.replayers import Replayers
+
 Atom = TypeVar("Atom")
+Result = TypeVar("Result")
 
 
 class Plans(NamedTuple):
@@ -36,13 +41,14 @@ class Plans(NamedTuple):
     plans: each with a key by which the pass knows it; made when their turn comes.  ways: so many ways of
     matching are tried for each, those that pay best, until one gives a smaller run; 0: as the plan says.
     fits: of a run that fails, whether it is what the pass asked for.  follow: makes the strategy of a plan
-    that is none of the pipeline's.
+    that is none of the pipeline's.  ends: gets how each replay ended, by its key.
     """
 
     plans: Iterable[tuple[Any, Any]]
     ways: int = 0
     fits: Callable[[Any, ShorterRun], bool] | None = None
     follow: Callable[[Any], Lenient] | None = None
+    ends: dict[Any, End] | None = None
 
 
 class FailedPlan(NamedTuple):
@@ -52,7 +58,8 @@ class FailedPlan(NamedTuple):
     run: ShorterRun
 
 
-Asking = Generator[Plans, FailedPlan | None, ShorterRun]
+Questioning = Generator[Plans, FailedPlan | None, Result]
+Asking = Questioning[ShorterRun]
 """A pass at work; it returns the run that it ended with."""
 Pass = Callable[[Problem, ShorterRun], ShorterRun | Asking]
 Way = Callable[[Candidate], Candidate]
@@ -120,16 +127,29 @@ class Question(NamedTuple):
 
 
 class Engine:
-    """Carries out the passes of one minimization."""
+    """Carries out the passes of one minimization.  workers: processes for replays that take long."""
 
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: Problem, workers: int = 1) -> None:
         self.problem = problem
         self._yields = [Yield() for _ in WAYS]
+        self._replayers: Replayers | None = None
+        if workers > 1:
+            from demi.minimizer import replayers  # few want its processes
+
+            problem.elsewhere = self._replayers = replayers.Replayers(problem, workers)
+
+    def close(self) -> None:
+        """End its processes."""
+        if self._replayers is not None:
+            self._replayers.close()
 
     def run(self, work: Pass, run: ShorterRun) -> ShorterRun:
         """One pass, to its end.  Raises BudgetSpent."""
-        asking = work(self.problem, run)
-        if isinstance(asking, ShorterRun):
+        return self.result(work(self.problem, run))
+
+    def result(self, asking: Result | Questioning[Result]) -> Result:
+        """What it returns when all its questions are answered.  Raises BudgetSpent."""
+        if not isinstance(asking, Generator):
             return asking
         answer: FailedPlan | None = None
         while True:
@@ -142,12 +162,13 @@ class Engine:
     def first(self, plans: Plans) -> FailedPlan | None:
         """The first plan that fails, and fits."""
         problem, questions = self.problem, self._questions(plans)
-        if problem.ahead is not None:
+        if self._replayers is not None:
             questions, coming = itertools.tee(questions)
-            problem.expect((question.plan for question in coming), plans.follow)
+            follow = plans.follow or problem.unanswered
+            self._replayers.expect(filter(None, (follow(one.plan) for one in coming)))
         size = problem.best.size
         for key, way, plan in questions:
-            run = problem.test(plan) if plans.follow is None else self._followed(plans.follow(plan))
+            run = self._failing(plans, key, plan)
             if way >= 0:
                 gone = 0 if run is None else size[1] - len(run.plan)
                 self._yields[way].note(max(0, gone))
@@ -157,8 +178,13 @@ class Engine:
                 return FailedPlan(key, run)
         return None
 
-    def _followed(self, strategy: Lenient) -> ShorterRun | None:
-        return self.problem.attempt(strategy).run
+    def _failing(self, plans: Plans, key: Any, plan: Any) -> ShorterRun | None:
+        problem = self.problem
+        trial = None if plans.follow is None else problem.attempt(plans.follow(plan))
+        if plans.ends is None:
+            return problem.test(plan) if trial is None else trial.run
+        end = plans.ends[key] = problem.ending(plan) if trial is None else problem.ended(trial)
+        return end.trial.run
 
     def _questions(self, plans: Plans) -> Iterator[Question]:
         """All replays, as they come if none fails."""

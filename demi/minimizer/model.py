@@ -16,7 +16,7 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from demi.errors import ContractError, DemiError, TargetError, raised_by_user
 from demi.events import TIME_PASSES, Event, External
@@ -261,6 +261,18 @@ class End:
     """One replay, and what each node showed when it was over, in JSON: the nodes themselves go on."""
 
     trial: Trial
+    states: States
+
+
+class ReplayAnswer(NamedTuple):
+    """A replay of another process.  run: what failed, in whatever way.  fields: of the strategy afterwards.
+
+    refusal: why the target could not run it.  states: what each node showed at the end.
+    """
+
+    run: ShorterRun | None
+    fields: dict[str, Any]
+    refusal: str
     states: States
 
 

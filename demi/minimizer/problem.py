@@ -12,8 +12,8 @@ Not here: the budget and what is known of candidates already tried (`model.py`),
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Sequence
+from typing import Protocol
 
 from demi.interpose import World
 from demi.minimizer.model import (
@@ -28,6 +28,7 @@ from demi.minimizer.model import (
     End,
     KnownRun,
     OracleLevel,
+    ReplayAnswer,
     ShorterRun,
     Spending,
     States,
@@ -42,9 +43,6 @@ from demi.scheduler.prefix_cache import Prefixes
 from demi.scheduler.record import changes
 from demi.trace import Trace
 
-if TYPE_CHECKING:
-    from demi.minimizer.ahead import Ahead, Replay
-
 REFUSALS_MAX = 20  # candidates in a row that the target could not run, before the best is run again
 CACHED_MAX = 1_000  # events; longer candidates are rarely met twice, and their runs are large
 WATCHED_MAX = 200  # events; on longer ones it costs more time than it saves
@@ -58,6 +56,16 @@ Keep = Callable[[ShorterRun], None]
 """Gets every better run as soon as it is known, so that a killed process leaves it."""
 
 
+class Elsewhere(Protocol):
+    """Who may have made a replay already: the processes of the engine."""
+
+    def answer(self, strategy: Lenient) -> ReplayAnswer | None:
+        """The replay of a strategy that has not begun; None: it has to be made here."""
+
+    def took(self, seconds: float) -> None:
+        """One was made here."""
+
+
 class Problem:
     """One minimization.  first: the original.  best: the smallest failing run known.
 
@@ -68,9 +76,7 @@ class Problem:
     with the last reason.
     oracle: how a candidate is replayed; levels: asked in turn where that finds none, see `oracles.py`;
     accepted: by each, how many of those of `test`; keep: gets every better run.
-    known: what passes tell later ones; races: those that the certificate names.  notes: for passes and
-    oracles of other packages, which had no other place in earlier releases.
-    ahead: replays candidates on other processes.
+    known: what passes tell later ones; races: those that the certificate names.
     """
 
     def __init__(
@@ -87,7 +93,6 @@ class Problem:
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
         self.known = KnownRun()
-        self.notes: dict[str, Any] = {}
         self.races: Sequence[DecidingRace] = ()
         self.others: dict[str, ShorterRun] = {}
         self.bound: Bound | None = None
@@ -104,7 +109,7 @@ class Problem:
         self.keep: Keep | None = None
         self.levels: Sequence[OracleLevel[Problem]] = ()
         self.accepted: dict[str, int] = {}
-        self.ahead: Ahead | None = None
+        self.elsewhere: Elsewhere | None = None
         self._states: States | None = (
             None  # at the end of the last replay, if another process made it
         )
@@ -209,27 +214,11 @@ class Problem:
             self.better(run)
         self.bound = None
         self._answers = CandidateCache()
-        if self.ahead is not None:
-            self.ahead.moved()
 
-    def expect(self, plans: Iterable[Any], follow: Callable[[Any], Lenient] | None = None) -> None:
-        """These plans will be replayed next, in this order, if none of them fails.
-
-        follow: makes the strategy of a plan that is none of the pipeline's.
-        """
-        if self.ahead is not None:
-            self.ahead.expect(self._strategies(plans, follow))
-
-    def _strategies(
-        self, plans: Iterable[Any], follow: Callable[[Any], Lenient] | None
-    ) -> Iterator[Lenient]:
-        for plan in plans:
-            if follow is not None:
-                yield follow(plan)
-            elif len(plan) > CACHED_MAX or not self._answers.know(
-                CandidateKey(plan), lenient_only=not self.levels
-            ):
-                yield self._oracle(self, tuple(plan))
+    def unanswered(self, plan: Candidate) -> Lenient | None:
+        """The strategy that `test` would replay a plan with; None where it knows the answer."""
+        known = len(plan) <= CACHED_MAX and self._answers.know(CandidateKey(plan), not self.levels)
+        return None if known else self._oracle(self, tuple(plan))
 
     def again(self) -> Lenient:
         """How the best run is run again where runs do not repeat exactly."""
@@ -249,7 +238,7 @@ class Problem:
         self._spending.check_time()
 
     def _replay(self, strategy: Lenient) -> Trial:
-        answer = None if self.ahead is None else self.ahead.answer(strategy)
+        answer = None if self.elsewhere is None else self.elsewhere.answer(strategy)
         if answer is not None:
             self._states = answer.states
             vars(strategy).update(answer.fields)
@@ -264,13 +253,15 @@ class Problem:
             )  # a busy machine is no slow system
             began = clock()
             try:
-                run = self._ran(self.subject, strategy, self._prefixes, self._spending.clock())
+                run = failing_run(
+                    self.subject, strategy, self.seed, self._prefixes, self._spending.clock()
+                )
             except Exception as error:
                 if not rejects(error):
                     raise
                 return self._refuse(reason(error))
-            if self.ahead is not None:
-                self.ahead.took(clock() - began)
+            if self.elsewhere is not None:
+                self.elsewhere.took(clock() - began)
         self._refused = 0
         found = None if run is None else run.violation
         if run is not None and run.violation.fingerprint != self.fingerprint:
@@ -279,30 +270,6 @@ class Problem:
             run = None
         return Trial(
             run, found, tuple(strategy.absent), same=strategy.same(), used=tuple(strategy.used)
-        )
-
-    def _ran(
-        self, subject: Subject, strategy: Lenient, prefixes: Prefixes, clock: Clock | None
-    ) -> ShorterRun | None:
-        """The run of a strategy, if anything failed in it."""
-        planner = CandidateRecorder(subject.world)
-        found = prefixes.execute(subject, strategy, self.seed, planner, clock).violation
-        if found is None:
-            return None
-        return ShorterRun(
-            tuple(planner.plan),
-            found,
-            tuple(planner.causes),
-            strategy.chosen,
-            tuple(strategy.taken),
-        )
-
-    def replayer(self) -> Replay:
-        """For a worker: how it replays candidates, one after the other."""
-        prefixes = Prefixes()
-        return lambda subject, strategy: (
-            self._ran(subject, strategy, prefixes, None),
-            shown_by(subject.world),
         )
 
     def _refuse(self, refusal: str) -> Trial:
@@ -329,6 +296,18 @@ class Problem:
         known = self.others.get(run.violation.fingerprint)
         if known is None or run.size < known.size:
             self.others[run.violation.fingerprint] = run
+
+
+def failing_run(
+    subject: Subject, strategy: Lenient, seed: int, prefixes: Prefixes, clock: Clock | None
+) -> ShorterRun | None:
+    """The run of a strategy, if anything failed in it.  Raises what the system raises."""
+    planner = CandidateRecorder(subject.world)
+    found = prefixes.execute(subject, strategy, seed, planner, clock).violation
+    if found is None:
+        return None
+    plan, causes = tuple(planner.plan), tuple(planner.causes)
+    return ShorterRun(plan, found, causes, strategy.chosen, tuple(strategy.taken))
 
 
 def shown_by(world: World) -> States:

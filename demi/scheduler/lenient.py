@@ -222,7 +222,7 @@ class Lenient:
 
     def _in_the_way(self, want: RequestedEvent) -> Event | None:
         """The oldest message that has to arrive before the wanted one can."""
-        if isinstance(want.choice, External) or want.is_timer:
+        if isinstance(want.choice, External) or want.is_timer or self._world.capabilities.lossy:
             return None
         world, _, dst, src = self._world, *want.choice[:3]
         flight = list(world.in_flight(dst, src))

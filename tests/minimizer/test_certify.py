@@ -19,6 +19,7 @@ from demi.minimizer.certificate import (
     NOT_ESTABLISHED,
     ONE_MINIMAL,
     WITHIN_BOUND,
+    Why,
     certify,
     explanation,
     minimality,
@@ -110,7 +111,7 @@ def test_what_can_go_is_removed_and_certification_starts_again() -> None:
     """A run that was not minimized at all: certifying alone makes it 1-minimal."""
     original = min(lock_traces(False), key=len)
     problem = problem_of(lock(lossy=False), original)
-    whys = certify(problem)
+    whys = whys_of(problem)
     assert len(whys) == len(problem.best.plan) < len(original)
 
 
@@ -121,7 +122,7 @@ def test_what_a_pass_asked_of_the_same_run_is_not_asked_again(bug: str) -> None:
     problem, fresh = problem_of(subject, original), problem_of(*raft(bug))
     assert Engine(problem).run(singles, problem.best) is problem.best, "recorded as 1-minimal"
     before = problem.replays
-    assert certify(problem) == certify(fresh)
+    assert whys_of(problem) == whys_of(fresh)
     assert problem.replays - before < fresh.replays - len(original) // 2
 
 
@@ -132,9 +133,13 @@ def test_what_was_asked_of_another_run_is_asked_again() -> None:
     problem = problem_of(lock(lossy=False), original)
     Engine(problem).run(singles, problem.best)
     assert problem.best.size < (original.externals, len(original))
-    whys = certify(problem)
+    whys = whys_of(problem)
     fresh = problem_of(lock(lossy=False), record_of(problem))
-    assert certify(fresh) == whys
+    assert whys_of(fresh) == whys
+
+
+def whys_of(problem: Problem) -> tuple[Why, ...]:
+    return Engine(problem).result(certify(problem))
 
 
 def record_of(problem: Problem) -> Trace:

@@ -47,8 +47,7 @@ def left_by(trace: Trace) -> list[int]:
 
 
 def one_by_one(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """As packages wrote passes for earlier releases, with a note for the next round."""
-    problem.notes["rounds"] = problem.notes.get("rounds", 0) + 1
+    """As packages wrote passes for earlier releases."""
     at = len(run.plan)
     while at > 0:
         at -= 1

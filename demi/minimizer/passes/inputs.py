@@ -19,13 +19,12 @@ proposes simpler inputs (`Target.simpler`), each simpler by a measure that canno
 
 from __future__ import annotations
 
-from collections import abc, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from demi.errors import TargetError
 from demi.events import TIME_PASSES, Drawn, External
-from demi.minimizer.engine import Asking, FailedPlan, Plans, by_cause, fewest, halves
+from demi.minimizer.engine import Asking, Plans, Questioning, by_cause, fewest, halves
 from demi.minimizer.model import Candidate, ShorterRun, homes_of
 from demi.minimizer.passes import in_rounds
 from demi.minimizer.problem import Problem
@@ -230,7 +229,7 @@ def _same_event(drawn: External, mine: External) -> bool:
     return drawn.stem == mine.stem
 
 
-Redrawn = abc.Generator[Plans, FailedPlan | None, bool]
+Redrawn = Questioning[bool]
 """Whether it could be done."""
 
 
@@ -345,31 +344,21 @@ def _with(drawn: Drawn, at: int, number: int) -> Drawn:
 PROPOSALS_MAX = 200
 
 
-def simplify(problem: Problem, run: ShorterRun) -> ShorterRun:
+def simplify(problem: Problem, run: ShorterRun) -> Asking:
     """Take simpler inputs until none of those proposed fails."""
     propose = problem.subject.target.simpler
     if propose is None:
         return run
     for _ in range(PROPOSALS_MAX):
-        inputs = [want.external for want in problem.best.plan if want.external is not None]
-        for candidate in propose(inputs):
-            if _adopted(problem, candidate):
-                break
-        else:
+        plan = problem.best.plan
+        proposed = propose([want.external for want in plan if want.external is not None])
+        plans = ((None, with_inputs(plan, inputs)) for inputs in proposed)
+        first = yield Plans(plans, fits=lambda _, found: found.size[0] <= problem.best.size[0])
+        if first is None:
             break
+        if first.run is not problem.best:
+            problem.better(first.run)
     return problem.best
-
-
-def _adopted(problem: Problem, inputs: Sequence[External]) -> bool:
-    try:
-        found = problem.test(with_inputs(problem.best.plan, inputs))
-    except TargetError:
-        return False
-    if found is None or found.size[0] > problem.best.size[0]:
-        return False
-    if found is not problem.best:
-        problem.better(found)
-    return True
 
 
 def with_inputs(plan: Candidate, inputs: Sequence[External]) -> Candidate:

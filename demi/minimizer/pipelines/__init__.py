@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from demi.minimizer.certificate import Why, certify
-from demi.minimizer.engine import Asking, Pass
+from demi.minimizer.engine import Asking, Pass, Questioning
 from demi.minimizer.model import Candidate, ShorterRun, Stage
 from demi.minimizer.passes import reorder
 from demi.minimizer.passes.clusters import (
@@ -55,7 +55,8 @@ PIPELINES = {
     "inputs": "demi.minimizer.pipelines.chosen:INPUTS",
     "inputs-or-deviations": "demi.minimizer.pipelines.chosen:EITHER",
 }
-Certify = Callable[[Problem], Sequence[Why | None]]
+Whys = Sequence[Why | None]
+Certify = Callable[[Problem], Whys | Questioning[Whys]]
 """What happens without each event of the best run, which may become smaller on the way."""
 REPEATED: Mapping[str, Pass] = {"externals": external_ddmin, "internals": remove_chunks}
 
@@ -83,9 +84,9 @@ class Pipeline:
     certificate: Certify | None = None
 
 
-def certified(problem: Problem) -> Sequence[Why]:
+def certified(problem: Problem) -> Questioning[Whys]:
     """Every event is left out alone, and races are reversed."""
-    whys = certify(problem)
+    whys = yield from certify(problem)
     problem.races = races(problem, problem.best)
     return whys
 

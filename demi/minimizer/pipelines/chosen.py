@@ -23,19 +23,29 @@ Not here: leaving out ordinary events; the default pipeline does that.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from demi.events import FIRST_EXTERNAL, TIME_PASSES, Event
 from demi.interpose import Step, World
 from demi.minimizer.certificate import Why, why_of, without
-from demi.minimizer.engine import Asking, Pass, Plans, fewest, halves, singles
-from demi.minimizer.model import Candidate, End, ShorterRun, States, Trial
+from demi.minimizer.engine import (
+    Asking,
+    Pass,
+    Plans,
+    Questioning,
+    fewest,
+    halves,
+    singles,
+    smaller_than,
+)
+from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
 from demi.minimizer.passes.internals import remove_chunks
-from demi.minimizer.pipelines import Pipeline, certified
+from demi.minimizer.pipelines import Pipeline, Whys, certified
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
 from demi.scheduler.execute import Scripted, execute
@@ -133,41 +143,34 @@ def _in_the_recorded_order(problem: Problem, run: ShorterRun) -> ShorterRun | As
     return run if problem.known.plain else external_ddmin(problem, run)
 
 
-def certify_inputs(problem: Problem) -> Sequence[Why | None]:
+def certify_inputs(problem: Problem) -> Questioning[Whys]:
     """Of a long run under the plain schedule, such as a storm, only the inputs were chosen and are tried."""
     if not problem.known.plain or len(problem.best.plan) <= CERTIFIED_MAX:
-        return certified(problem)
+        return (yield from certified(problem))
     while True:
-        plain = _plainly(problem, problem.best, range(len(problem.best.plan)))
+        inputs = [want for want in problem.best.plan if want.external is not None]
+        plain = problem.ended(problem.attempt(Settled(inputs, problem.subject.target.mask)))
         if plain.trial.run is None or plain.trial.run.size > problem.best.size:
-            return certified(problem)
-        whys = _without_inputs(problem, plain.trial.run, plain.states)
+            return (yield from certified(problem))
+        whys = yield from _without_inputs(problem, plain.trial.run, plain.states)
         if whys is not None:
             return whys
 
 
-def _without_inputs(problem: Problem, run: ShorterRun, states: States) -> list[Why | None] | None:
+def _without_inputs(problem: Problem, run: ShorterRun, states: States) -> Questioning[Whys | None]:
     """One Why for each input, or None as soon as a smaller run fails too."""
-    chosen = [
-        at
+    kept = {
+        at: [i for i in without(run, at) if run.plan[i].external is not None]
         for at, want in enumerate(run.plan)
         if want.external is not None and want.label != TIME_PASSES
-    ]
-    problem.best = replace(run, chosen=tuple(chosen))
-    whys: list[Why | None] = [None] * len(run.plan)
-    for at in chosen:
-        kept = [i for i in without(run, at) if run.plan[i].external is not None]
-        end = _plainly(problem, run, kept)
-        if end.trial.run is not None:
-            return None
-        whys[at] = why_of(end.trial, kept, False, states, end.states)
-    return whys
-
-
-def _plainly(problem: Problem, run: ShorterRun, kept: Iterable[int]) -> End:
-    """How the plain schedule ends with these inputs of a run."""
-    inputs = [run.plan[at] for at in kept if run.plan[at].external is not None]
-    return problem.ended(problem.attempt(Settled(inputs, problem.subject.target.mask)))
+    }
+    problem.best = replace(run, chosen=tuple(kept))
+    ends: dict[int, End] = {}
+    plans = ((at, [run.plan[i] for i in rest]) for at, rest in kept.items())
+    if (yield Plans(plans, follow=partial(Settled, mask=problem.subject.target.mask), ends=ends)):
+        return None
+    whys = {at: why_of(end.trial, kept[at], False, states, end.states) for at, end in ends.items()}
+    return [whys.get(at) for at in range(len(run.plan))]
 
 
 INPUTS = Pipeline(
@@ -275,7 +278,7 @@ def _closed_up(groups: Sequence[Group], at: int) -> list[Group]:
     return [*groups[:at], *later]
 
 
-def shorten_waits(problem: Problem, run: ShorterRun) -> ShorterRun:
+def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
     """Each event as early as the run still fails, with all that follow it; a short run stays as it is."""
     if len(run.plan) <= SHORT:
         return run
@@ -288,9 +291,9 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> ShorterRun:
         step = high / PRECISION
         trying = low
         while high - low > step > 0:
-            size = problem.best.size
             less = events[at].moment[0] - before - trying
-            if _fails(problem, _earlier(events, at, less)) and problem.best.size < size:
+            sooner = [(None, _earlier(events, at, less))]
+            if (yield Plans(sooner, fits=smaller_than(problem.best), follow=_scheduled(problem))):
                 high = trying
             else:
                 low = trying
@@ -305,35 +308,32 @@ def _earlier(events: Sequence[Chosen], at: int, seconds: float) -> list[Chosen]:
     ]
 
 
-def certify_chosen(problem: Problem) -> tuple[Why | None, ...]:
-    """One Why for each chosen event of the best run, None for the others.  Raises BudgetSpent."""
+def certify_chosen(problem: Problem) -> Questioning[Whys]:
+    """One Why for each chosen event of the best run, None for the others."""
     while True:
-        whys = _attempt(problem)
+        whys = yield from _attempt(problem)
         if whys is not None:
             return whys
 
 
-def _attempt(problem: Problem) -> tuple[Why | None, ...] | None:
+def _attempt(problem: Problem) -> Questioning[Whys | None]:
     """The certificate of the best run, or None as soon as a smaller one fails too."""
-    best, events = problem.best, problem.best.moments
-    whole = problem.ended(_tried(problem, events))
+    best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
+    whole = problem.ended(problem.attempt(follow(events)))
     positions = best.chosen or ()
     if whole.trial.run is None or len(positions) != len(events):
         return ()
-    whys: list[Why | None] = [None] * len(best.plan)
     groups = _groups(events)
-    without_one = ([one for one in events if one not in group] for group in groups)
-    problem.expect(without_one, _scheduled(problem))
-    for group in groups:
-        kept = [at for at, one in enumerate(events) if one not in group]
-        size = problem.best.size
-        end = problem.ended(_tried(problem, [events[at] for at in kept]))
-        if problem.best.size < size:
-            return None
-        why = why_of(end.trial, [positions[at] for at in kept], False, whole.states, end.states)
-        for at, one in enumerate(events):
-            if one in group:
-                whys[positions[at]] = why
+    ends: dict[int, End] = {}
+    plans = enumerate([one for one in events if one not in group] for group in groups)
+    if (yield Plans(plans, fits=smaller_than(problem.best), follow=follow, ends=ends)):
+        return None
+    whys: list[Why | None] = [None] * len(best.plan)
+    for number, group in enumerate(groups):
+        kept = [at for at, one in zip(positions, events, strict=True) if one not in group]
+        why = why_of(ends[number].trial, kept, False, whole.states, ends[number].states)
+        for at in set(positions) - set(kept):
+            whys[at] = why
     return tuple(whys)
 
 
@@ -353,18 +353,9 @@ def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
     return sorted(events, key=lambda one: one.moment)
 
 
-def _fails(problem: Problem, events: Sequence[Chosen]) -> bool:
-    return _tried(problem, events).run is not None
-
-
 def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
     """How a plan of chosen events is followed."""
     return lambda events: Scheduled(events, len(problem.first.plan))
-
-
-def _tried(problem: Problem, events: Sequence[Chosen]) -> Trial:
-    """A run with these events; it becomes the best if it is smaller and fails."""
-    return problem.attempt(_scheduled(problem)(events))
 
 
 DEVIATIONS = Pipeline(
@@ -384,7 +375,7 @@ def _if_plain(work: Pass, shown: bool) -> Pass:
     return lambda problem, run: work(problem, run) if problem.known.plain is shown else run
 
 
-def _certify_either(problem: Problem) -> Sequence[Why | None]:
+def _certify_either(problem: Problem) -> Questioning[Whys]:
     return certify_inputs(problem) if problem.known.plain else certify_chosen(problem)
 
 

@@ -1,4 +1,4 @@
-"""Replays on other processes, begun before their turn.
+"""The processes of the engine: replays that are begun before their turn.
 
 Most candidates do not fail, so what a pass asks for is a list of which usually all are replayed
 (`engine.py`).  Each process replays the next of the list; an answer is used when its question comes, and
@@ -13,12 +13,13 @@ import copy
 from collections import deque
 from collections.abc import Callable, Iterator
 from pickle import PickleError
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from demi.errors import DemiError
-from demi.minimizer.model import ShorterRun, States, reason, rejects
-from demi.scheduler.execute import Subject
+from demi.minimizer.model import ReplayAnswer, reason, rejects
+from demi.minimizer.problem import Problem, failing_run, shown_by
 from demi.scheduler.lenient import Lenient
+from demi.scheduler.prefix_cache import Prefixes
 from demi.workers import Killed, RemoteError, Workers
 
 SLOW_SECONDS = 0.05  # of a replay; others are not worth the hand-over
@@ -27,7 +28,7 @@ UNSENT = (RemoteError, DemiError, PickleError, TypeError, AttributeError, Import
 MASK = "_mask"  # a function of the target: each process has its own
 
 
-class GuessedQuestion(NamedTuple):
+class ReplayQuestion(NamedTuple):
     """What decides a replay.  fields: of the strategy before it began.  masked: has it a mask besides?"""
 
     kind: type[Lenient]
@@ -35,46 +36,22 @@ class GuessedQuestion(NamedTuple):
     masked: bool
 
 
-class GuessedAnswer(NamedTuple):
-    """A replay.  run: what failed, in whatever way.  fields: of the strategy afterwards.
-
-    refusal: why the target could not run it.  states: what each node showed at the end.
-    """
-
-    run: ShorterRun | None
-    fields: dict[str, Any]
-    refusal: str
-    states: States
-
-
-class Minimizer(Protocol):
-    """What is needed of the problem."""
-
-    subject: Subject
-
-    def check_time(self) -> None:
-        """Raises BudgetSpent when the time is over."""
-
-
-Replay = Callable[[Subject, Lenient], tuple[ShorterRun | None, States]]
-"""Replays a candidate; raises what the system raises."""
-Task = tuple[int, GuessedQuestion]
+Task = tuple[int, ReplayQuestion]
 """A question with its number."""
 
 
-class Ahead:
-    """See the module.  replay(): made once in each worker."""
+class Replayers:
+    """See the module."""
 
-    def __init__(self, minimizer: Minimizer, workers: int, replay: Callable[[], Replay]) -> None:
-        self._minimizer = minimizer
+    def __init__(self, problem: Problem, workers: int) -> None:
+        self._problem = problem
         self._count = workers
-        self._replay = replay
-        self._subject = minimizer.subject
+        self._subject = problem.subject
         self._slow = False
-        self._workers: Workers[Task, GuessedAnswer] | None = None
+        self._workers: Workers[Task, ReplayAnswer] | None = None
         self._coming: Iterator[Lenient] = iter(())
         self._handed: deque[Task] = deque()  # those whose turn has not come
-        self._answers: dict[int, GuessedAnswer | Killed] = {}
+        self._answers: dict[int, ReplayAnswer | Killed] = {}
         self._number = 0
 
     def took(self, seconds: float) -> None:
@@ -83,13 +60,16 @@ class Ahead:
 
     def expect(self, strategies: Iterator[Lenient]) -> None:
         """These will be asked for in this order, unless one of them fails; some may be left out."""
+        if self._problem.subject is not self._subject:  # a smaller system
+            self._subject = self._problem.subject
+            self.close()
         self._coming = strategies
         self._handed.clear()
         self._answers.clear()
 
-    def answer(self, strategy: Lenient) -> GuessedAnswer | None:
+    def answer(self, strategy: Lenient) -> ReplayAnswer | None:
         """The replay of a strategy that has not begun; None: the minimizer has to make it."""
-        if not self._slow or self._count < 2 or self._minimizer.subject is not self._subject:
+        if not self._slow or self._count < 2 or self._problem.subject is not self._subject:
             return None
         question = _question(strategy)
         if question is None:
@@ -102,7 +82,7 @@ class Ahead:
                 self._answers.pop(self._handed.popleft()[0], None)
             number = self._handed[0][0]
             while number not in self._answers:
-                self._minimizer.check_time()
+                self._problem.check_time()
                 self._hand_out(TICK_SECONDS)
             self._handed.popleft()
             found = self._answers.pop(number)
@@ -112,14 +92,9 @@ class Ahead:
             return None
         return None if isinstance(found, Killed) else found
 
-    def moved(self) -> None:
-        """The minimizer goes on with another system."""
-        self.close()
-        self._subject = self._minimizer.subject
-
     def close(self) -> None:
         """End all processes."""
-        self.expect(iter(()))
+        self._handed.clear()
         if self._workers is not None:
             self._workers.__exit__()
             self._workers = None
@@ -143,32 +118,33 @@ class Ahead:
                 self._handed.append((self._number, question))
                 self._workers.submit(self._handed[-1])
 
-    def _worker(self) -> Callable[[Task], GuessedAnswer]:
+    def _worker(self) -> Callable[[Task], ReplayAnswer]:
         """In a worker: its own system, and how it replays."""
         subject = copy.copy(self._subject)
         if subject.world.capabilities.how != "in process":  # its processes are the coordinator's
             subject.world = subject.target.make(subject.config)
-        replay = self._replay()
+        prefixes = Prefixes()
 
-        def work(task: Task) -> GuessedAnswer:
+        def work(task: Task) -> ReplayAnswer:
             kind, fields, masked = task[1]
             strategy = object.__new__(kind)
             vars(strategy).update(fields, **{MASK: subject.target.mask if masked else None})
             try:
-                run, states = replay(subject, strategy)
+                run = failing_run(subject, strategy, self._problem.seed, prefixes, None)
+                states = shown_by(subject.world)
             except Exception as error:
                 if not rejects(error):
                     raise
-                return GuessedAnswer(None, {}, reason(error), {})
+                return ReplayAnswer(None, {}, reason(error), {})
             results = {name: vars(strategy)[name] for name in strategy.results}
-            return GuessedAnswer(run, results, "", states)
+            return ReplayAnswer(run, results, "", states)
 
         return work
 
 
-def _question(strategy: Lenient) -> GuessedQuestion | None:
+def _question(strategy: Lenient) -> ReplayQuestion | None:
     """None for a strategy whose replay depends on more than its fields."""
     if not vars(type(strategy)).get("alone"):
         return None
     fields = dict(vars(strategy))
-    return GuessedQuestion(type(strategy), fields, fields.pop(MASK) is not None)
+    return ReplayQuestion(type(strategy), fields, fields.pop(MASK) is not None)

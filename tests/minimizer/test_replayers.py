@@ -11,8 +11,9 @@ import pytest
 
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.minimizer import ahead, minimize
-from demi.minimizer.ahead import Ahead, GuessedAnswer, GuessedQuestion
+from demi.minimizer import minimize, replayers
+from demi.minimizer.model import ReplayAnswer
+from demi.minimizer.replayers import Replayers, ReplayQuestion
 from demi.scheduler.execute import Subject
 from demi.scheduler.lenient import Lenient
 from demi.target import configure
@@ -27,15 +28,15 @@ TRACES = Path(__file__).parent.parent.parent / "traces" / "raft"
 def elsewhere(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     """Every replay is worth the hand-over; for each question: did another process answer it?"""
     asked: list[bool] = []
-    answer = Ahead.answer
+    answer = Replayers.answer
 
-    def noted(self: Ahead, strategy: Lenient) -> GuessedAnswer | None:
+    def noted(self: Replayers, strategy: Lenient) -> ReplayAnswer | None:
         found = answer(self, strategy)
         asked.append(found is not None)
         return found
 
-    monkeypatch.setattr(ahead, "SLOW_SECONDS", 0.0)
-    monkeypatch.setattr(Ahead, "answer", noted)
+    monkeypatch.setattr(replayers, "SLOW_SECONDS", 0.0)
+    monkeypatch.setattr(Replayers, "answer", noted)
     return asked
 
 
@@ -60,8 +61,8 @@ def test_what_cannot_be_sent_is_replayed_here(
     elsewhere: list[bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alone = outcome("default", 1)
-    question = GuessedQuestion(Lenient, {"_plan": lambda: None}, masked=False)
-    monkeypatch.setattr(ahead, "_question", lambda strategy: question)
+    question = ReplayQuestion(Lenient, {"_plan": lambda: None}, masked=False)
+    monkeypatch.setattr(replayers, "_question", lambda strategy: question)
     assert outcome("default", 2) == alone
     assert elsewhere and not any(elsewhere)
 
