@@ -41,6 +41,7 @@ AT_CALLS = (
 EVERY_PAIR = (
     "each two requests at once of which one changes something, at every place of one switch"
 )
+ALIKE = "a bug that breaks the same invariant by the same types of events counts as known, too"
 REFUSED_SHOWN = 3  # kinds of errors that runs ended in; the first to be mended are enough
 
 
@@ -300,6 +301,8 @@ def _known(known: Sequence[Place], stopped: bool) -> list[Line]:
         Line("known", f"{plural(count, 'run')} showed finding {number} ({name})")
         for (number, name), count in sorted(often.items())
     ]
+    if known:
+        lines.append(Line("given", ALIKE))
     if stopped:
         text = f"after {plural(len(known), 'run')} with known findings; with --max-time it goes on"
         lines.append(Line("stopped", text, "warn"))

@@ -4,7 +4,8 @@ A minimized run is a bug's shortest description, so two sightings are the same f
 their minimized runs break the same invariant of the same program by inputs and faults of the same types, and
 the types of messages of one are among those of the other: minimizing stops where no step leads on, so one bug
 leaves a message more in this run than in that.  Who of the nodes took part, how often and how long it waited
-does not matter.  The fingerprint alone is the same for most bugs of one protocol.
+does not matter.  The fingerprint alone is the same for most bugs of one protocol.  Two bugs may agree in all
+of this, and nothing in their runs tells them from two local minima of one; only a repair does.
 
 The grouping is a proposal: findings can be merged, and split again, since each keeps its own row and its own
 minimized run.  Not here: minimizing.

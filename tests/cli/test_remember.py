@@ -66,6 +66,7 @@ def test_new_only_passes_over_what_is_known(demi: Demi) -> None:
     shown = [one for one in done.json if one["type"] == "finding"]
     assert done.code == 0, "the same runs have shown nothing else"
     assert {one["id"] for one in shown} == {1}
+    assert "counts as known, too" in demi.here(*HUNT, "--seed", 1, "-n", 60, "--new-only").out
     fragile = demi("fuzz", "toy.py", "--bug", "fragile", "--seed", 1, "--new-only")
     assert fragile.code == 1
     assert "\nnew       finding 2\n" in fragile.out

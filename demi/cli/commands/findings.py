@@ -60,8 +60,9 @@ def findings(
 ) -> int:
     """List what hunts have found in this project, or change how it is grouped and marked.
 
-    Violations whose minimized runs have the same kinds of events are one finding. `merge` makes several
-    one, `split` undoes that. `mark` is for what is known: it is no longer tried first.
+    Violations whose minimized runs have the same kinds of events are one finding, even those of two
+    bugs. `merge` makes several one, `split` undoes that. `mark` is for what is known: it is no longer
+    tried first.
 
     \b
     Examples:
