@@ -8,8 +8,9 @@ SOURCE is the tree of the other version.  Each version has a process that does w
 the other, so that both meet the same load; both use the packages of this environment, and each the benchmarks
 of its own tree.
 
-The first form measures pieces of `engine.py`, `dpor.py` and `asyncio_programs.py`.  The others minimize the
-same runs with both: originals of `minimize.py`, which the other version finds, and services of `ticking.py`.
+The first form measures pieces of `engine.py`, `dpor.py` and `asyncio_programs.py`, and a thousand of each
+of `messages.py`.  The others minimize the same runs with both: originals of `minimize.py`, which the
+other version finds, and services of `ticking.py`.
 """
 
 from __future__ import annotations
@@ -82,7 +83,12 @@ def pieces() -> dict[str, Work]:
             found[label] = lambda main=main, recorded=recorded: [
                 programs.STEPS / programs.ring(main, recorded, 1)
             ]
-    return found
+    sys.path.append(str(HERE))
+    import messages
+
+    return found | {
+        name: lambda cost=cost: [cost() * 1e3] for name, cost in messages.PIECES.items()
+    }
 
 
 def originals(seeds: int) -> dict[str, Work]:
