@@ -313,7 +313,9 @@ def last_words(world: object) -> Mapping[str, str]:
 
 
 NOTICES_MAX = 20  # of one world: more would not be read
-LOOKS_ALL = 200  # for threads of compiled code, at each start of a node; a look takes a tenth of a short run
+LOOKS_ALL = (
+    200  # for threads of compiled code, behind each input; a look takes a fifth of a short run
+)
 LOOKS_SOME = 20  # one in so many from then on
 
 
@@ -360,7 +362,8 @@ class Notices:
 
     def __init__(self) -> None:
         self._texts: dict[str, None] = {}
-        self._taken = self._looks = self._modules = 0
+        self._taken = self._modules = 0
+        self._looks: dict[str, int] = {}
         self._others = False  # are compiled packages imported that might start threads?
         self._native = native_threads()
 
@@ -370,14 +373,18 @@ class Notices:
             if len(self._texts) < NOTICES_MAX:
                 self._texts[text] = None
 
-    def look(self) -> None:
-        """Has compiled code started threads?  Asked within runs, as some end with what the program did."""
+    def look(self, start: str = "") -> None:
+        """Has compiled code started threads?  Asked within runs, as some end with what the program did.
+
+        start: the node that has started; else an input has come.  Starts are alike, so ever fewer count.
+        """
         imported = len(sys.modules)
         if imported > self._modules:
             self._modules, self._others = imported, len(compiled_packages()) > 0
+            self._looks.clear()
         if self._others:
-            self._looks += 1
-            if self._looks <= LOOKS_ALL or not self._looks % LOOKS_SOME:
+            self._looks[start] = n = self._looks.get(start, 0) + 1
+            if n.bit_count() == 1 if start else n <= LOOKS_ALL or not n % LOOKS_SOME:
                 self._compare()
 
     def _compare(self) -> None:

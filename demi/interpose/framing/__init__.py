@@ -34,6 +34,9 @@ class Frame(NamedTuple):
     data: bytes
 
 
+_quickly = tuple.__new__  # what `Frame(...)` does, at half the cost
+
+
 class FramingError(Exception):
     """What was sent does not follow the framing."""
 
@@ -64,7 +67,7 @@ class Chunks:
 
     def whole(self, data: bytes) -> Frame | None:
         """As of `Buffered`: each send is a message."""
-        return Frame("chunk", data) if data else None
+        return _quickly(Frame, ("chunk", data)) if data else None
 
     def rest(self) -> bytes:
         return b""

@@ -233,7 +233,7 @@ class Ports:
 
     def flush(self) -> None:
         """The step is over: what was begun and not finished is sent as it is, by nodes at rest."""
-        if self.is_done:
+        if not (self.unfinished or self.opening):  # `is_done` without its call
             return
         for end in self._of_nodes_at_rest(self.unfinished):
             if not end.lost:
