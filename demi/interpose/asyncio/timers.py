@@ -28,7 +28,9 @@ import sys
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Sequence
-from types import CodeType, FrameType
+from functools import cache
+from math import inf
+from types import FrameType
 from typing import Any
 
 from demi.events import Event, Kind
@@ -48,9 +50,6 @@ _WAITS = {
 _HERE = os.path.dirname(__file__)
 _RUNS = os.path.join(_HERE, "lifecycle.py")  # calls the program
 _BETWEEN = tuple(os.path.dirname(one) + os.sep for one in (asyncio.__file__, _HERE, lanes.__file__))
-_names: dict[tuple[int, str], tuple[str, CodeType]] = {}
-"""By the address of the code, which is kept: its hash is computed anew from all of it each time."""
-_NAMES_MAX = 10_000  # a program may compile its code anew in each run
 _INSTALLED = f"{os.sep}site-packages{os.sep}"
 _of_libraries: set[str] = set()  # names of timers
 
@@ -282,14 +281,21 @@ class Timers:
         word = self._policy.word
         if deliveries and word == "ordered":
             return []
-        first = [due[0] for due in self._due if due]
-        if len(first) < 2 and not deliveries:
-            return [first[0][2]] if first else []
-        limit = min(first)[0] if first else 0.0
+        # Where a message waits, time may pass up to the horizon; else up to the earliest timer at least.
+        limit = -inf
         if word == "bounded":
-            reach = (clocks[0].now if since is None else since) + self._policy.horizon
-            limit = reach if deliveries else max(limit, reach)
-        return [event for when, _, event in first if when <= limit]  # by host, and so sorted
+            limit = (clocks[0].now if since is None else since) + self._policy.horizon
+        found, earliest = [], inf
+        for due in self._due:  # by host, and so sorted
+            if due:
+                when, _, event = due[0]
+                if when <= limit:
+                    found.append(event)
+                elif when < earliest:
+                    earliest = when
+        if found or (deliveries and word == "bounded"):
+            return found
+        return [due[0][2] for due in self._due if due and due[0][0] == earliest]
 
     def next_due(self, host: int | None) -> Due | None:
         """The earliest timer of a host, or of all."""
@@ -313,28 +319,23 @@ def timer_name(callback: Any) -> str:
     how = getattr(callback, "__name__", "") or type(callback).__name__
     frame: FrameType | None = sys._getframe(2)
     while frame is not None:
-        try:
-            name = _names[id(frame.f_code), how][0]
-        except KeyError:
+        if frame.f_globals.get("__package__") != "asyncio":  # asking for its code would be audited
             code = frame.f_code
-            name = _name_of(code, _WAITS.get(how, how))
-            if len(_names) >= _NAMES_MAX:
-                _names.clear()
-            _names[id(code), how] = name, code
-        if name:
-            return name
+            if name := _name_of(code.co_filename, code.co_qualname, how):
+                return name
         frame = frame.f_back
     return _WAITS.get(how, how)
 
 
-def _name_of(code: CodeType, how: str) -> str:
+@cache
+def _name_of(file: str, function: str, how: str) -> str:
     """What a timer is called that this function waits for; "" where its caller names it."""
-    file = code.co_filename
+    how = _WAITS.get(how, how)
     if file == _RUNS:  # nothing of the program called that
         return how
     if file.startswith(_BETWEEN) or "async_timeout" in file:
         return ""
-    name = f"{code.co_qualname.replace('<locals>.', '')[-48:]}.{how}"
+    name = f"{function.replace('<locals>.', '')[-48:]}.{how}"
     if _INSTALLED in file:
         _of_libraries.add(name)
     return name

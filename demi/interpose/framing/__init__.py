@@ -34,7 +34,7 @@ class Frame(NamedTuple):
     data: bytes
 
 
-_quickly = tuple.__new__  # what `Frame(...)` does, at half the cost
+quickly = tuple.__new__  # what `Frame(...)` does, at half the cost
 
 
 class FramingError(Exception):
@@ -67,7 +67,7 @@ class Chunks:
 
     def whole(self, data: bytes) -> Frame | None:
         """As of `Buffered`: each send is a message."""
-        return _quickly(Frame, ("chunk", data)) if data else None
+        return quickly(Frame, ("chunk", data)) if data else None
 
     def rest(self) -> bytes:
         return b""

@@ -23,6 +23,7 @@ from demi.interpose.framing import (
     FramingError,
     fit,
     json_or_text,
+    quickly,
     whole_frames,
 )
 from demi.interpose.framing.messaging import Inflater, WebSocketFrames
@@ -91,7 +92,9 @@ class Direction:
             return None
         read_one = _known_message if len(data) <= _KNOWN_SIZE else _one_message
         found = read_one(bytes(data), self._responses, self._to_head())
-        return None if found is None else Frame(self._label(found[0], found[1]), found[2])
+        if found is None:
+            return None
+        return quickly(Frame, (self._label(found[0], found[1]), found[2]))
 
     def _to_head(self) -> bool:
         """Is the next message the answer to HEAD, which has no body whatever it says?"""
