@@ -51,12 +51,12 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         _Stream.set_protocol(self, protocol)
         self.buffered = isinstance(protocol, asyncio.BufferedProtocol)
         if self.end.reader is not None:
-            self.end.plain = None if self.buffered else self.hears
+            self._shorten()
 
     def _add_reader(self, fd: int, *call: Any) -> None:
         if not (self._closing or self._paused):
             self._loop.reads(self.end, call)
-            self.end.plain = None if self.buffered else self.hears
+            self._shorten()
 
     def close(self) -> None:
         end = self.end
@@ -69,6 +69,10 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
             end.reader.cancel()
             end.reader = end.plain = None
         self._loop.call_soon(self._call_connection_lost, None)
+
+    def _shorten(self) -> None:
+        end = self.end
+        end.plain = None if self.buffered or end.reader is None else self.hears
 
     def hears(self, data: bytes) -> None:
         """What `_read_ready` does with bytes that it has read."""
