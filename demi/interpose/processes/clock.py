@@ -68,18 +68,19 @@ class ProcessClock:
     """Virtual time since the run began, in nanoseconds: one for all nodes, in a page that programs may
     share.
 
-    descriptor: of the page.  words: the page; behind the time is what `own_answers.py` leaves there.
+    descriptor: of the page.  page, words: it, in bytes and in words; behind the time is what
+    `own_answers.py` leaves there.
     """
 
-    __slots__ = ("_page", "address", "descriptor", "words")
+    __slots__ = ("address", "descriptor", "page", "words")
 
     def __init__(self) -> None:
         # not by `os`, which lacks it in Pythons that were built for old systems, as conda-forge's are
         self.descriptor = libc().syscall(NUMBERS["memfd_create"], b"clock", _CLOSED_BY_EXEC)
         os.ftruncate(self.descriptor, mmap.PAGESIZE)
-        self._page = mmap.mmap(self.descriptor, mmap.PAGESIZE)
-        self.words = memoryview(self._page).cast("Q")
-        self.address = ctypes.addressof(ctypes.c_char.from_buffer(self._page))
+        self.page = mmap.mmap(self.descriptor, mmap.PAGESIZE)
+        self.words = memoryview(self.page).cast("Q")
+        self.address = ctypes.addressof(ctypes.c_char.from_buffer(self.page))
 
     @property
     def now(self) -> int:
@@ -101,7 +102,7 @@ class ProcessClock:
     def close(self) -> None:
         """Give the page back."""
         self.words.release()
-        self._page.close()
+        self.page.close()
         os.close(self.descriptor)
 
 

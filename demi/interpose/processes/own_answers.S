@@ -13,17 +13,28 @@
     40   waits that may still be over here
     48   nothing else happens before this time, if the thread waits; 0: unknown
     56   the same if it only naps
+    64   a descriptor from which something can be read now; 0 once that is done
+    68   how much: all that is there, which lies at UNREAD
+    72   a bit for each descriptor from FIRST on that takes whatever fits in the page
+    80   bytes used at WRITTEN: for each write the time, the descriptor, the size, and what was written
+    88   two registers, while bytes are copied
 
-   `rounds.c` says when the last three are set.  */
+   `rounds.c` says when those from 40 to 56 are set, and then those behind them are not.  */
 
         .set    PAGE, 0x6fff00000000
         .set    TURN, 200
         .set    NAP, 10000000
+        .set    FIRST, 512
+        .set    UNREAD, 128
+        .set    WRITTEN, 2048
+        .set    ROOM, 2048
 
         cmp     $281, %eax              /* epoll_pwait */
         je      epoll
         test    %eax, %eax              /* read */
         je      read
+        cmp     $1, %eax                /* write */
+        je      write
         cmp     $35, %eax               /* nanosleep */
         je      sleep
         cmp     $202, %eax              /* futex */
@@ -34,6 +45,8 @@
         je      clock
         cmp     $45, %eax               /* recvfrom */
         je      read
+        cmp     $44, %eax               /* sendto */
+        je      sendto
         cmp     $61, %eax               /* wait4 */
         je      child
         cmp     $39, %eax               /* getpid */
@@ -54,12 +67,74 @@ child:  movabs  $PAGE, %rcx
 
 read:   test    %rdx, %rdx              /* it wants nothing */
         je      ask
+        test    %edi, %edi              /* in the page, 0 stands for no descriptor */
+        je      ask
         movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
         je      ask
         cmp     20(%rcx), %edi
-        jne     ask
+        jne     unread
         mov     $-11, %rax              /* EAGAIN */
+        jmp     answered
+
+unread: cmp     64(%rcx), %edi
+        jne     ask
+        cmpq    $0, 80(%rcx)            /* demi takes the read to have come first */
+        jne     ask
+        test    %eax, %eax
+        je      1f
+        test    %r10d, %r10d            /* recvfrom has flags, or wants an address */
+        jne     ask
+        test    %r8, %r8
+        jne     ask
+1:      mov     68(%rcx), %r11d
+        cmp     %r11, %rdx
+        jb      ask
+        mov     %edi, 20(%rcx)
+        movl    $0, 64(%rcx)
+        mov     %rsi, 88(%rcx)
+        mov     %rdi, 96(%rcx)
+        mov     %rsi, %rdi
+        lea     UNREAD(%rcx), %rsi
+        jmp     copy
+
+sendto: test    $~0x4040, %r10d         /* other flags than MSG_NOSIGNAL and MSG_DONTWAIT */
+        jne     ask
+        test    %r8, %r8                /* an address */
+        jne     ask
+write:  movabs  $PAGE, %rcx
+        cmpq    $0, 8(%rcx)
+        je      ask
+        lea     -FIRST(%rdi), %r11d
+        cmp     $64, %r11d
+        jae     ask
+        bt      %r11, 72(%rcx)
+        jnc     ask
+        lea     -1(%rdx), %r11
+        cmp     $ROOM, %r11
+        jae     ask
+        mov     80(%rcx), %r11
+        lea     16(%r11, %rdx), %r11
+        cmp     $ROOM, %r11
+        ja      ask
+        mov     80(%rcx), %rax
+        mov     %r11, 80(%rcx)
+        lea     WRITTEN(%rcx, %rax), %rax
+        mov     (%rcx), %r11
+        mov     %r11, (%rax)
+        mov     %edi, 8(%rax)
+        mov     %edx, 12(%rax)
+        mov     %rsi, 88(%rcx)
+        mov     %rdi, 96(%rcx)
+        lea     16(%rax), %rdi
+        mov     %rdx, %r11
+
+copy:   mov     %r11, %rax              /* so many bytes, which is what the call gives */
+        xchg    %r11, %rcx
+        rep movsb
+        mov     %r11, %rcx
+        mov     88(%rcx), %rsi
+        mov     96(%rcx), %rdi
         jmp     answered
 
 epoll:  movabs  $PAGE, %rcx

@@ -129,7 +129,7 @@ class Loop:
                 return None
             process, deadline = thread.process, thread.deadline or 0
             if process.sites:
-                own_answers.finds_nothing(node, thread)
+                own_answers.could_answer(node, thread)
             _THREAD.pack_into(
                 table, place, thread.machine.base, process.memory, thread.number, process.number,
                 own_answers.quiet_epoll(process), bool(process.sites), _IDLES[thread.idles],

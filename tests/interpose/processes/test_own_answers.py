@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from demi.events import External, Kind
 from demi.interpose.processes import ProcessWorld, Server, own_answers
+from demi.interpose.processes.process import Thread
+from demi.interpose.processes.supervisor import Supervisor
 
 CLIENT = "bash -c 'exec 3<>/dev/tcp/{n1}/700; echo hello world >&3; sleep 1; echo again >&3'"
 
@@ -49,3 +52,39 @@ def test_the_same_with_and_without(programs: Path, monkeypatch: pytest.MonkeyPat
     assert changed == 10 and not unchanged  # five places (two of wait4), and where each is now
     assert "wrong child" not in str(with_them)
     assert "b 66" in str(with_them)
+
+
+def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also at their times; and the standard input is none of the streams that have nothing."""
+    command = [sys.executable, "-S", "talking.py"]
+    servers = {"a": Server(command, ends=True), "b": Server([*command, "{a}"], ends=True)}
+    asked, ask = [0], Supervisor._ask
+
+    def counted(kernel: Supervisor, thread: Thread) -> int | None:
+        asked[-1] += 1
+        return ask(kernel, thread)
+
+    def run() -> list[object]:
+        world = ProcessWorld(
+            servers, inputs={"say": lambda args: "heard"}, beside=Path(__file__).parent,
+            timers="bounded(1)",
+        )  # fmt: skip
+        seen: list[object] = [world.reset(1).log]
+        asked.append(0)
+        for inputs in ([], [External(Kind.INJECT, ("a",), "say")]):
+            world.offer(inputs)
+            while world.enabled():
+                step = world.take(world.enabled()[0])
+                sent = [world.packet(one).data for one in step.sent]
+                seen.append((step.event, step.log, sent, world.links.waiting_since()))
+        seen.append((world.now, world.kernel.traps))
+        world.close()
+        asked.append(0)
+        return seen
+
+    monkeypatch.setattr(Supervisor, "_ask", counted)
+    with_them = run()
+    monkeypatch.setattr(own_answers, "OFF", True)
+    assert with_them == run()
+    assert "'1 heard'" in str(with_them) and "80 Broken pipe" in str(with_them)
+    assert asked[1] < asked[3] - 300

@@ -36,16 +36,15 @@ ALWAYS = 8 | 16  # errors and hang-ups are told without being asked for
 class Interest:
     """One thing that an epoll was told to watch.  events: 0 while it is switched off."""
 
-    __slots__ = ("data", "epoll", "events", "thing")
+    __slots__ = ("data", "epoll", "events", "fd", "thing")
 
-    def __init__(self, epoll: Epoll, thing: Any, events: int, data: int) -> None:
-        self.epoll, self.thing, self.events, self.data = epoll, thing, events, data
+    def __init__(self, epoll: Epoll, fd: int, thing: Any, events: int, data: int) -> None:
+        self.epoll, self.fd, self.thing, self.events, self.data = epoll, fd, thing, events, data
 
     def forsaken(self, thing: Any) -> None:
         """The thing is closed, and watched no longer."""
-        for descriptor, interest in [*self.epoll.interests.items()]:
-            if interest is self:
-                self.epoll.drop(descriptor)
+        if self.epoll.interests.get(self.fd) is self:
+            self.epoll.drop(self.fd)
 
     def woken(self, about: int = 0) -> None:
         """The thing has changed.  about: only this part of it, if not 0."""
@@ -58,14 +57,18 @@ class Interest:
 
 
 class Epoll(Thing):
-    """An epoll: what it watches by descriptor, and what has changed since it was asked."""
+    """An epoll: what it watches by descriptor, and what has changed since it was asked.
 
-    __slots__ = ("changes", "interests")
+    told: what it told of last.
+    """
+
+    __slots__ = ("changes", "interests", "told")
 
     def __init__(self, node: ProcessNode) -> None:
         super().__init__(node)
         self.interests: dict[int, Interest] = {}
         self.changes: dict[Interest, None] = {}
+        self.told: Interest | None = None
         self.bits = 0
 
     def changed(self) -> None:
@@ -92,6 +95,7 @@ class Epoll(Thing):
             if len(found) == most:
                 break
             found.append((bits, interest.data))
+            self.told = interest
             del self.changes[interest]
             if interest.events & ONE_SHOT:
                 interest.events = 0
@@ -152,7 +156,8 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: 
     if operation == _ADD:
         if known is not None:
             return -errno.EEXIST
-        interest = poll.interests[number(fd)] = Interest(poll, watched.thing, events, data)
+        interest = Interest(poll, number(fd), watched.thing, events, data)
+        poll.interests[interest.fd] = interest
         watched.thing.watch.append(interest)
     elif known is None:
         return -errno.ENOENT

@@ -120,6 +120,15 @@ def _receive_from(
     return thread.moved + done, found
 
 
+def has_read(thread: Thread, opened: Open) -> None:
+    """What `receive` does to a connection, where a thread has fetched all that is there by itself."""
+    end = opened.thing
+    if end.serving:
+        end.host.serving = end.serving
+    end.recv(len(end.buffer))
+    end.host.work.reads(thread, end, opened.waits)
+
+
 def receive(  # noqa: PLR0912 - one kind of thing after another
     thread: Thread, opened: Open, buffers: Buffers, flags: int
 ) -> tuple[int | None, Any]:
