@@ -109,6 +109,7 @@ def by_hand(place: Place, name: str) -> dict[str, str]:
         return dict(json.loads(kept.read_text()))
     found = _by_hand(place, name)
     if kept:
+        kept.parent.mkdir(parents=True, exist_ok=True)
         kept.write_text(json.dumps(found))
     return found
 

@@ -213,3 +213,11 @@ def test_an_exploration_without_an_end_says_so_after_its_first_runs(demi: Demi) 
     early, said = " ".join(done.err.split()), " ".join(done.out.split())
     assert "no run came to its end" in early and "--bound timers=4. The search goes on" in early
     assert "0 executions, 0 blocked, 65 cut" in said and done.next[0].endswith("--bound timers=4")
+
+
+def test_an_exploration_whose_time_is_up_proposes_a_bound_on_delays(demi: Demi) -> None:
+    polls = demi.write("t.py", POLLS)
+    cut = demi.here("explore", polls, "--max-time", "0.001s")
+    assert cut.next[1].endswith("--bound timers=4 --bound delays=1..4")
+    bounded = demi.here("explore", polls, "--max-time", "0.001s", "--bound", "delays=1")
+    assert not [one for one in bounded.next if "delays=1..4" in one]
