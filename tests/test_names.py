@@ -10,7 +10,7 @@ import demi
 
 DEMI = Path(demi.__file__).parent
 ALIKE = {  # twice on purpose: a program's modules have classes of Python's names
-    "Epoll", "Local", "Lock", "Socket",
+    "Epoll", "Local", "Socket",
     "Program",  # what the outside does in a run; what a node of threads runs, for users
 }  # fmt: skip
 

@@ -32,7 +32,7 @@ from demi.machine.disk import (
     OPEN_FILES,
     Disk,
     File,
-    Lock,
+    FileLock,
     Raw,
     buffered,
     failed,
@@ -301,7 +301,7 @@ def lock(host: FileHost, fd: Any, operation: int, *args: Any) -> Any:
 
 
 def take_lock(fd: Any, operation: int) -> bool:
-    """Lock or unlock an open file; False where it would have to wait."""
+    """FileLock or unlock an open file; False where it would have to wait."""
     _, raw = OPEN_FILES.get(fd if isinstance(fd, int) else fd.fileno(), (None, None))
     if not isinstance(raw, Raw):
         return True
@@ -311,9 +311,9 @@ def take_lock(fd: Any, operation: int) -> bool:
     return raw.file.lock.take(raw.opened, bool(operation & fcntl.LOCK_EX))
 
 
-def lock_of(fd: Any) -> Lock:
+def lock_of(fd: Any) -> FileLock:
     """The lock of an open file of a node."""
-    found: Lock = OPEN_FILES[fd if isinstance(fd, int) else fd.fileno()][1].file.lock
+    found: FileLock = OPEN_FILES[fd if isinstance(fd, int) else fd.fileno()][1].file.lock
     return found
 
 

@@ -31,7 +31,7 @@ class Write(NamedTuple):
     data: bytes | None
 
 
-class Lock:
+class FileLock:
     """A lock of a file (`flock`).  holders: open files; watch: calls that wake who waits for it."""
 
     __slots__ = ("exclusive", "holders", "watch")
@@ -73,7 +73,7 @@ class File:
         self.synced = bytearray()
         self.since: list[Write] = []
         self.number, self.changed = number, changed
-        self.lock = Lock()
+        self.lock = FileLock()
 
     def write(self, at: int, data: bytes) -> None:
         """Put bytes at a place, filling a gap with zeros."""
@@ -269,7 +269,7 @@ class Disk:
     def crash(self, mode: str, draw: Callable[[int], int]) -> None:
         """What is left after a crash.  draw(n): a number in 0..n-1."""
         for file in self.files.values():
-            file.lock = Lock()  # whoever had it is gone
+            file.lock = FileLock()  # whoever had it is gone
         if mode == "process":
             return
         if mode == "torn":

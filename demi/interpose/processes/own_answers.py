@@ -6,7 +6,7 @@ since nobody else runs.  So it is left in the page that programs share with demi
 program looks it up (`own_answers.S`).  So is a short message that an epoll has just told of; and what the
 program writes to a connection that takes it waits in the page.  Both happen first at its next stop.
 
-The one insight: the `syscall` instruction has two bytes, and so has a short jump.  It leads to bytes between
+The `syscall` instruction has two bytes, and so has a short jump.  It leads to bytes between
 two functions, which nobody runs, and from there to the code; all other instructions stay as they were, and
 so does whoever stands at them.
 

@@ -1,6 +1,6 @@
 """Chance that programs get from the processor (`rdrand`, `rdseed`), replaced by that of their node.
 
-The one insight: no system call and no fault tells of these instructions, but one changed byte makes them one
+No system call and no fault tells of these instructions, but one changed byte makes them one
 that the processor refuses, and then the kernel tells.  So they are changed when code is mapped, in the memory
 of the process alone.
 

@@ -1,6 +1,6 @@
 """Threads that wait without a system call, in a loop that reads memory until another thread has changed it.
 
-The one insight: such a loop is in the same state each time it comes to one of its places, so a thread may be
+Such a loop is in the same state each time it comes to one of its places, so a thread may be
 stopped at that place, however often it went round before.  It is found instruction by instruction: where the
 stack is smallest, so that no function that takes a lock is under way, and there the lowest address.
 

@@ -1,6 +1,6 @@
 """What a process is up to its first call that others notice: its command, its files, and a few facts.
 
-The one insight: nobody can tell a young process from another one that began in the same way, so a copy of it,
+Nobody can tell a young process from another one that began in the same way, so a copy of it,
 kept stopped, can be what another start comes to (`copies.py`).  What it learns on its way that differs from
 start to start is a fact with a name, and a copy counts only where all facts of it are the same.
 

@@ -1,6 +1,6 @@
 """A node's own modules, in place while its code runs, and taken away before anything else looks.
 
-The one insight: modules that are C exist once and the program's own are few, so "whose modules are these"
+Modules that are C exist once and the program's own are few, so "whose modules are these"
 is one dict put over `sys.modules` and taken off again; where a program never looks there while it runs,
 it is enough to answer its imports.
 

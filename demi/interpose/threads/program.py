@@ -1,6 +1,6 @@
 """A program under test: imported once per node, under the substitutes, apart from everything else.
 
-The one insight: if what is imported here never stays in `sys.modules`, then a program can never have been
+If what is imported here never stays in `sys.modules`, then a program can never have been
 imported too early, two nodes are two copies as two processes would be, and nothing of ours ever sees a
 substitute; the copy is put in place only while its node runs.
 

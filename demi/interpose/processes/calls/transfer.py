@@ -1,6 +1,6 @@
 """Reading and writing what is not a file: sockets, pipes, counters, timers, and the standard output.
 
-The one insight: all the ways to read and write are one way with another list of buffers, so each call
+All the ways to read and write are one way with another list of buffers, so each call
 names its buffers and the rest is said once.
 """
 
