@@ -26,7 +26,6 @@ from typing import Any, Protocol
 from demi.interpose.substitutes import Substitutes
 from demi.machine.disk import (
     FILE,
-    FIRST_FD,
     FLAGS,
     FOLDER,
     OPEN_FILES,
@@ -34,6 +33,7 @@ from demi.machine.disk import (
     File,
     FileLock,
     Raw,
+    behind,
     buffered,
     failed,
     new_descriptor,
@@ -117,7 +117,7 @@ def held_open(
     if opener is not None and not isinstance(file, int):
         file = opener(file, FLAGS[text])
     if isinstance(file, int):  # a descriptor from `os.open`
-        found = OPEN_FILES[file][1]
+        found = behind(file)[1]
         if not closefd and isinstance(found, Raw):
             found = found.copy(own=False)
         return buffered(found, mode, buffering, encoding, errors, newline)
@@ -138,7 +138,7 @@ def on_disk(host: FileHost, path: Any) -> tuple[Disk, str]:
 def stat(host: FileHost, path: Any, **options: Any) -> Any:
     """os.stat, os.lstat."""
     if isinstance(path, int):
-        disk, thing = OPEN_FILES.get(path, (None, None))
+        disk, thing = behind(path)
         if disk is None:
             return REAL["stat"](path)
         return _state(disk, thing.file if isinstance(thing, Raw) else None)
@@ -206,7 +206,7 @@ def _forget_folder(disk: Disk, name: str) -> None:
 def fsync(host: FileHost, fd: Any) -> None:
     """os.fsync, os.fdatasync, of a file or a directory."""
     fd = fd if isinstance(fd, int) else fd.fileno()
-    disk, thing = OPEN_FILES.get(fd, (None, None))
+    disk, thing = behind(fd)
     if disk is None:
         REAL["fsync"](fd)
     elif isinstance(thing, Raw):
@@ -230,25 +230,41 @@ def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options
     if flags & os.O_TRUNC:
         file.cut(0)
         file.changed = disk.now()
-    text = "a" if flags & os.O_APPEND else "w" if flags & os.O_WRONLY else "r"
+    text = "a" if writes and flags & os.O_APPEND else "w" if flags & os.O_WRONLY else "r"
     raw = Raw(disk, name, file, text + "+" * bool(flags & os.O_RDWR))
     raw.seek(0)
     return raw.fileno()
 
 
 def close(host: FileHost, fd: int) -> None:
-    if fd < FIRST_FD:
+    disk, thing = behind(fd)
+    if disk is None:
         REAL["close"](fd)
-    elif isinstance(raw := OPEN_FILES.get(fd, (None, None))[1], Raw):
-        raw.release()
+    elif isinstance(thing, Raw):
+        thing.release()
+    else:
+        OPEN_FILES[fd] = disk, None
+
+
+def _to_write(fd: int) -> Any:
+    """The file of a descriptor, None for one of this machine.  Raises OSError where it cannot be written."""
+    _, raw = behind(fd)
+    if isinstance(raw, str) or (raw is not None and not raw.writable()):
+        raise failed(errno.EBADF)
+    return raw
+
+
+def _to_read(fd: int) -> Any:
+    """The same for reading."""
+    _, raw = behind(fd)
+    if isinstance(raw, str) or (raw is not None and not raw.readable()):
+        raise failed(errno.EISDIR if isinstance(raw, str) else errno.EBADF)
+    return raw
 
 
 def write(host: FileHost, fd: int, data: Any) -> int:
-    _, raw = OPEN_FILES.get(fd, (None, None))
-    if isinstance(raw, str):
-        raise failed(errno.EBADF)
-    raw = raw or _no_file(fd)
-    return int(REAL["write"](fd, data)) if raw is None else raw.write(data)
+    raw = _to_write(fd) or _no_file(fd)
+    return int(REAL["write"](fd, data) if raw is None else raw.write(data))
 
 
 def write_many(host: FileHost, fd: int, buffers: Any) -> int:
@@ -257,10 +273,8 @@ def write_many(host: FileHost, fd: int, buffers: Any) -> int:
 
 
 def read(host: FileHost, fd: int, size: int) -> bytes:
-    disk, raw = OPEN_FILES.get(fd, (None, None))
-    if isinstance(raw, str):
-        raise failed(errno.EISDIR)
-    return REAL["read"](fd, size) if disk is None or raw is None else raw.read(size) or b""
+    raw = _to_read(fd)
+    return bytes(REAL["read"](fd, size) if raw is None else raw.read(size))
 
 
 def _at(raw: Any, offset: int, does: Callable[[Any], Any], what: Any) -> Any:
@@ -274,14 +288,16 @@ def _at(raw: Any, offset: int, does: Callable[[Any], Any], what: Any) -> Any:
 
 def read_at(host: FileHost, fd: int, size: int, offset: int) -> bytes:
     """os.pread."""
-    _, raw = OPEN_FILES.get(fd, (None, None))
+    raw = (
+        _to_read(fd) if offset >= 0 else None
+    )  # the kernel refuses that before it looks at anything else
     found = REAL["pread"](fd, size, offset) if raw is None else _at(raw, offset, raw.read, size)
     return bytes(found)
 
 
 def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
     """os.pwrite."""
-    _, raw = OPEN_FILES.get(fd, (None, None))
+    raw = _to_write(fd) if offset >= 0 else None
     return int(
         REAL["pwrite"](fd, data, offset) if raw is None else _at(raw, offset, raw.write, data)
     )
@@ -289,7 +305,7 @@ def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
 
 def duplicate(host: FileHost, fd: int) -> int:
     """os.dup: both descriptors share one position, and one lock."""
-    if isinstance(raw := OPEN_FILES.get(fd, (None, None))[1], Raw):
+    if isinstance(raw := behind(fd)[1], Raw):
         return raw.copy(own=True).fileno()
     return new_descriptor(*OPEN_FILES[fd]) if fd in OPEN_FILES else int(REAL["dup"](fd))
 
@@ -301,8 +317,8 @@ def lock(host: FileHost, fd: Any, operation: int, *args: Any) -> Any:
 
 
 def take_lock(fd: Any, operation: int) -> bool:
-    """FileLock or unlock an open file; False where it would have to wait."""
-    _, raw = OPEN_FILES.get(fd if isinstance(fd, int) else fd.fileno(), (None, None))
+    """Lock or unlock an open file; False where it would have to wait."""
+    _, raw = behind(fd if isinstance(fd, int) else fd.fileno())
     if not isinstance(raw, Raw):
         return True
     if operation & fcntl.LOCK_UN:
@@ -324,8 +340,13 @@ def no_lock(host: FileHost, fd: Any, *args: Any) -> Any:
 
 def truncate(host: FileHost, path: Any, size: int) -> None:
     """os.truncate, os.ftruncate."""
+    if size < 0:
+        raise failed(errno.EINVAL)
     if isinstance(path, int):
-        OPEN_FILES[path][1].truncate(size)
+        raw = behind(path)[1]
+        if not isinstance(raw, Raw) or not raw.writable():  # those of this machine are only read
+            raise failed(errno.EINVAL)
+        raw.truncate(size)
         return
     disk, name = on_disk(host, path)
     if disk.find(name) == FOLDER:
@@ -337,7 +358,7 @@ def truncate(host: FileHost, path: Any, size: int) -> None:
 
 def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
     """os.lseek."""
-    _, raw = OPEN_FILES.get(fd, (None, None))
+    _, raw = behind(fd)
     if isinstance(raw, str):
         return offset
     return int(REAL["lseek"](fd, offset, whence) if raw is None else raw.seek(offset, whence))
@@ -381,7 +402,7 @@ def listdir(host: FileHost, path: Any = ".") -> Any:
     if isinstance(path, int):
         if path not in OPEN_FILES:
             return REAL["listdir"](path)
-        path = OPEN_FILES[path][1]
+        path = behind(path)[1]
     disk, name = on_disk(host, path)
     if disk.find(name) == FILE:
         raise failed(errno.ENOTDIR, name)

@@ -306,12 +306,20 @@ def failed(code: int, *names: str) -> OSError:
 
 FIRST_FD = 1_000_000
 OPEN_FILES: dict[int, tuple[Disk, Any]] = {}
-"""Our descriptors: a raw file, or the path of a directory."""
+"""Our descriptors: a raw file, the path of a directory, or None once it is closed."""
 
 
 def forget_descriptors() -> None:
     """A new run: no descriptor of the last one is open."""
     OPEN_FILES.clear()
+
+
+def behind(fd: int) -> tuple[Disk | None, Any]:
+    """What a descriptor stands for; nothing for one that is not ours.  Raises OSError where it is closed."""
+    disk, thing = OPEN_FILES.get(fd, (None, None))
+    if disk is not None and thing is None:
+        raise failed(errno.EBADF)
+    return disk, thing
 
 
 def new_descriptor(disk: Disk, thing: Any) -> int:
@@ -363,6 +371,8 @@ class Raw(io.RawIOBase):
         """Its descriptor is closed; the lock of an open file goes with the last one."""
         self.opened.descriptors -= self._counts
         self._counts = False
+        if OPEN_FILES.get(self._fd, (None, None))[1] is self:  # not of an earlier run, nor borrowed
+            OPEN_FILES[self._fd] = self.disk, None
         if not self.opened.descriptors:
             self.file.lock.leave(self.opened)
 
@@ -381,7 +391,9 @@ class Raw(io.RawIOBase):
 
     def seek(self, offset: int, whence: int = 0) -> int:
         base = (0, self.opened.at, len(self.file.data))[whence]
-        self.opened.at = max(0, base + offset)
+        if base + offset < 0:
+            raise failed(errno.EINVAL)
+        self.opened.at = base + offset
         return self.opened.at
 
     def tell(self) -> int:
@@ -399,6 +411,8 @@ class Raw(io.RawIOBase):
         if not self._writes:
             raise io.UnsupportedOperation("File not open for writing")
         data = bytes(data)
+        if not data:
+            return 0
         if self._append:
             self.opened.at = len(self.file.data)
         self.file.write(self.opened.at, data)

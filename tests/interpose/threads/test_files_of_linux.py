@@ -62,6 +62,44 @@ def calls(seed, count, folder):
         try: file.close()
         except OSError: pass
     return [str(one) for one in said]
+def descriptors(seed, count, folder):
+    """What random calls on descriptors give, also on copies and closed ones."""
+    draw, said = random.Random(seed), []
+    os.makedirs(folder, exist_ok=True)
+    def name(): return folder + draw.choice(("/a", "/b"))
+    def opened():
+        flags = draw.choice((os.O_RDONLY, os.O_WRONLY, os.O_RDWR, os.O_RDWR)) | os.O_CREAT
+        return os.open(name(), flags | draw.choice((0, 0, os.O_APPEND, os.O_TRUNC)))
+    fds = [opened() for _ in range(3)]
+    def fd(): return draw.choice(fds)
+    def swap(new): os.close(fds.pop(draw.randrange(3))), fds.append(new)
+    def closed(call):
+        gone = os.dup(fd())
+        os.close(gone)
+        return call(gone)
+    def through(own):
+        with open(os.dup(fd()) if own else fd(), "rb", buffering=0, closefd=own) as file: return file.tell()
+    does = {
+        "open": lambda: swap(opened()),
+        "dup": lambda: swap(os.dup(fd())),
+        "write": lambda: os.write(fd(), b"xyz"[:draw.randrange(4)]),
+        "read": lambda: os.read(fd(), draw.randrange(4)),
+        "pwrite": lambda: os.pwrite(fd(), b"pq", draw.randrange(-1, 7)),
+        "pread": lambda: os.pread(fd(), 3, draw.randrange(-1, 7)),
+        "lseek": lambda: os.lseek(fd(), draw.randrange(-3, 7), draw.randrange(3)),
+        "ftruncate": lambda: os.ftruncate(fd(), draw.randrange(-1, 7)),
+        "fstat": lambda: (lambda one: (one.st_size, one.st_nlink))(os.fstat(fd())),
+        "fsync": lambda: os.fsync(fd()),
+        "remove": lambda: os.remove(name()),
+        "closed": lambda: closed(draw.choice((os.close, os.fstat, os.fsync, lambda fd: os.write(fd, b"!")))),
+        "file": lambda: through(draw.random() < 0.5),
+    }
+    for _ in range(count):
+        what = draw.choice([*does])
+        try: said.append((what, does[what]()))
+        except OSError as error: said.append((what, type(error).__name__, error.errno))
+    for one in fds: os.close(one)
+    return [str(one) for one in said]
 def locks(seed, count, folder):
     """What random calls of flock give, on open files and copies of their descriptors."""
     draw, said = random.Random(seed), []
@@ -147,7 +185,7 @@ def by_hand(program: Path) -> dict[str, Any]:
     return module
 
 
-@pytest.mark.parametrize("kind", ["calls", "locks"])
+@pytest.mark.parametrize("kind", ["calls", "descriptors", "locks"])
 def test_random_calls_answer_as_on_linux(
     kind: str, program: Path, world: Any, tmp_path: Path
 ) -> None:
