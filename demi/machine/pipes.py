@@ -10,7 +10,7 @@ The calls are those of `tcp.py`, as far as both have them.  Source: pipe(7), fif
 from __future__ import annotations
 
 from collections import deque
-from errno import EAGAIN, EPIPE
+from errno import EAGAIN, EBADF, EPIPE
 
 from demi.machine.tcp import ERR, HUP, IN, OUT
 
@@ -81,6 +81,8 @@ class PipeEnd:
     def send(self, data: bytes) -> int:
         """How many bytes were taken: all or none, up to a page.  Of -EPIPE the caller makes a signal."""
         pipe, size = self.pipe, len(data)
+        if not self.writes:
+            return -EBADF
         if not size:
             return 0
         if not pipe.has(writes=False):
@@ -101,6 +103,8 @@ class PipeEnd:
         """Bytes; none once nobody can write."""
         pipe = self.pipe
         filled = pipe.filled
+        if not self.reads:
+            return -EBADF
         if not filled:
             return -EAGAIN if pipe.has(writes=True) else b""
         if peek:

@@ -125,3 +125,9 @@ def test_sockets_and_options_that_no_node_has_are_refused_by_name() -> None:
         "n1 asks for sockets of the family VSOCK, which it does not have",
         "n1 asks for the socket option IPV6_RECVTCLASS, which it does not have",
     ]
+
+
+@pytest.mark.parametrize("runs", [60, pytest.param(3000, marks=pytest.mark.slow)])
+def test_random_waits_for_pipes_are_as_on_linux(runs: int, programs: Path, tmp_path: Path) -> None:
+    words = [sys.executable, "-S", str(Path(__file__).parent.parent / "waits.py"), str(runs), "1"]
+    assert held(words, tmp_path) == by_hand(words, tmp_path)

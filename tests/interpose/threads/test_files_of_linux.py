@@ -208,3 +208,21 @@ def test_the_usual_tools_work_and_change_nothing_here(
     assert sorted(os.listdir(tmp_path / "node/there")) == ["gone", "kept", "log", "old"]
     assert (tmp_path / "node/there/kept").read_text() == "kept"
     shutil.rmtree(tmp_path / "node")
+
+
+def test_random_waits_for_pipes_are_as_on_linux() -> None:
+    """Without EPOLLET, which tells a thread of a change that it has not asked for, too."""
+    path = Path(__file__).parent.parent / "waits.py"
+    run = by_hand(path)["run"]
+    expected = [run(seed, 0) for seed in range(RUNS)]
+    said: list[str] = []
+    inputs = {"run": lambda modules, seed: said.append(modules["waits"].run(seed, 0))}
+    world = ThreadsWorld({"n1": Program(f"{path}:idle")}, inputs=inputs)
+    try:
+        for seed in range(RUNS):
+            world.take(world.offer((External(Kind.INJECT, ("n1",), "run", seed),))[0])
+            while world.enabled():  # `select` without descriptors is a sleep
+                world.take(world.enabled()[0])
+    finally:
+        world.close()
+    assert said == expected

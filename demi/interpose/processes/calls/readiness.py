@@ -88,8 +88,8 @@ class Epoll(Thing):
         """(events, data) of what is ready, in the order in which it became so."""
         found: list[tuple[int, int]] = []
         for interest in [*self.changes]:
-            bits = now(interest.thing) & (interest.events | ALWAYS)
-            if not bits or not interest.events:
+            bits = now(interest.thing) & interest.events
+            if not bits:
                 del self.changes[interest]
                 continue
             if len(found) == most:
@@ -153,6 +153,7 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: 
     if operation == _DEL:
         return 0 if poll.drop(number(fd)) else -errno.ENOENT
     events, data = _EVENT.unpack(process.read(at, 12))
+    events |= ALWAYS
     if operation == _ADD:
         if known is not None:
             return -errno.EEXIST
@@ -165,7 +166,7 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: 
         interest = known
         interest.events, interest.data = events, data
     poll.changes.pop(interest, None)
-    if now(interest.thing) & (events | ALWAYS):
+    if now(interest.thing) & events:
         interest.woken()
     return 0
 
