@@ -12,7 +12,7 @@ from demi.events import TIME_PASSES, Wait
 from demi.interpose.asyncio import AsyncioWorld, Host, Service
 from demi.invariant import Detail, StateInvariant, View
 from demi.minimizer import minimize
-from demi.minimizer.passes.internals import fold_timers
+from demi.minimizer.passes.internals import fold_timers, remove_with_more_time
 from demi.minimizer.pipelines import Pipeline
 from demi.scheduler.execute import Subject, record
 
@@ -75,6 +75,15 @@ def test_time_passes_until_halfway_to_the_next_timer(subject: Subject) -> None:
     assert [entry.msg for entry in small if entry.name.label == TIME_PASSES] == [
         {"seconds": ticks + 0.5}
     ]
+
+
+def test_an_input_leaves_where_more_time_passes_without_it(subject: Subject) -> None:
+    times = [inject("server", TIME_PASSES, {"seconds": seconds}) for seconds in (25, 15)]
+    inputs = program(*times, inject("server", "write")).items
+    original = record(subject, list(inputs), 0, strategy="by hand")
+    longer = Pipeline("more time only", once={"time": remove_with_more_time})
+    small = minimize(subject, original, pipeline=longer).trace
+    assert [entry.msg for entry in small] == [{"seconds": 50.0}, None]
 
 
 def test_passing_time_fires_the_same_timers_in_the_same_order(subject: Subject) -> None:

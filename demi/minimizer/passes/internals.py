@@ -32,14 +32,18 @@ from demi.scheduler.execute import Scripted, execute
 
 DENSE = 64
 FACTOR = 1.2
+TIMED_MAX = 200  # events
 SHORTEST = 8  # events kept at least, on long runs
 
 
 def drop_beginnings(problem: Problem, run: ShorterRun) -> Asking:
     """Until nothing can be dropped; a success goes on with what is left.
 
-    What failed then answers for the same share of what is left, and for less.
+    What failed then answers for the same share of what is left, and for less.  Not of a short run in which
+    time passes: its inputs would stay, and their messages, undelivered, would stop the time.
     """
+    if len(run.plan) <= TIMED_MAX and any(map(_passes, run.plan)):
+        return run
     vain = 0.0  # of the internal events, the most that were kept in vain
     while True:
         count = _internal_count(run)
@@ -270,6 +274,20 @@ def _folded(
 def _passing(node: str, nth: int, seconds: float) -> RequestedEvent:
     external = External(Kind.INJECT, (node,), TIME_PASSES, {"seconds": seconds}, nth)
     return RequestedEvent(external.id, external, external.label)
+
+
+def remove_with_more_time(problem: Problem, run: ShorterRun) -> Asking:
+    """Each input, the last first, with twice the time: its messages took some that a timeout needs."""
+    while any(map(_passes, run.plan)) and len(run.plan) <= WINDOWS_MAX:
+        longer = run.plan
+        for at in (at for at, want in enumerate(run.plan) if _passes(want)):
+            longer = _lasting(longer, at, 2 * _seconds(run, at))
+        inputs = [at for at, want in enumerate(longer) if want.external and not want.external.group]
+        plans = ((at, (*longer[:at], *longer[at + 1 :])) for at in reversed(inputs))
+        if not (first := (yield Plans(plans, fits=smaller_than(run)))):
+            break
+        run = first.run
+    return run
 
 
 def shorten_time(problem: Problem, run: ShorterRun) -> Asking:

@@ -41,6 +41,7 @@ from demi.minimizer.passes.internals import (
     remove_long_stretches,
     remove_stretches,
     remove_windows,
+    remove_with_more_time,
     shorten_time,
 )
 from demi.minimizer.problem import Oracle, Problem, lenient
@@ -190,6 +191,7 @@ DEFAULT = Pipeline(
         "short-search": bounded_search,
         "delay-inputs": postpone,
         "stretches": remove_stretches,
+        "more-time": remove_with_more_time,
         "other-messages": replace_trees,
         "windows": remove_windows,
         "other-nodes": exchange_nodes,
