@@ -22,10 +22,13 @@ _START = """
 export RABBITMQ_MNESIA_BASE=$PWD/data RABBITMQ_CONFIG_FILE=$PWD/rabbit.conf
 exec "$0"
 """
+_DEBIAN = {"/usr/sbin/rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server"}
+"""What is in its PATH changes the user and the folder, and hides the log."""
 
 
 def _server() -> Server:
     program = place_of_program("rabbitmq-server")
+    program = _DEBIAN.get(program, program)
     return Server(
         ["sh", "-c", _START, program],
         files={"rabbit.conf": "loopback_users = none\n"},
