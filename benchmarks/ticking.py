@@ -7,7 +7,7 @@ brackets the worst.  The file uses the public interface alone, so that a release
 
 By hand, `jobs` takes 16 events: two jobs of one name are added, with requests, answers and ends of
 connections; half a second passes; both workers ask, get theirs and end their connections; a second passes.
-With one job, which comes back after 5 seconds, it takes 46: the other worker asks nine times, and no time
+The shortest known run of one job that comes back has 46: the other worker asks nine times, and no time
 passes while a message is on its way.  These are two bugs, with the same types of events.
 `lease` takes 10: two locks (4), time passes, its renewal is delayed, time passes, one locks (3).  `pool`
 takes 6: a query with its message and answer, time passes, a query, and the end of the connection.
