@@ -32,11 +32,12 @@ from demi.machine.disk import (
     Disk,
     File,
     FileLock,
+    OpenFile,
     Raw,
     behind,
     buffered,
     failed,
-    new_descriptor,
+    open_folder,
     prepared,
 )
 
@@ -220,7 +221,7 @@ def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options
     kind, writes = disk.kind(name), flags & (os.O_WRONLY | os.O_RDWR)
     new = flags & os.O_CREAT
     if kind == FOLDER and not writes and not new:  # whatever it has, its names are of this disk
-        return new_descriptor(disk, name)
+        return open_folder(disk, name)
     if kind == FILE and flags & os.O_DIRECTORY:
         raise failed(errno.ENOTDIR, name)
     if not writes and not new and name not in disk.files:
@@ -244,6 +245,7 @@ def close(host: FileHost, fd: int) -> None:
         thing.release()
     else:
         OPEN_FILES[fd] = disk, None
+        thing.opened.closed_once()
 
 
 def _to_write(fd: int) -> Any:
@@ -305,9 +307,12 @@ def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
 
 def duplicate(host: FileHost, fd: int) -> int:
     """os.dup: both descriptors share one position, and one lock."""
-    if isinstance(raw := behind(fd)[1], Raw):
-        return raw.copy(own=True).fileno()
-    return new_descriptor(*OPEN_FILES[fd]) if fd in OPEN_FILES else int(REAL["dup"](fd))
+    disk, thing = behind(fd)
+    if disk is None:
+        return int(REAL["dup"](fd))
+    if isinstance(thing, Raw):
+        return thing.copy(own=True).fileno()
+    return open_folder(disk, thing, thing.opened)
 
 
 def lock(host: FileHost, fd: Any, operation: int, *args: Any) -> Any:
@@ -317,19 +322,20 @@ def lock(host: FileHost, fd: Any, operation: int, *args: Any) -> Any:
 
 
 def take_lock(fd: Any, operation: int) -> bool:
-    """Lock or unlock an open file; False where it would have to wait."""
-    _, raw = behind(fd if isinstance(fd, int) else fd.fileno())
-    if not isinstance(raw, Raw):
+    """Lock or unlock an open file or folder; False where it would have to wait."""
+    _, thing = behind(fd if isinstance(fd, int) else fd.fileno())
+    if thing is None:  # a file of this machine
         return True
+    opened: OpenFile = thing.opened
     if operation & fcntl.LOCK_UN:
-        raw.file.lock.leave(raw.opened)
+        opened.lock.leave(opened)
         return True
-    return raw.file.lock.take(raw.opened, bool(operation & fcntl.LOCK_EX))
+    return opened.lock.take(opened, bool(operation & fcntl.LOCK_EX))
 
 
 def lock_of(fd: Any) -> FileLock:
-    """The lock of an open file of a node."""
-    found: FileLock = OPEN_FILES[fd if isinstance(fd, int) else fd.fileno()][1].file.lock
+    """The lock of an open file or folder of a node."""
+    found: FileLock = behind(fd if isinstance(fd, int) else fd.fileno())[1].opened.lock
     return found
 
 

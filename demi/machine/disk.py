@@ -135,6 +135,7 @@ class Disk:
         self.dirs: set[str] = set()
         self.durable: dict[str, File] = {}
         self.hidden: set[str] = set()
+        self.locks: dict[str, FileLock] = {}  # of folders
         self.now = now
         self._made = 0
 
@@ -329,12 +330,35 @@ def new_descriptor(disk: Disk, thing: Any) -> int:
 
 
 class OpenFile:
-    """What the copies of a descriptor share.  at: the position.  descriptors: how many are open."""
+    """What the copies of a descriptor share.  at: the position.  descriptors: how many are open.
 
-    __slots__ = ("at", "descriptors")
+    lock: that of the file or folder, which it may have.
+    """
 
-    def __init__(self, at: int) -> None:
-        self.at, self.descriptors = at, 0
+    __slots__ = ("at", "descriptors", "lock")
+
+    def __init__(self, lock: FileLock, at: int = 0) -> None:
+        self.lock, self.at, self.descriptors = lock, at, 0
+
+    def closed_once(self) -> None:
+        """A descriptor is closed; the lock goes with the last one."""
+        self.descriptors -= 1
+        if not self.descriptors:
+            self.lock.leave(self)
+
+
+class OpenFolder(str):
+    """The path behind a descriptor of a directory."""
+
+    opened: OpenFile
+
+
+def open_folder(disk: Disk, name: str, opened: OpenFile | None = None) -> int:
+    """A new descriptor.  opened: that of another one, of which it is a copy."""
+    folder = OpenFolder(name)
+    folder.opened = opened or OpenFile(disk.locks.setdefault(name, FileLock()))
+    folder.opened.descriptors += 1
+    return new_descriptor(disk, folder)
 
 
 class Raw(io.RawIOBase):
@@ -351,7 +375,7 @@ class Raw(io.RawIOBase):
         self.name = name
         self.mode = mode[0] + "b" + mode[1:]  # as that of `io.FileIO`
         self.file = file
-        self.opened = opened or OpenFile(len(file.data) if "a" in mode else 0)
+        self.opened = opened or OpenFile(file.lock, len(file.data) if "a" in mode else 0)
         self._append = "a" in mode
         self._reads = "r" in mode or "+" in mode
         self._writes = bool(set(mode) & set("wax+"))
@@ -368,13 +392,12 @@ class Raw(io.RawIOBase):
         return Raw(self.disk, self.name, self.file, mode, self.opened, fd)
 
     def release(self) -> None:
-        """Its descriptor is closed; the lock of an open file goes with the last one."""
-        self.opened.descriptors -= self._counts
-        self._counts = False
-        if OPEN_FILES.get(self._fd, (None, None))[1] is self:  # not of an earlier run, nor borrowed
-            OPEN_FILES[self._fd] = self.disk, None
-        if not self.opened.descriptors:
-            self.file.lock.leave(self.opened)
+        """Its descriptor is closed."""
+        if self._counts:
+            self._counts = False
+            self.opened.closed_once()
+            if OPEN_FILES.get(self._fd, (None, None))[1] is self:  # not of an earlier run
+                OPEN_FILES[self._fd] = self.disk, None
 
     def close(self) -> None:
         self.release()

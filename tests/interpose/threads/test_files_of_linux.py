@@ -104,11 +104,13 @@ def locks(seed, count, folder):
     """What random calls of flock give, on open files and copies of their descriptors."""
     draw, said = random.Random(seed), []
     os.makedirs(folder, exist_ok=True)
-    def opened(): return os.open(folder + draw.choice(("/a", "/a", "/b")), os.O_RDWR | os.O_CREAT)
+    def opened():
+        name = draw.choice(("/a", "/a", "/b", "", ""))
+        return os.open(folder + name, os.O_RDWR | os.O_CREAT if name else os.O_RDONLY)
     fds = [opened() for _ in range(4)]
     for _ in range(count):
         at, what = draw.randrange(4), draw.choice(("SH", "SH", "EX", "EX", "UN", "open", "dup"))
-        open(fds[at], "rb", closefd=False).close()
+        if not os.path.isdir(fds[at]): open(fds[at], "rb", closefd=False).close()
         if what.islower():
             fds.append(opened() if what == "open" else os.dup(draw.choice(fds)))
             os.close(fds.pop(at))
