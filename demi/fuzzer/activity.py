@@ -49,7 +49,7 @@ BAD_STATUS = 400
 NOTHING = (0,)  # 0, and the length of what is empty, which is unlike any other number
 INPUT, FAULT, MESSAGE, TIMER = "input", "fault", "message", "timer"
 _BITS = 0xFFFFFFFF
-_NUMBER = re.compile(r"0x[0-9a-f]+|\d+")
+_NUMBER = re.compile(r"0x[0-9a-f]+|\d+|#")
 What = tuple[str, str]
 """(input, fault, message or timer; its name)"""
 
@@ -83,7 +83,7 @@ class Activity:
 
     possible: how often something was offered (inputs, faults), sent (messages) or armed (timers).
     happened: how often it then happened.  logged: lines of the program with how often they came, those that
-    differ in numbers only counted as the first of them.  vacuous: invariants that say when they apply -> in
+    differ in numbers only counted as one; see `Said`.  vacuous: invariants that say when they apply -> in
     how many runs that was never so.  states: kinds of states -> the first run that showed one, see `Kinds`.
     silent: services that had no state to show -> in how many runs.
     owed: obligations that were open when a run ended without a violation -> in how many.
@@ -254,7 +254,7 @@ class Activity:
 
 
 class Said:
-    """Counts lines of the program in `counts`; those that differ in numbers only as the first of them."""
+    """Counts lines of the program in `counts`; those that differ in numbers only as one, with # for these."""
 
     def __init__(self, counts: dict[str, int]) -> None:
         self._counts = counts
@@ -267,6 +267,11 @@ class Said:
             if len(self._counts) >= LINES_MAX:
                 return
             same = self._known[kind] = line
+        elif same != line:
+            numbers = iter(_NUMBER.findall(line))
+            both = _NUMBER.sub(lambda one: one[0] if one[0] == next(numbers) else "#", same)
+            count += self._counts.pop(same)
+            same = self._known[kind] = both
         self._counts[same] = self._counts.get(same, 0) + count
 
 
@@ -287,7 +292,7 @@ def _add(mine: dict[Any, int], theirs: dict[Any, int]) -> None:
 
 
 def combined(runs: Iterable[Activity]) -> Activity:
-    """The sum of several runs; their order decides which of similar log lines is shown."""
+    """The sum of several runs."""
     whole = Activity()
     for one in runs:
         whole.add(one)

@@ -137,7 +137,7 @@ def test_copies_of_a_thread_are_not_named_beside_the_first() -> None:
     assert seen.never == ("timer lone.2", "timer work.3:resume")
 
 
-def test_lines_that_differ_in_numbers_count_as_the_first_of_them() -> None:
+def test_lines_that_differ_in_numbers_count_as_one() -> None:
     counts: dict[str, int] = {}
     said = Said(counts)
     for number in range(5):
@@ -146,10 +146,10 @@ def test_lines_that_differ_in_numbers_count_as_the_first_of_them() -> None:
     for number in range(2 * LINES_MAX):
         said.add("x" * number)
     said.add("job 17")
-    assert counts["job 0"] == 11 and counts["other"] == 5 and len(counts) == LINES_MAX
+    assert counts["job #"] == 11 and counts["other"] == 5 and len(counts) == LINES_MAX
     whole = Activity(logged=dict(counts))
     whole.add(Activity(logged={"job 99": 4, "one line more": 1}))
-    assert whole.logged["job 0"] == 15 and len(whole.logged) == LINES_MAX
+    assert whole.logged["job #"] == 15 and len(whole.logged) == LINES_MAX
 
 
 def test_a_program_that_logs_costs_what_it_says(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -168,3 +168,13 @@ def test_a_program_that_logs_costs_what_it_says(monkeypatch: pytest.MonkeyPatch)
     for number in range(500):
         said.add(f"line {number}")
     assert Counting.lines == 500
+
+
+def test_lines_that_differ_in_numbers_are_not_told_as_the_first_of_them() -> None:
+    counts: dict[str, int] = {}
+    said = Said(counts)
+    for line in ("POST /pay/1 HTTP/1.1 200", "POST /pay/1 HTTP/1.1 409", "up 7", "up 7"):
+        said.add(line)
+    assert counts == {"POST /pay/1 HTTP/1.1 #": 2, "up 7": 2}
+    Said(counts).add("POST /pay/2 HTTP/1.1 200", 3)
+    assert counts == {"POST /pay/# HTTP/1.1 #": 5, "up 7": 2}
