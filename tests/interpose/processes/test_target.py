@@ -71,6 +71,12 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
     ("script", "said", "remedy"),
     [
         ("echo 'do not start this as root'; exit 1", "it refuses root", 'user="NAME"'),
+        ("echo 'no /root/x'; exit 1", "at its start: exit 1", "by hand"),
+        (
+            f"exec {sys.executable} -Sc 'import socket; socket.socket(40)'",
+            "family VSOCK",
+            "switch off",
+        ),
         ("exec mongod --dbpath .", "mongod is not installed", "conda-forge mongodb"),
     ],
 )
