@@ -331,8 +331,8 @@ REQUESTS: dict[str, Make] = {
     },
 }  # fmt: skip
 """What happens to a message of programs on its way."""
-PROGRAMS: dict[str, Make] = {**NODES, **REQUESTS}
-SERVICES: dict[str, Make] = {**PROGRAMS, "skew": _skew, "interrupt": _interrupt}
+PROGRAMS: dict[str, Make] = {**NODES, **REQUESTS, "interrupt": _interrupt}
+SERVICES: dict[str, Make] = {**PROGRAMS, "skew": _skew}
 PROCESSES: dict[str, Make] = {
     **PROGRAMS,
     "skew": _skew,

@@ -117,6 +117,7 @@ class ThreadHost:
         self.stops: list[int] = []  # before which statement each of the next steps stops
         # Of this step; where no module counts them, locks taken.  stop: before which, or STOPPED
         self.statements = self.stop = 0
+        self.longest = 0  # the most statements of a step
         self.lengths: dict[int, int] = {}  # sender or timer -> of the last such step
 
     def history(self) -> bytes:

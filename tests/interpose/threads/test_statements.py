@@ -216,3 +216,47 @@ def test_a_hunt_finds_it_and_the_result_has_one_interruption(tmp_path: Path) -> 
         ]  # fmt: skip
     finally:
         subject.world.close()
+
+
+DEEP = """
+import socket, threading
+COUNT, GOT = [0], []
+def handle(client):
+    client.recv(9)
+""" + "    pass\n" * 5 + """
+    seen = COUNT[0]
+""" + "    pass\n" * 6 + """
+    COUNT[0] = seen + 1
+    client.sendall(b"%d" % seen)
+def serve():
+    server = socket.create_server(("0.0.0.0", 7000))
+    while True: threading.Thread(target=handle, args=(server.accept()[0],)).start()
+def idle(): pass
+def ask():
+    with socket.create_connection(("server", 7000)) as made:
+        made.sendall(b"add")
+        GOT.append(made.recv(9))
+"""  # fmt: skip
+
+
+def test_a_race_deep_in_a_request_is_found_behind_short_steps(tmp_path: Path) -> None:
+    path = tmp_path / "deep.py"
+    path.write_text(DEEP)
+    server = Program(f"{path}:serve", path=(str(tmp_path),), switches=("deep",))
+    target = demi.programs("deep", {"server": server, "client": f"{path}:idle"}, items=(2, 3))
+
+    @target.input("client")
+    def ask(program):
+        program.ask()
+
+    @target.observe("client")
+    def got(program):
+        return {"got": tuple(program.GOT)}
+
+    @target.invariant
+    def unique(view):
+        return None if len({*view["client"].got}) == len(view["client"].got) else "twice"
+
+    with Subject(target.target, {}) as subject:
+        plan = FuzzPlan(target.target.profile({}), "mixed")
+        assert any(one_run(subject, plan, n).violation for n in range(1000))
