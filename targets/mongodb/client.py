@@ -91,6 +91,15 @@ def started(host: str) -> Connection:
             time.sleep(0.2)
 
 
+def initiated(first: Connection, config: dict[str, Any]) -> bool:
+    """Is there such a set now?  Not while a member cannot be reached, which is no failure of anybody."""
+    try:
+        first.ask(database="admin", replSetInitiate=config)
+    except (OSError, SystemExit) as why:
+        return "AlreadyInitialized" in str(why)
+    return True
+
+
 def primary(hosts: list[str]) -> Connection:
     """A connection to the one that takes writes, once there is one."""
     while True:
@@ -112,7 +121,9 @@ if what == "initiate":
     first, *_ = map(started, members)
     soon = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 500}
     config = {"_id": "set", "members": listed, "settings": soon}
-    first.ask(database="admin", replSetInitiate=config)
+    while not initiated(first, config):
+        time.sleep(1)
+        first = started(members[0])
 elif what == "add":
     primary(members).ask(insert="x", documents=[{"_id": rest[0]}], writeConcern=concern)
     print("true")
