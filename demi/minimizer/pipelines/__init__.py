@@ -195,6 +195,7 @@ DEFAULT = Pipeline(
         "other-messages": replace_trees,
         "windows": remove_windows,
         "other-nodes": exchange_nodes,
+        "delay-again": postpone,  # a proof ends the rounds, and is of the order that inputs have then
         "forward-search": searched,
     },
     free=frozenset(DELETE),
