@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
 from demi.interpose import World
 from demi.minimizer.model import (
@@ -76,7 +76,8 @@ class Problem:
     with the last reason.
     oracle: how a candidate is replayed; levels: asked in turn where that finds none, see `oracles.py`;
     accepted: by each, how many of those of `test`; keep: gets every better run.
-    known: what passes tell later ones; races: those that the certificate names.
+    known: what passes tell later ones; races: those that the certificate names.  notes: for passes and
+    oracles of other packages, which had no other place in earlier releases.
     """
 
     def __init__(
@@ -93,6 +94,7 @@ class Problem:
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
         self.known = KnownRun()
+        self.notes: dict[str, Any] = {}
         self.races: Sequence[DecidingRace] = ()
         self.others: dict[str, ShorterRun] = {}
         self.bound: Bound | None = None
