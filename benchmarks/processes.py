@@ -1,4 +1,4 @@
-"""Intercepted processes: whole runs with clients, and long ones of etcd, Redis and an echo.
+"""Intercepted processes: whole runs with clients, and long ones of three etcd servers and of Redis.
 
     python benchmarks/processes.py [--steps 1500] [--hunt 20] [--runs 1000] [--beside PYTHON]
 
@@ -28,7 +28,6 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from demi import Lines, processes
 from demi.events import External, Kind
 from demi.interpose.processes import ProcessWorld, Server
 from demi.target import Target, configure
@@ -76,26 +75,6 @@ func main() {
     panic(http.ListenAndServe(":8000", nil))
 }
 """
-ECHO = """
-import socket, sys
-if sys.argv[1:]:
-    other = socket.create_connection((sys.argv[1], 700))
-    other.send(b"ping\\n")
-else:
-    other = socket.create_server(("", 700)).accept()[0]
-while True:
-    other.send(other.recv(100))
-"""
-_ECHO = {"files": {"echo.py": ECHO}}
-echo = processes(
-    "echo",
-    {
-        "a": Server([sys.executable, "-S", "echo.py"], **_ECHO),
-        "b": Server([sys.executable, "-S", "echo.py", "{a}"], **_ECHO),
-    },
-    framing={700: Lines()},
-)
-"""Nothing but messages."""
 REQUESTS = ("c1", "c2", "c1", "c2")
 EVENTS = 30  # after a request, at most
 
@@ -211,7 +190,7 @@ def measure(runs: int, steps: int) -> dict[str, dict[str, Any]]:
         for name, server in known.items() if runs else ():
             seconds, said = hunt(server, runs)
             found[f"{name}, a run"] = {"ms": 1e3 * seconds, "digest": said}
-    for builder in (etcd, redis, echo) if steps else ():
+    for builder in (etcd, redis) if steps else ():
         told = long_run(builder.target, steps)
         found[f"{builder.target.name}, 1,000 events"] = {
             "ms": 1e6 * told["run"] / told["events"],
