@@ -31,10 +31,7 @@ from demi.interpose.framing.messaging import Inflater, WebSocketFrames
 START = re.compile(rb"[A-Z]{3,12} [^ \r\n]+ HTTP/1\.[01]\r\n")
 UPGRADES = 101
 HEAD_MAX = 1 << 20  # bytes of a head; more is something else
-_KNOWN_MAX, _KNOWN_SIZE = (
-    4096,
-    2048,
-)  # heads and messages, and bytes of each, that are not read again
+_KNOWN_MAX, _KNOWN_SIZE = 4096, 2048  # heads or messages, and bytes of each, that are read once
 Headers = Mapping[bytes, bytes]
 _DULL = frozenset({
     b"host", b"user-agent", b"accept", b"accept-encoding", b"content-length", b"content-type", b"date",
