@@ -296,4 +296,5 @@ class Screen(ProgressLine):
         os.close(self._pipe)
         if process.returncode:
             sys.stderr.write(LEAVE)
+            sys.stderr.flush()  # else it would come behind the answer, and take that away
         termios.tcsetattr(sys.stdin.fileno(), termios.TCSADRAIN, self._before)
