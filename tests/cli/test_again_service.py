@@ -37,7 +37,7 @@ def hunted(tmp_path_factory: pytest.TempPathFactory) -> Demi:
     return demi
 
 
-@pytest.mark.parametrize("mended", mostly_slow(MENDED, "unchanged", "rowcount", "renamed"))
+@pytest.mark.parametrize("mended", mostly_slow(MENDED, "unchanged", "rowcount"))
 def test_again_runs_the_requests_as_one_program(hunted: Demi, mended: str) -> None:
     old, new, verdict, code = MENDED[mended]
     text = SEATS.read_text("utf-8").replace("app = FastAPI()", "app = FastAPI()\nLOCK = Lock()")

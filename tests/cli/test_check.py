@@ -102,7 +102,7 @@ def test_an_asyncio_service_that_does_not_repeat_is_named(demi: Demi, case: str)
     assert any(line in one for one in done.last("suspects")["suspects"]), done.text
 
 
-@pytest.mark.parametrize("case", mostly_slow(CASES, "set", "module"))
+@pytest.mark.parametrize("case", mostly_slow(CASES, "set"))
 def test_what_does_not_repeat_is_named(demi: Demi, case: str) -> None:
     extra, code, cause, line = CASES[case]
     demi.write("shaky.py", HEAD + SHAKY.format(extra=extra, code=code))
@@ -157,6 +157,7 @@ def test_each_process_but_the_first_differs_in_one_thing() -> None:
     assert len({one.cause for one in others}) == 3
 
 
+@pytest.mark.slow
 def test_the_schedule_has_an_input(demi: Demi) -> None:
     """With seed 1 nothing happens but crashes, which never run the line that does not repeat."""
     demi.write(

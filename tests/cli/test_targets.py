@@ -6,6 +6,7 @@ import pickle
 from pathlib import Path
 
 import pytest
+from marks import one_in
 
 from demi.cli.load_target import load_code
 from demi.cluster.command import files_of
@@ -156,7 +157,7 @@ def test_one_target_with_its_check(demi: Demi) -> None:
 NONDETERMINISTIC = {"state left in a module": "next(COUNT)", "hash of a string": "hash(ctx.name)"}
 
 
-@pytest.mark.parametrize("case", NONDETERMINISTIC)
+@pytest.mark.parametrize("case", one_in(2, NONDETERMINISTIC))
 def test_the_check_finds_what_does_not_repeat(demi: Demi, case: str) -> None:
     code = (
         "import toy\nclass Bad(Client):\n    def on_timer(self, ctx, name):\n"

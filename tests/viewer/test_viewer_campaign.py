@@ -162,6 +162,7 @@ def test_an_exploration_is_watched_and_interrupted(tmp_path: Path) -> None:
     terminal = Terminal("explore", *words, "--out", tmp_path, "--ui")
     terminal.wait_for("explore raft")
     terminal.wait_for("running for")
+    terminal.wait_for("of the tree")  # only the search says it: the screen may be there before that
     terminal.kill(signal.SIGINT)
     assert terminal.end() == 130
     assert terminal.restored
