@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from marks import one_in
 
 from demi.errors import TargetError
 from demi.events import Event, External, Kind, number
@@ -651,9 +650,7 @@ def test_what_the_outside_cannot_do_is_refused(world: ThreadsWorld) -> None:
         ThreadsWorld({"1": Program("x:y")})
 
 
-@pytest.mark.parametrize(
-    ("locks", "finds"), one_in(2, [("none", "MoneyKept"), ("held", "NoDeadlock")])
-)
+@pytest.mark.parametrize(("locks", "finds"), [("none", "MoneyKept"), ("held", "NoDeadlock")])
 def test_the_example_is_found_shrunk_and_replayed(locks: str, finds: str, tmp_path: Path) -> None:
     def demi(*words: str) -> tuple[int, str]:
         done = subprocess.run(
