@@ -1,10 +1,13 @@
 """Servers as they are installed: do they start, repeat, and show the weakness that each is known for?
 
     python benchmarks/servers.py [--only NAME ...] [--max-time 5m] [--minimize 2m] [--csv FILE]
+    python benchmarks/servers.py --safe [--only NAME ...] [--max-time 15m] [--csv FILE]
 
 One row for each server.  A hunt has one worker and stops at the first violation; minimized are the inputs
 and faults that are left, and all events.  CPU seconds are of demi and of the programs together.  What is
 not installed is skipped, with the command that installs it.  `?`: the check did not end in time.
+
+--safe: what a hunt of the whole time finds with the settings under which a server promises to be right.
 """
 
 from __future__ import annotations
@@ -48,6 +51,16 @@ SERVERS = {
 }
 """Server -> its target, and the bug where it is not the first."""
 HEADS = "server", "starts", "repeats", "CPU", "found", "run", "seconds", "events", "minimized"
+SAFE = {
+    "PostgreSQL": "level=serializable",
+    "PostgreSQL, replica": "wait=true",
+    "MariaDB": "level=serializable",
+    "MySQL": "level=serializable",
+    "MongoDB, replica set": "majority=true",
+    "Consul, three servers": "read=consistent",
+    "nginx": "retry=false",
+}
+SAFE_HEADS = "server", "setting", "runs", "events", "seconds", "CPU", "found"
 
 
 def spent() -> float:
@@ -68,13 +81,18 @@ def ask(*words: str, folder: str) -> tuple[dict[str, Any], float, float]:
     return said, time.monotonic() - begin, spent() - before
 
 
+def why_not(said: dict[str, Any]) -> str:
+    """The error with which a command has ended."""
+    why = re.search(r"^error +(.*(?:\n +.*)*)", said["stderr"], re.M)
+    return " ".join(why[1].split()) if why else str(said["stderr"][-200:])
+
+
 def row(server: str, longest: str, shortest: str, folder: str) -> list[str]:
     """The cells of a server."""
     target, *bug = SERVERS[server].split()
     once, _, _ = ask("run", target, *bug, "--seed", "1", "--out", "t", folder=folder)
     if once.get("outcome") == "error" or "outcome" not in once:
-        why = re.search(r"^error +(.*(?:\n +.*)*)", once["stderr"], re.M)
-        return [server, f"no: {' '.join(why[1].split()) if why else once['stderr'][-200:]}"]
+        return [server, f"no: {why_not(once)}"]
     checked, _, _ = ask("check", target, *bug, "--hash-seeds", "1", folder=folder)
     hunt = ["--seed", "1", "-j", "1", "--no-minimize", "--max-time", longest, "--out", "t"]
     said, seconds, cpu = ask("fuzz", target, *bug, *hunt, folder=folder)
@@ -96,26 +114,43 @@ def row(server: str, longest: str, shortest: str, folder: str) -> list[str]:
     ]
 
 
+def safe_row(server: str, longest: str, folder: str) -> list[str]:
+    """The cells of a server that should show nothing."""
+    hunt = ["--seed", "1", "-j", "1", "-n", "1000000", "--each", "--no-minimize", "--out", "t"]
+    hunt += ["--bug", "none", "--set", SAFE[server], "--max-time", longest]
+    said, seconds, cpu = ask("fuzz", SERVERS[server].split()[0], *hunt, folder=folder)
+    first = said["found"]
+    found = f"{first['fingerprint']}, seed {first['seed']}" if first else "nothing"
+    if said.get("outcome", "error") == "error":
+        found = why_not(said)
+    counts = [f"{said.get('runs', 0)}", f"{said.get('steps', 0)}"]
+    return [server, SAFE[server], *counts, f"{seconds:.0f}", f"{cpu:.0f}", found]
+
+
 def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
-    parser.add_argument("--only", nargs="*", default=[*SERVERS], metavar="NAME")
+    parser.add_argument("--only", nargs="*", metavar="NAME")
     parser.add_argument("--max-time", default="5m", help="of a hunt")
     parser.add_argument("--minimize", default="2m", metavar="MAX_TIME", help="of the minimizer")
+    parser.add_argument("--safe", action="store_true")
     parser.add_argument("--csv", type=Path)
     given = parser.parse_args()
-    rows = []
-    for server in given.only:
+    rows, heads = [], SAFE_HEADS if given.safe else HEADS
+    for server in given.only or (SAFE if given.safe else SERVERS):
         with tempfile.TemporaryDirectory() as folder:
-            rows.append(row(server, given.max_time, given.minimize, folder))
+            if given.safe:
+                rows.append(safe_row(server, given.max_time, folder))
+            else:
+                rows.append(row(server, given.max_time, given.minimize, folder))
         print(*rows[-1], sep=" | ", file=sys.stderr, flush=True)
-    table = Table(*HEADS)
+    table = Table(*heads)
     for one in rows:
         table.add_row(*one)
     Console().print(table)
     if given.csv:
         with given.csv.open("w", encoding="utf-8", newline="") as file:
-            csv.writer(file, lineterminator="\n").writerows([HEADS, *rows])
+            csv.writer(file, lineterminator="\n").writerows([heads, *rows])
 
 
 if __name__ == "__main__":
