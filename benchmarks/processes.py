@@ -145,8 +145,8 @@ def long_run(target: Target, steps: int) -> dict[str, Any]:
     boot = spent() - begin
     begin, done = spent() + running(world), 0
     with getattr(world, "together", nullcontext)():  # as the scheduler does
-        while done < steps and world.enabled():
-            world.take(world.enabled()[0])
+        while done < steps and (events := world.enabled()):
+            world.take(events[0])
             done += 1
     calls = world.kernel.traps
     said = sha256(repr((calls, world.now)).encode())

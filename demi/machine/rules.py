@@ -30,6 +30,7 @@ class Rules:
     drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time;
     and each timeout of one that polls is an event, however long it has been silent.
     zombies: a child can be waited for, though its parent ignores SIGCHLD.
+    watchful: the monitor of Go wakes on time, though it has nothing to do.
     """
 
     machine: int = 2
@@ -41,6 +42,7 @@ class Rules:
     few_protocols: bool = False
     drowsy: bool = False
     zombies: bool = False
+    watchful: bool = False
 
 
 NEWEST = Rules()
@@ -55,6 +57,7 @@ _RULES = {
         few_protocols=True,
         drowsy=True,
         zombies=True,
+        watchful=True,
     ),
     NEWEST.machine: NEWEST,
 }

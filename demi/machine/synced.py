@@ -44,7 +44,7 @@ _EMPTY = Content(0, (), 0o644)
 
 def read(path: str) -> Content:
     """The content of a file; what was reserved and not written costs nothing."""
-    with open(path, "rb") as file:
+    with open(path, "rb", buffering=0) as file:
         descriptor, parts, end = file.fileno(), [], 0
         found = os.fstat(descriptor)
         while end < found.st_size:
@@ -63,6 +63,13 @@ OPEN_MAX = 100  # directories of a node; of more, a removed one may be taken for
 def _close(descriptors: list[int]) -> None:
     for one in descriptors:
         os.close(one)
+
+
+def _is_at(path: str, inode: int) -> bool:
+    try:
+        return os.lstat(path).st_ino == inode
+    except OSError:
+        return False
 
 
 class SyncedFiles:
@@ -95,9 +102,12 @@ class SyncedFiles:
         name: where it may be, from the folder above this one on.
         """
         path = self._path_of(inode, name)
-        if path is not None and self._failed.get(inode) != os.stat(path).st_mtime_ns:
-            self._failed.pop(inode, None)
-            self._sync(path, inode)
+        if path is None or (
+            inode in self._failed and self._failed[inode] == os.stat(path).st_mtime_ns
+        ):
+            return
+        self._failed.pop(inode, None)
+        self._sync(path, inode)
 
     def fail(self, inode: int, date: int) -> None:
         """`fsync` failed: what was written counts as clean now, so the next one saves nothing of it.
@@ -111,14 +121,13 @@ class SyncedFiles:
             self._failed[inode] = os.stat(path).st_mtime_ns
 
     def _path_of(self, inode: int, name: str = "") -> str | None:
+        known = self._paths.get(inode)
+        if known is not None and _is_at(known, inode):
+            return known
         path = os.path.join(os.path.dirname(self._folder), name)
-        for known in (
-            self._paths.get(inode),
-            path if path.startswith(f"{self._folder}/") else None,
-        ):
-            if known and os.path.lexists(known) and os.lstat(known).st_ino == inode:
-                self._paths[inode] = known
-                return known
+        if path.startswith(f"{self._folder}/") and _is_at(path, inode):
+            self._paths[inode] = path
+            return path
         self._paths = {found: path for path, found in self._walk()}
         return self._paths.get(inode)
 
@@ -147,7 +156,7 @@ class SyncedFiles:
         while path != self._folder:  # with a file last the names that lead to it, and no older ones
             for directory, name in self._named.pop(inode, ()):
                 del self._names[directory][name]
-            path, name = os.path.split(path)
+            path, _, name = path.rpartition("/")
             above = os.stat(path).st_ino
             self._directory(path, above)
             self._name(above, name, inode)

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
-from demi.interpose.framing import Decoder, Frame, FramedMessage, Pair, WireProtocol, http1
+from demi.interpose.framing import Frame, FramedMessage, Pair, WireProtocol, http1
 from demi.interpose.framing.http2 import read_protobuf
 
 _STREAM = "part of 200 GET /raft/stream/"
@@ -43,16 +43,20 @@ class _Streams:
     """A direction whose pieces are named by their content."""
 
     def __init__(self, decoder: http1.Direction) -> None:
-        self._decoder: Decoder = decoder
+        self._decoder = decoder
         self.rest, self.pause = decoder.rest, decoder.pause
 
     def feed(self, data: bytes) -> list[Frame]:
-        return [
-            _named(frame.data, "/msgapp" in frame.label)
-            if frame.label.startswith(_STREAM)
-            else frame
-            for frame in self._decoder.feed(data)
-        ]
+        return [_renamed(frame) for frame in self._decoder.feed(data)]
+
+    def whole(self, data: bytes) -> Frame | None:
+        frame = self._decoder.whole(data)
+        return frame and _renamed(frame)
+
+
+def _renamed(frame: Frame) -> Frame:
+    label, data = frame
+    return _named(data, "/msgapp" in label) if label.startswith(_STREAM) else frame
 
 
 @lru_cache(64)  # heartbeats come again and again

@@ -249,8 +249,9 @@ def fit(text: str) -> str:
     """A text as a label of events."""
     if text in _FIT:
         return text
-    text = text[:LABEL_MAX]
-    kept = "".join(c if c.isprintable() and c != "#" else "_" for c in text) or "message"
+    kept = text[:LABEL_MAX].replace("#", "_") or "message"
+    if not kept.isprintable():
+        kept = "".join(c if c.isprintable() else "_" for c in kept)
     if len(_FIT) < _FIT_MAX:
         _FIT.add(kept)
     return kept

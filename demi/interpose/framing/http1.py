@@ -85,8 +85,10 @@ class Direction:
 
     def whole(self, data: bytes) -> Frame | None:
         """As of `Buffered`: most messages are written at once."""
-        if self._buffer or self._begun is not None or self._exchange.upgraded:
+        if self._buffer or self._exchange.upgraded:
             return None
+        if self._begun is not None:
+            return self._begun.whole(data)
         read_one = _known_message if len(data) <= _KNOWN_SIZE else _one_message
         found = read_one(bytes(data), self._responses, self._to_head())
         if found is None:
@@ -223,6 +225,16 @@ class _Body:
         """Forget what is complete of what was given."""
         while self.piece(buffer):
             pass
+
+    def whole(self, data: bytes) -> Frame | None:
+        """The piece that it is, if it is exactly one chunk, and not the last."""
+        if not self._chunked or not data:
+            return None
+        try:
+            is_one = next_chunk(data, 0) == (len(data), False)
+        except ValueError:  # `piece` says so
+            return None
+        return quickly(Frame, (self.label, bytes(data))) if is_one else None
 
     def piece(self, buffer: bytearray) -> bytes:
         """Take the next piece: a whole chunk, or else all that is there; empty when there is none."""

@@ -17,7 +17,8 @@ import mmap
 import os
 import struct
 from functools import cache
-from typing import Any
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any
 
 from demi.interpose.processes.native import (
     NR,
@@ -72,7 +73,7 @@ class ProcessClock:
     `own_answers.py` leaves there.
     """
 
-    __slots__ = ("address", "descriptor", "page", "words")
+    __slots__ = ("_now", "address", "descriptor", "page", "words")
 
     def __init__(self) -> None:
         # not by `os`, which lacks it in Pythons that were built for old systems, as conda-forge's are
@@ -81,14 +82,20 @@ class ProcessClock:
         self.page = mmap.mmap(self.descriptor, mmap.PAGESIZE)
         self.words = memoryview(self.page).cast("Q")
         self.address = ctypes.addressof(ctypes.c_char.from_buffer(self.page))
+        self._now = ctypes.c_ulonglong.from_address(self.address)
 
-    @property
-    def now(self) -> int:
-        return self.words[0]
+    if TYPE_CHECKING:
 
-    @now.setter
-    def now(self, value: int) -> None:
-        self.words[0] = value
+        @property
+        def now(self) -> int: ...
+
+        @now.setter
+        def now(self, value: int) -> None: ...
+
+    else:  # it is read so often that a function in Python would count
+        now = property(
+            attrgetter("_now.value"), lambda self, value: self.words.__setitem__(0, value)
+        )
 
     def look(self) -> int:
         """Read it; that takes a moment."""
@@ -101,6 +108,7 @@ class ProcessClock:
 
     def close(self) -> None:
         """Give the page back."""
+        del self._now
         self.words.release()
         self.page.close()
         os.close(self.descriptor)

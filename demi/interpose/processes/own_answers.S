@@ -13,19 +13,19 @@
     40   waits that may still be over here
     48   nothing else happens before this time, if the thread waits; 0: unknown
     56   the same if it only naps
-    64   a descriptor from which something can be read now; 0 once that is done
-    68   how much: all that is there, which lies at UNREAD
-    72   a bit for each descriptor from FIRST on that takes whatever fits in the page
-    80   bytes used at WRITTEN: for each write the time, the descriptor, the size, and what was written
+    64   a descriptor from which something can be read now
+    68   how much is left: all that is there, which lies just before WRITTEN
+    72   a bit for each connection from FIRST on that takes whatever fits in the page
+    80   bytes used at WRITTEN: for each write the time, the descriptor, the size, and what was written;
+         for each option its value, its level and its number in two bytes each, the descriptor, and 0
     88   two registers, while bytes are copied
 
-   `rounds.c` says when those from 40 to 56 are set, and then those behind them are not.  */
+   `rounds.c` says when those from 40 to 56 are set; then nothing is to be read.  */
 
         .set    PAGE, 0x6fff00000000
         .set    TURN, 200
         .set    NAP, 10000000
         .set    FIRST, 512
-        .set    UNREAD, 128
         .set    WRITTEN, 2048
         .set    ROOM, 2048
 
@@ -47,19 +47,21 @@
         je      read
         cmp     $44, %eax               /* sendto */
         je      sendto
+        cmp     $54, %eax               /* setsockopt */
+        je      option
         cmp     $61, %eax               /* wait4 */
         je      child
         cmp     $39, %eax               /* getpid */
         jne     ask
         movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
-        je      ask
+        jle     ask
         mov     24(%rcx), %eax
         jmp     answered
 
 child:  movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
-        je      ask
+        jle     ask
         cmpl    $0, 28(%rcx)
         je      ask
         mov     $-10, %rax              /* ECHILD */
@@ -71,7 +73,7 @@ read:   test    %rdx, %rdx              /* it wants nothing */
         je      ask
         movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
-        je      ask
+        jle     ask
         cmp     20(%rcx), %edi
         jne     unread
         mov     $-11, %rax              /* EAGAIN */
@@ -87,16 +89,31 @@ unread: cmp     64(%rcx), %edi
         jne     ask
         test    %r8, %r8
         jne     ask
-1:      mov     68(%rcx), %r11d
+1:      mov     68(%rcx), %eax
+        mov     %rax, %r11
         cmp     %r11, %rdx
-        jb      ask
+        cmovb   %rdx, %r11
+        sub     %r11d, 68(%rcx)
+        jne     2f
         mov     %edi, 20(%rcx)
-        movl    $0, 64(%rcx)
-        mov     %rsi, 88(%rcx)
+2:      mov     %rsi, 88(%rcx)
         mov     %rdi, 96(%rcx)
         mov     %rsi, %rdi
-        lea     UNREAD(%rcx), %rsi
+        lea     WRITTEN(%rcx), %rsi
+        sub     %rax, %rsi
         jmp     copy
+
+option: cmp     $4, %r8                 /* its size */
+        jne     ask
+        cmp     $1, %rsi                /* SOL_SOCKET: only SO_KEEPALIVE */
+        jne     1f
+        cmp     $9, %rdx
+        je      write
+1:      cmp     $6, %rsi                /* TCP: those up to TCP_CONGESTION, which are only kept */
+        jne     ask
+        cmp     $13, %rdx
+        jbe     write
+        jmp     ask
 
 sendto: test    $~0x4040, %r10d         /* other flags than MSG_NOSIGNAL and MSG_DONTWAIT */
         jne     ask
@@ -104,12 +121,14 @@ sendto: test    $~0x4040, %r10d         /* other flags than MSG_NOSIGNAL and MSG
         jne     ask
 write:  movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
-        je      ask
+        jle     ask
         lea     -FIRST(%rdi), %r11d
         cmp     $64, %r11d
         jae     ask
         bt      %r11, 72(%rcx)
         jnc     ask
+        cmp     $54, %eax
+        je      keep
         lea     -1(%rdx), %r11
         cmp     $ROOM, %r11
         jae     ask
@@ -137,9 +156,23 @@ copy:   mov     %r11, %rax              /* so many bytes, which is what the call
         mov     96(%rcx), %rdi
         jmp     answered
 
+keep:   mov     80(%rcx), %r11
+        cmp     $ROOM - 16, %r11
+        ja      ask
+        addq    $16, 80(%rcx)
+        lea     WRITTEN(%rcx, %r11), %r11
+        mov     (%r10), %eax
+        mov     %eax, (%r11)
+        mov     %si, 4(%r11)
+        mov     %dx, 6(%r11)
+        mov     %edi, 8(%r11)
+        xor     %eax, %eax
+        mov     %eax, 12(%r11)
+        jmp     answered
+
 epoll:  movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
-        je      ask
+        jle     ask
         cmp     16(%rcx), %edi
         jne     ask
         mov     %eax, %r11d
@@ -183,7 +216,7 @@ time:   cmpl    $0, 4(%rcx)             /* not so many seconds */
         jne     again
         movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
-        je      again
+        jle     again
         cmp     $202, %r11d
         je      wait
         cmp     $NAP, %rax
@@ -194,6 +227,8 @@ time:   cmpl    $0, 4(%rcx)             /* not so many seconds */
 wait:   add     (%rcx), %rax
         cmp     48(%rcx), %rax
 2:      jae     again
+        cmpq    $0, 80(%rcx)            /* what it has sent ends the event */
+        jne     again
         decq    40(%rcx)
         js      none
         mov     %rax, (%rcx)

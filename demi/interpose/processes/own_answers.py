@@ -3,8 +3,9 @@
 Programs ask again and again, an epoll before each wait and a stream after each message, and a stop for it
 costs more than what they do then.  What such a call gives until the thread stops is known when it goes on,
 since nobody else runs.  So it is left in the page that programs share with demi, where machine code in the
-program looks it up (`own_answers.S`).  So is a short message that an epoll has just told of; and what the
-program writes to a connection that takes it waits in the page.  Both happen first at its next stop.
+program looks it up (`own_answers.S`).  So is a short message at the connection that it is busy with; and
+what it writes to a connection that takes it, or sets as an option, waits in the page.  All that happens first
+at its next stop.
 
 The `syscall` instruction has two bytes, and so has a short jump.  It leads to bytes between
 two functions, which nobody runs, and from there to the code; all other instructions stay as they were, and
@@ -22,34 +23,38 @@ import re
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
+from typing import Any
 
 from demi.interpose.network.nodes import NodeSocket
-from demi.interpose.processes.calls.transfer import has_read, send
+from demi.interpose.processes.calls.transfer import has_read, has_written
 from demi.interpose.processes.clock import ProcessClock
 from demi.interpose.processes.native import FIRST_FD, NR, NUMBERS, RIP, SYSCALL_SIZE
 from demi.interpose.processes.node import ProcessNode
-from demi.interpose.processes.process import Open, Process, Thread, mapped
+from demi.interpose.processes.process import NON_BLOCKING, Open, Process, Thread, mapped
 from demi.machine.tcp import OPEN
 
 OFF = os.environ.get("DEMI_MACHINE_CODE") == "0"
 CODE = bytes.fromhex(
-    "3d190100000f84df01000085c00f849700000083f8010f843301000083f8230f84250200003dca0000000f84220200"
-    "003de80000000f84af0100003de60000000f84f401000083f82d745f83f82c0f84e500000083f83d742683f8270f85"
-    "a802000048b900000000ff6f000048837908000f84930200008b4118e97d02000048b900000000ff6f000048837908"
-    "000f847602000083791c000f846c02000048c7c0f6ffffffe9520200004885d20f845702000085ff0f844f02000048"
-    "b900000000ff6f000048837908000f843a0200003b7914750c48c7c0f5ffffffe91b0200003b79400f852002000048"
-    "837950000f851502000085c074124585d20f85080200004d85c00f85ff010000448b59444c39da0f82f20100008979"
-    "14c741400000000048897158488979604889f7488db180000000e99900000041f7c2bfbfffff0f85c40100004d85c0"
-    "0f85bb01000048b900000000ff6f000048837908000f84a6010000448d9f00feffff4183fb400f83950100004c0fa3"
-    "59480f838a0100004c8d5aff4981fb000800000f83790100004c8b59504d8d5c13104981fb000800000f8763010000"
-    "488b41504c895950488d8401000800004c8b194c891889780889500c4889715848897960488d78104989d34c89d84c"
-    "87d9f3a44c89d9488b7158488b7960e91201000048b900000000ff6f000048837908000f840b0100003b79100f8502"
-    "0100004189c34489d085c00f84e60000000f88db0000004181fb1901000075094d85c00f85c90000004869c040420f"
-    "00e98200000085f60f85c80000004189c34889d1eb2b4189c34889f9eb2381fe800000000f85ac00000039170f85a4"
-    "0000004c89d14885c90f84980000004189c383790400757c48690100ca9a3b480341087e6f4889c148c1e920756648"
-    "b900000000ff6f0000488379080074554181fbca0000007411483d809698007709480301483b4138eb07480301483b"
-    "4130733248ff4928782848890148c74108c7000000488341200231c04181fbca000000750748c7c092ffffffff2525"
-    "00000048ff41284489d8eb0e48ff490848ff4120ff250e0000000f05ff2506000000000000000000"
+    "3d190100000f845702000085c00f84a000000083f8010f846901000083f8230f849d0200003dca0000000f849a0200"
+    "003de80000000f84270200003de60000000f846c02000083f82d746883f82c0f841b01000083f8360f84e700000083"
+    "f83d742683f8270f852203000048b900000000ff6f000048837908000f8e0d0300008b4118e9f702000048b9000000"
+    "00ff6f000048837908000f8ef002000083791c000f84e602000048c7c0f6ffffffe9cc0200004885d20f84d1020000"
+    "85ff0f84c902000048b900000000ff6f000048837908000f8eb40200003b7914750c48c7c0f5ffffffe9950200003b"
+    "79400f859a02000048837950000f858f02000085c074124585d20f85820200004d85c00f85790200008b41444989c3"
+    "4c39da4c0f42da44295944750389791448897158488979604889f7488db1000800004829c6e9c90000004983f8040f"
+    "853f0200004883fe0175064883fa09742b4883fe060f85290200004883fa0d761be91e02000041f7c2bfbfffff0f85"
+    "110200004d85c00f850802000048b900000000ff6f000048837908000f8ef3010000448d9f00feffff4183fb400f83"
+    "e20100004c0fa359480f83d701000083f836746a4c8d5aff4981fb000800000f83c10100004c8b59504d8d5c131049"
+    "81fb000800000f87ab010000488b41504c895950488d8401000800004c8b194c891889780889500c48897158488979"
+    "60488d78104989d34c89d84c87d9f3a44c89d9488b7158488b7960e95a0100004c8b59504981fbf00700000f875701"
+    "000048834150104e8d9c1900080000418b024189036641897304664189530641897b0831c04189430ce91d01000048"
+    "b900000000ff6f000048837908000f8e160100003b79100f850d0100004189c34489d085c00f84f10000000f88e600"
+    "00004181fb1901000075094d85c00f85d40000004869c040420f00e98600000085f60f85d30000004189c34889d1eb"
+    "2b4189c34889f9eb2381fe800000000f85b700000039170f85af0000004c89d14885c90f84a30000004189c3837904"
+    "000f858300000048690100ca9a3b480341087e764889c148c1e920756d48b900000000ff6f000048837908007e5c41"
+    "81fbca0000007411483d809698007709480301483b4138eb07480301483b413073394883795000753248ff49287828"
+    "48890148c74108c7000000488341200231c04181fbca000000750748c7c092ffffffff252200000048ff41284489d8"
+    "eb0e48ff490848ff4120ff250b0000000f05ff2503000000000000"
 )
 _SYSCALL = CODE.index(b"\x0f\x05")
 _ROOM = len(CODE) + 8  # for each `syscall` instruction
@@ -78,14 +83,19 @@ _OFFSETS = b"\x01\x1b\x03\x3b"  # the table has pairs of four bytes, as all have
 _POLLS = frozenset({NUMBERS["epoll_wait"], NUMBERS["epoll_pwait"]})
 _READS = frozenset({NUMBERS["read"], NUMBERS["recvfrom"]})
 _WRITES = frozenset({NUMBERS["write"], NUMBERS["sendto"]})
+_ACCEPTS = frozenset({NUMBERS["accept"], NUMBERS["accept4"]})
+_SETS = NUMBERS["setsockopt"]
+_PREPARES = frozenset({_SETS, NUMBERS["getsockname"]})
 _GETPID, _WAIT = NUMBERS["getpid"], NUMBERS["wait4"]
 _CALL = struct.Struct("<112xI4xQQ")  # of the registers: the first argument, the call, the address
 _KNOWN = struct.Struct("<Q4I")  # what the page has from its second word on
 _LEFT, _READABLE, _WRITABLE, _USED = 1, 8, 9, 10  # words of the page
-_UNREAD, _WRITTEN = 128, 2048  # bytes of the page where these begin; the second goes to its end
+_UNREAD, _WRITTEN = 128, 2048  # bytes of the page: the first ends, and the second begins, at 2048
 _WRITE = struct.Struct("<QII")  # before what was written: when, where, how much
+_OPTION = struct.Struct("<4sHH")  # in the place of the time: value, level, number
 _STREAMS = 4  # connections that a process wrote to last, behind what came or went at a descriptor
-_DESCRIPTOR = 0xFFFFFFFF
+_BITS = 64  # descriptors that a word of the page can name
+NONE_YET = -1  # the source in a step in which nothing has come or gone
 
 
 class OwnAnswers:
@@ -97,13 +107,13 @@ class OwnAnswers:
     def __init__(self, clock: ProcessClock) -> None:
         self._page, self._words = clock.page, clock.words
         self._unread: Open | None = None  # whose bytes are in the page
-        self.given, self.source = 0, -1
+        self.given, self.source = 0, NONE_YET
 
     def goes_on(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
         """A thread is about to go on behind a call that gave `result`.  left: calls of its turn."""
         process = thread.process
         fd, call, site = _CALL.unpack_from(thread.machine.regs)
-        drained = source = 0
+        source = 0
         if call in _POLLS:
             if result >= 0:
                 process.polled = fd, (opened := process.files[fd])
@@ -111,38 +121,46 @@ class OwnAnswers:
             own = not result
         elif call in _READS:
             source = fd if result > 0 else 0
-            if source and _is_drained(node, process.files.get(fd)):
-                drained = fd
-            own = drained > 0 or result == -errno.EAGAIN
+            own = result == -errno.EAGAIN or (result > 0 and _is_polled(process.files.get(fd)))
         elif call in _WRITES:
             own = 0 < result < _WRITTEN and _notes_write(process, fd, self.source)
             source = fd if own else 0
+        elif call in _PREPARES:
+            source, own = fd, call == _SETS
         else:
+            source = self.source if call in _ACCEPTS else 0
             own = call == _GETPID or (call == _WAIT and process.childless)
         if own and site >= _PAGE + _PAGE_SIZE:
             could_answer(node, thread)
         if source:
             self.source = source
         if process.sites and left > 0:
-            self.given, quiet = left, quiet_epoll(process)
-            _KNOWN.pack_into(self._page, 8, left, quiet, drained, process.number, process.childless)
-            if source in process.written:
-                self._words[_WRITABLE] = _writable(process, source)
-            if source and call in _POLLS:
-                self._leave_unread(process, source)
+            self.given = left
+            drained = self._tell_of(node, process, source) if source else 0
+            _KNOWN.pack_into(
+                self._page, 8, left, quiet_epoll(process), drained, process.number, process.childless
+            )  # fmt: skip
 
-    def _leave_unread(self, process: Process, fd: int) -> None:
-        """Put into the page what has come, if a read gets all of it, and the next one nothing."""
-        opened = process.files.get(fd)
-        if opened is None or opened.waits or not isinstance(end := opened.thing, NodeSocket):
-            return
-        size = len(end.buffer)
-        if not 0 < size <= _WRITTEN - _UNREAD or end.first or end.credit <= 0:
-            return
-        if end.state in OPEN and not (end.finished or end.error or end.shut):
-            self._page[_UNREAD : _UNREAD + size] = end.buffer
-            self._words[_READABLE] = size << 32 | fd
-            self._unread = opened
+    def _tell_of(self, node: ProcessNode, process: Process, fd: int) -> int:
+        """Put into the page what may be read at a descriptor, and written there and behind it.
+
+        Returns it if a read would find nothing, and change nothing; else 0.
+        """
+        writable = _writable(process, fd) if fd in process.written else 0
+        known, drained = process.files.get(fd), 0
+        if known is not None and isinstance(end := known.thing, NodeSocket) and _takes(end):
+            if end.joined and FIRST_FD <= fd < FIRST_FD + _BITS:
+                writable |= 1 << fd - FIRST_FD
+            if known.flags & NON_BLOCKING and not end.finished:
+                size = len(end.buffer)
+                if not size:
+                    drained = fd if end.serving in ("", node.serving) else 0
+                elif size <= _WRITTEN - _UNREAD and not end.first and end.credit > 0:
+                    self._page[_WRITTEN - size : _WRITTEN] = end.buffer
+                    self._words[_READABLE] = size << 32 | fd
+                    self._unread = known
+        self._words[_WRITABLE] = writable
+        return drained
 
     def answered(self, thread: Thread) -> int:
         """How many calls it has answered, now that it has stopped.  Its reads and writes happen now."""
@@ -151,24 +169,34 @@ class OwnAnswers:
         self.given = words[_LEFT] = words[_WRITABLE] = 0
         if self._unread is not None:
             opened, self._unread = self._unread, None
-            if not words[_READABLE] & _DESCRIPTOR:
-                has_read(thread, opened)
+            if size := len(opened.thing.buffer) - (words[_READABLE] >> 32):
+                has_read(thread, opened, size)
             words[_READABLE] = 0
         if words[_USED]:
-            self._write(thread)
+            self.write(thread)
         return found
 
-    def _write(self, thread: Thread) -> None:
-        """Send what waits in the page, each at its time."""
+    def may_write(self, process: Process | None) -> None:
+        """Time passes (`rounds.py`): a process may write where it did first in other steps; None: nobody."""
+        self._words[_WRITABLE] = (
+            _writable(process, NONE_YET) if process and NONE_YET in process.written else 0
+        )
+
+    def write(self, thread: Thread) -> None:
+        """Send what waits in the page, each at its time, and set the options."""
         page, words = self._page, self._words
         at, end, now = _WRITTEN, _WRITTEN + words[_USED], words[0]
         words[_USED] = 0
         while at < end:
-            words[0], fd, size = _WRITE.unpack_from(page, at)
+            when, fd, size = _WRITE.unpack_from(page, at)
+            opened: Any = thread.process.files[fd]
+            if size:
+                words[0] = when
+                has_written(thread, opened, page[at + _WRITE.size : at + _WRITE.size + size])
+            else:
+                value, level, option = _OPTION.unpack_from(page, at)
+                opened.options[level, option] = value
             at += _WRITE.size + size
-            sent = send(thread, thread.process.files[fd], page[at - size : at], 0)
-            assert sent == size
-            thread.moved = 0
         words[0] = now
 
     def forget(self) -> None:
@@ -182,8 +210,10 @@ def _notes_write(process: Process, fd: int, source: int) -> bool:
     opened = process.files.get(fd)
     if opened is None or not isinstance(opened.thing, NodeSocket) or not opened.thing.joined:
         return False
-    if not FIRST_FD <= fd < FIRST_FD + 64:
+    if not FIRST_FD <= fd < FIRST_FD + _BITS:
         return False
+    if fd == source:
+        return True
     written = process.written.setdefault(source, {})
     written[fd] = opened
     if len(written) > _STREAMS:
@@ -192,14 +222,17 @@ def _notes_write(process: Process, fd: int, source: int) -> bool:
 
 
 def _writable(process: Process, source: int) -> int:
-    """A bit for each connection that it wrote to behind this descriptor, if it has room for the page."""
-    found, files = 0, process.files
+    """A bit for each connection that it wrote to behind this descriptor, and that takes more."""
+    found = 0
     for fd, opened in process.written[source].items():
-        end = opened.thing
-        takes = end.state in OPEN and not (end.error or end.shut) and end.room >= _WRITTEN
-        if takes and files.get(fd) is opened:
+        if _takes(opened.thing) and process.files.get(fd) is opened:
             found |= 1 << fd - FIRST_FD
     return found
+
+
+def _takes(end: NodeSocket) -> bool:
+    """Is a connection whole, and has room for all that fits in the page?"""
+    return end.state in OPEN and not (end.error or end.shut) and end.room >= _WRITTEN
 
 
 def quiet_epoll(process: Process) -> int:
@@ -210,16 +243,9 @@ def quiet_epoll(process: Process) -> int:
     return 0 if opened.thing.changes or process.files.get(fd) is not opened else fd
 
 
-def _is_drained(node: ProcessNode, opened: Open | None) -> bool:
-    """Would the next read find nothing, and change nothing?"""
-    if opened is None or opened.waits or not isinstance(opened.thing, NodeSocket):
-        return False
-    thing = opened.thing
-    return (
-        not thing.error
-        and thing.serving in ("", node.serving)
-        and thing.recv(1, True) == -errno.EAGAIN
-    )
+def _is_polled(opened: Open | None) -> bool:
+    """Is it a connection at which no call waits?"""
+    return opened is not None and not opened.waits and isinstance(opened.thing, NodeSocket)
 
 
 def could_answer(node: ProcessNode, thread: Thread) -> None:

@@ -17,7 +17,7 @@ enum { RESTS, ASKS, STOPS, RINGS };                 /* what `run` returns */
 enum { UNTOUCHED, QUEUED, CURRENT, WAITS };         /* states of a thread */
 enum { SLEEP = 1, EPOLL, FUTEX };                   /* calls in which it waits */
 enum { R10 = 7, R9, R8, RAX, RDX = 12, RSI, RDI, NR };
-enum { EAGAIN = 11, ETIMEDOUT = 110, SECCOMP = 7 };
+enum { EAGAIN = 11, ETIMEDOUT = 110, SECCOMP = 7, SIGXCPU = 24 };
 #define NEVER 0x7fffffffffffffff
 #define GO_IDLES 60000000000
 #define NAP 10000000
@@ -55,14 +55,20 @@ static inline word call(word number, word a, word b, word c, word d) {
 }
 
 /* The thread goes on; the status of its next stop, 0 where the wait for it was interrupted. */
-static inline word goes_on(struct thread *thread) {
-    bits *calls = thread->calls;
-    for (int at = 0; at < 32; at += 8) {
+static inline word next_stop(bits *calls, int first) {
+    for (int at = first; at < 32; at += 8) {
         word result = call(calls[at], calls[at + 1], calls[at + 2], calls[at + 3], calls[at + 4]);
         calls[at + 7] = result;
         if (result < 0) break;
     }
     return (word)calls[23] > 0 ? *(unsigned *)calls[18] : 0;
+}
+
+/* Its processor time may be up at any instruction, in the middle of an answer of its own, too; that means
+ * something only where it is up again before a call. */
+static inline word goes_on(struct thread *thread) {
+    word status = next_stop(thread->calls, 0);
+    return status >> 8 == SIGXCPU ? next_stop(thread->calls, 8) : status;
 }
 
 /* When the node wakes by itself; naps count where nothing else does. */
@@ -199,7 +205,7 @@ static inline int turn(struct table *table, struct thread *thread) {
             table->settled = calls;
         }
         page[1] = page[6] = page[7] = 0;
-        if (status >> 16 != SECCOMP) {
+        if (status >> 16 != SECCOMP || page[10]) {  /* or it has written, into the page */
             table->status = status;
             table->calls = calls;
             return STOPS;

@@ -11,55 +11,57 @@ do all of it where somebody looks on, and with `DEMI_MACHINE_CODE=0`.
 from __future__ import annotations
 
 import struct
-from ctypes import CFUNCTYPE, addressof, c_int, c_longlong, c_void_p
+from ctypes import addressof, byref, c_int, c_longlong
 from typing import NamedTuple
 
 from demi.interpose.processes import own_answers
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.native import SECCOMP, executable
+from demi.interpose.processes.native import SECCOMP, executable, function_at
 from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.own_answers import OwnAnswers
 from demi.interpose.processes.process import Thread
 
 CODE = bytes.fromhex(
-    "415749bfffffffffffffff7f41564155415455534889fb4883ec284c8b4308488d93a80000004c8b4b2831f64889d1"
+    "41574156415549bdffffffffffffff7f415455534889fb4883ec284c8b4308488d93a80000004c8b4b2831f64889d1"
     "4c89c04939f17e1a4883790800750a488b394839f8480f4fc748ffc64883e980ebe148b9ffffffffffffff7f4889d6"
-    "31ff4939f97e1a48837e0801750a4c8b164c39d1490f4fca48ffc74883ee80ebe14c39f8750c4839c10f84cd050000"
-    "4889c848837b6000740a483943200f8cb9050000488b73304885f674074839c8480f4fc1488b0b488b394839c77e03"
-    "488b014c39c00f8d960500004885f6740748ffce4889733031ff488901488b732831c948897b584839ce0f8e320100"
-    "004839027f1048c742100100000048c742280100000048ffc14883ea80ebd948837848010f841d01000048ffc24883"
-    "e8804839d17fe94885ed0f8427050000488d44241848c74548020000004531c048890424488b4358483d4fc300000f"
-    "8fbf040000488b5500bfffffffff4c8b4a20488b134c8b22498b51784839d70f829f04000083fa230f85e600000081"
-    "fae60000000f84e200000048837d60000f85860400004d8b5170488b7d08488b3424b811000000ba100000000f0548"
-    "83f8100f855d040000488b542418b800286bee4839d00f824a0400004869d200ca9a3b4803542420488b43584885d2"
-    "0f8e380400004901d44881fa8096980048c74558010000000f9ec24c8965380fb6d24889554048ff435048ffc04889"
-    "4358488b436848c745480300000048ffc04889436848894550488d4370488b4b2831d231ed4989c6e9eafeffff4885"
-    "ed741e488b7d38483978387c140f85cefeffff488b7d10483978100f8dc0feffff4889c5e9b8feffff81fae6000000"
-    "751f41f64168010f859d03000048837d60000f85990300004d8b5160e90effffff81fae8000000740881fa19010000"
-    "7576488b4d204885c90f846c030000418b71704839f10f855f03000081fa19010000750b49837948000f854c030000"
-    "488b5560498b49384885d20f854203000085c9751048837d28000f85e2010000e92703000048c74558020000004c89"
-    "fa780e4863c94869c940420f004a8d142148895538e9f2feffff81faca0000000f85f70200004d8b69684181fd8000"
-    "000074124489ea80e6fe81fa890000000f85d802000048837d6000740c48ff435049ffc0e96f010000488b7d084d8b"
-    "5170488d742414ba04000000b8110000000f054883f8040f85a2020000418b7160397424140f851c0100004d8b5138"
-    "4d85d20f84cc000000488b7d08488d742418ba10000000b8110000000f054883f8100f8568020000488b542418b800"
-    "286bee4839d00f82550200004869d200ca9a3b48035424204181fd80000000740f488b45304883f8027533e9310200"
-    "00b8eb08bf0148c1e00b4839c2755b48b8ffffffffffffff7f48c745580300000048894538498b417048894568eb6f"
-    "48ffc8752048b8ffffffffffffff7f48c745580300000048894538498b417048894568eb51410fbae5087306488b43"
-    "10eb04488b431848f7d8eb034c89e04801d04939c47d5ceb0a48b8ffffffffffffff7f48c745580300000048894538"
-    "498b4170488945684181fd800000007507b8ffffffffeb04418b414048894570488b435848ff4350e96bfdffff488b"
-    "435848ff435049ffc048c7c2f5ffffff48ffc0eb2148ff4350488b435849ffc048ffc048c7c292ffffffeb0a48ff43"
-    "5049ffc048ffc04c8b6d004889435831c931f64c8b234889df498b45204889505031d248c74078ffffffffb8c80000"
-    "004c29c0488955584889556031d248894d4048c74578010000004c897d384989442408488b45204989442410488b45"
-    "1849894424184989742420488b43304889ee4989442428e832010000ba010000004889ee4889df4989442430e81d01"
-    "00004d89e84d8d8d000100004989442438498b5018498b7010498b7808498b004d8b50200f05498940384885c00f89"
-    "9f00000031d24983bdb8000000007e09498b85900000008b10498b44240841b8c80000004929c0498b442420480143"
-    "50498b44242048014358488b4330498b4c24284839c17419498b4c24284829c848014360498b4424284c8943584889"
-    "433031c04989442438498944243049894424084889d048c1f8104883f80775374981f8c70000000f8e31fbffffb801"
-    "000000eb2c48ff435049ffc048ffc031d2e9a8feffff4983c0404d39c10f8532ffffffe94fffffff48895340b80200"
-    "00004c29f54c89434848c1fd0748896b38eb1248ff4360e9c1f9ffff31c0eb05b8030000004883c4285b5d415c415d"
-    "415e415fc353488b4f084889f848bbffffffffffffff7f4c8b572848894c24f04c8d5c24f0488d4f7031ff48895c24"
-    "f8488d5c24f84c39d77d394839f1742b4883794801747248837940004c8b4138740c4c394424f87e124989d9eb0a4d"
-    "89d94c394424f07e034d890148ffc74883e980ebc2488b7424f0488b482085d2740f48b8ffffffffffffff7f4839c6"
-    "750f4839ce7e1148ffc148894c24f0eb0731c04839ce7f15488b4424f8488b5424f04839d0480f4fc2eb0231c05bc3"
+    "31ff4939f97e1a48837e0801750a4c8b164c39d1490f4fca48ffc74883ee80ebe14c39e8750c4839c10f84aa050000"
+    "4889c848837b6000740a483943200f8c96050000488b73304885f674074839c8480f4fc1488b0b488b394839c77e03"
+    "488b014c39c00f8d730500004885f6740748ffce488973304531c0488901488b732831c94c8943584839ce0f8e2b01"
+    "00004839027f1048c742100100000048c742280100000048ffc14883ea80ebd948837848010f841701000048ffc248"
+    "83e8804839d17fe94885ed0f840305000048c74548020000004531c0488b4358483d4fc300000f8fb2040000488b55"
+    "00bfffffffff4c8b4a20488b134c8b3a498b51784839d70f829204000083fa230f85e900000081fae60000000f84e5"
+    "00000048837d60000f85790400004d8b5170488b7d08488d742418b811000000ba100000000f054883f8100f854f04"
+    "0000488b542418b800286bee4839d00f823c0400004869d200ca9a3b4803542420488b43584885d20f8e2a04000048"
+    "81fa80969800498d0c1748c74558010000000f9ec248894d380fb6d24889554048ff435048ffc048894358488b4368"
+    "48c745480300000048ffc04889436848894550488d4370488b4b2831d231ed48890424e9f0feffff4885ed741e488b"
+    "7d38483978387c140f85d4feffff488b7d10483978100f8dc6feffff4889c5e9befeffff81fae6000000751f41f641"
+    "68010f858d03000048837d60000f85890300004d8b5160e90bffffff81fae8000000740881fa190100007576488b4d"
+    "204885c90f845c030000418b71704839f10f854f03000081fa19010000750b49837948000f853c030000488b556049"
+    "8b49384885d20f853203000085c9751048837d28000f85e4010000e91703000048c74558020000004c89ea780e4863"
+    "c94869c940420f004a8d143948895538e9f1feffff81faca0000000f85e70200004d8b61684181fc80000000741244"
+    "89e280e6fe81fa890000000f85c802000048837d6000740c48ff435049ffc0e97101000041be11000000488b7d084d"
+    "8b5170488d742414ba040000004c89f00f054883f8040f858e020000418b4160394424140f851a0100004d8b51384d"
+    "85d20f84ca000000488b7d08488d742418ba100000004c89f00f054883f8100f8556020000488b542418b800286bee"
+    "4839d00f82430200004869d200ca9a3b48035424204181fc80000000740f488b45304883f8027533e91f020000b8eb"
+    "08bf0148c1e00b4839c2755b48b8ffffffffffffff7f48c745580300000048894538498b417048894568eb6f48ffc8"
+    "752048b8ffffffffffffff7f48c745580300000048894538498b417048894568eb51410fbae4087306488b4310eb04"
+    "488b431848f7d8eb034c89f84801d04939c77d5ceb0a48b8ffffffffffffff7f48c745580300000048894538498b41"
+    "70488945684181fc800000007507b8ffffffffeb04418b414048894570488b435848ff4350e968fdffff488b435848"
+    "ff435049ffc048c7c2f5ffffff48ffc0eb2148ff4350488b435849ffc048ffc048c7c292ffffffeb0a48ff435049ff"
+    "c048ffc04c8b75004889435831c931f64c8b2331ff498b46204889505031d248c74078ffffffffb8c80000004c29c0"
+    "48894d5848894d60488975404889ee48c74578010000004c896d384989442408488b45204989442410488b45184989"
+    "44241849897c2420488b43304889df4989442428e85c010000ba010000004889ee4889df4989442430e84701000031"
+    "f64c89f74989442438e8ee0000004889c248c1fa084883fa18750e488b7d00be08000000e8d3000000498b54240841"
+    "b8c80000004929d0498b54242048015350498b54242048015358488b5330498b4c24284839d17419498b4c24284829"
+    "ca48015360498b5424284c8943584889533031d24989542438498954243049895424084889c248c1fa104883fa0775"
+    "2f498b5424504885d275254981f8c70000000f8e3efbffffb801000000eb1a48ff435049ffc048ffc031d2e9bafeff"
+    "ff48894340b802000000488b34244c8943484829f548c1fd0748896b38eb1248ff4360e9e4f9ffff31c0eb05b80300"
+    "00004883c4285b5d415c415d415e415fc34989f94c63c64b8b54c1184b8b74c1104b8b7cc1084b8b04c14f8b54c120"
+    "0f054b8944c1384885c0780a4983c0084183f81f7ed231c04983b9b8000000007e09498b81900000008b00c353488b"
+    "4f084889f848bbffffffffffffff7f4c8b572848894c24f04c8d5c24f0488d4f7031ff48895c24f8488d5c24f84c39"
+    "d77d394839f1742b4883794801747248837940004c8b4138740c4c394424f87e124989d9eb0a4d89d94c394424f07e"
+    "034d890148ffc74883e980ebc2488b7424f0488b482085d2740f48b8ffffffffffffff7f4839c6750f4839ce7e1148"
+    "ffc148894c24f0eb0731c04839ce7f15488b4424f8488b5424f04839d0480f4fc2eb0231c05bc3"
 )
 _ASKS, _STOPS, _RINGS = 1, 2, 3  # how the loop ends, if not at rest
 _QUEUED, _CURRENT, _WAITS = 1, 2, 3  # what a thread does then
@@ -78,12 +80,13 @@ class Rounds(NamedTuple):
     """How far the loop came.
 
     many: rounds that are over.  naps: short sleeps that may still end before the next timeout.  rings: what
-    comes next is something else that waits for a time.
+    comes next is something else that waits for a time.  rests: all threads wait again.
     """
 
     many: int
     naps: int
     rings: bool
+    rests: bool
 
 
 class Going(NamedTuple):
@@ -104,11 +107,11 @@ class Loop:
     traps: calls that it answered the last time.  going: who goes on, where a round is not over.
     """
 
-    def __init__(self, clock: ProcessClock) -> None:
-        self._page = clock.address
+    def __init__(self, clock: ProcessClock, answers: OwnAnswers) -> None:
+        self._page, self._answers = clock.address, answers
         self._table = (c_longlong * ((_NODE.size + _THREADS * _THREAD.size) // 8))()
-        self._at = addressof(self._table)
-        self._run = CFUNCTYPE(c_int, c_void_p)(addressof(executable(CODE)))
+        self._at = byref(self._table)
+        self._run = function_at(addressof(executable(CODE)), c_int)
         self.traps = 0
         self.going: Going | None = None
 
@@ -120,7 +123,7 @@ class Loop:
         if node.rounds < 0:
             node.rounds += 1
             return None
-        threads = [*node.sleepers]
+        threads = [one for one in node.sleepers if not (one.nap and (one.deadline or 0) > until)]
         if not 0 < len(threads) <= _THREADS or not _is_quiet(node):
             return None
         table, place = self._table, _NODE.size
@@ -136,12 +139,18 @@ class Loop:
                 deadline, thread.nap, 0, 0, 0, 0, 0, 0, 0,
             )  # fmt: skip
             place += _THREAD.size
-        alarm = min([one.at for one in node.alarms if one.at is not None], default=_NEVER)
+        alarm = _NEVER
+        for one in node.alarms:
+            if one.at is not None and one.at < alarm:
+                alarm = one.at
         _NODE.pack_into(
             table, 0, self._page, alarm, node.offset(0), node.offset(1), until, len(threads),
             naps, 0, 0, 0, 0, 0, 0, 0,
         )  # fmt: skip
+        if len(threads) == 1:
+            self._answers.may_write(threads[0].process)
         ended = self._run(self._at)
+        self._answers.may_write(None)
         naps, current, status, calls, self.traps, settled, many, _ = _NODE_FOUND.unpack_from(
             table, 8 * _NODE_GIVEN
         )
@@ -156,16 +165,18 @@ class Loop:
             thread = threads[current]
             status = SECCOMP << 16 if ended == _ASKS else status or thread.machine.await_stop()
             self.going = Going(thread, status, calls, settled)
-        return Rounds(many, naps, ended == _RINGS)
+        return Rounds(many, naps, ended == _RINGS, not ended)
 
     def _learn(self, node: ProcessNode, threads: list[Thread]) -> None:
         """Each thread is as the loop in Python would have left it."""
-        found = []
-        for index, thread in enumerate(threads):
-            at = _NODE.size + index * _THREAD.size + 8 * _GIVEN
+        found, at = [], _NODE.size + 8 * _GIVEN
+        for thread in threads:
             found.append((_FOUND.unpack_from(self._table, at), thread))
-        found.sort(key=lambda one: one[0][3])  # who began to wait first, stands first
-        for (deadline, naps, state, _, kind, _, address, wakes, answered), thread in found:
+            at += _THREAD.size
+        if len(found) > 1:
+            found.sort(key=lambda one: one[0][3])  # who began to wait first, stands first
+        woken = []
+        for (deadline, naps, state, _, kind, expired, address, wakes, answered), thread in found:
             if answered:
                 _is_over(thread)
                 if kind:
@@ -174,14 +185,14 @@ class Loop:
                     _waits(node, thread, _NAMES[kind], address, wakes)
             if state and (state != _WAITS or thread.deadline is None):
                 del node.sleepers[thread]
-        woken = [one for one in found if one[0][2] == _QUEUED]
-        for _, thread in sorted(woken, key=lambda one: (one[0][0], one[1].number)):
-            thread.expired = True
-            node.ready(thread)
-        for (_, _, state, _, _, expired, *_), thread in found:
-            if state == _CURRENT:
+            if state == _QUEUED:
+                woken.append((deadline, thread.number, thread))
+            elif state == _CURRENT:
                 thread.expired, thread.waits = bool(expired), False
                 thread.forget()
+        for *_, thread in sorted(woken) if woken else ():
+            thread.expired = True
+            node.ready(thread)
 
 
 def _is_quiet(node: ProcessNode) -> bool:
@@ -208,7 +219,7 @@ def _is_over(thread: Thread) -> None:
         thread.futex.remove(thread)
         thread.futex = None
     thread.machine.is_answered()
-    thread.expired = thread.nap = False
+    thread.expired = thread.nap = thread.rests = False
     thread.deadline, thread.name = None, ""
 
 

@@ -52,15 +52,6 @@ _WRITES = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 _MACHINE = "/proc", "/dev", "/sys"  # what is read there may be another in each run
 _RUNTIME = 24  # bytes that a runtime draws at most for its tables and canaries, without waiting
 _DOES_NOT_WAIT = 1
-_GO = b"\4\0\0\0Go\0\0"  # the note that its linker leaves in the first page of a program
-
-
-def is_of_go(process: Process) -> bool:
-    """Is it a program in Go?  Those draw all their chance at once, and then make threads."""
-    for one in mapped(process.pid):
-        if one.inode and not one.offset:
-            return _GO in process.read(one.first, 4096)
-    return False
 
 
 def is_timed(thread: Thread) -> bool:

@@ -30,6 +30,11 @@ try:
             print(os.getppid(), os.read(0, 99).decode().strip(), flush=True)
         if turn == 80 and sys.argv[1:]:
             other.shutdown(socket.SHUT_WR)
+        other.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1 + turn)
+        other.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, turn % 2)
+        if turn % 9 == 8:
+            assert other.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == 1 + turn
+            assert other.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == turn % 2
         for size in (1, 1, 700)[turn % 3 :] if turn % 25 else (250,):
             write(b"%08x" % seen * size if size != 700 else b"-" * size)
 except OSError as error:

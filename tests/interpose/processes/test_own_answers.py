@@ -87,4 +87,4 @@ def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.Monkey
     monkeypatch.setattr(own_answers, "OFF", True)
     assert with_them == run()
     assert "'1 heard'" in str(with_them) and "80 Broken pipe" in str(with_them)
-    assert asked[1] < asked[3] - 300
+    assert asked[1] < asked[3] - 1500

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from demi.interpose.processes import ProcessWorld, Server, own_answers, rounds
+from demi.interpose.processes.calls import transfer
 
 
 def _run(programs: Path) -> tuple[list[object], int]:
@@ -42,3 +44,24 @@ def test_the_same_with_and_without(
         assert _run(programs) == (shipped, answered)
     monkeypatch.setattr(own_answers, "OFF", True)
     assert _run(programs) == (shipped, 0)
+
+
+def test_what_is_written_in_a_round_ends_its_event(monkeypatch: pytest.MonkeyPatch) -> None:
+    command = [sys.executable, "-S", "beating.py"]
+    servers = {"a": Server(command, ends=True), "b": Server([*command, "{a}"], ends=True)}
+
+    def run() -> tuple[list[object], int]:
+        world = ProcessWorld(servers, beside=Path(__file__).parent)
+        seen: list[object] = [world.reset(1).log]
+        while world.enabled():
+            seen.append((repr(world.take(world.enabled()[0])), world.now, world.kernel.traps))
+        world.close()
+        return seen, len(asked)
+
+    asked, send = [], transfer.send
+    monkeypatch.setattr(transfer, "send", lambda *given: asked.append(1) or send(*given))
+    with_them, few = run()
+    monkeypatch.setattr(own_answers, "OFF", True)
+    without, more = run()
+    assert with_them == without
+    assert few < more - few - 30

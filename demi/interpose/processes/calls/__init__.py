@@ -19,6 +19,7 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
+from demi.interpose.processes.go_monitor import note_sleep
 from demi.interpose.processes.native import MOST_FILES, NAMES, NR
 from demi.interpose.processes.node import NAP, ProcessNode
 from demi.interpose.processes.process import Thread
@@ -92,7 +93,9 @@ def set_time(thread: Thread, *_: int) -> int:
 def nanosleep(thread: Thread, at: int, *_: int) -> int | None:
     if thread.expired:
         return 0
-    return _sleep(thread, read_time(thread, at))
+    duration = read_time(thread, at)
+    note_sleep(node_of(thread), thread, duration)
+    return _sleep(thread, duration)
 
 
 def clock_nanosleep(thread: Thread, clock: int, flags: int, at: int, *_: int) -> int | None:

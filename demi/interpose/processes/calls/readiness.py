@@ -84,9 +84,9 @@ class Epoll(Thing):
             interest.thing.watch.remove(interest)
         return True
 
-    def take(self, most: int) -> list[tuple[int, int]]:
-        """(events, data) of what is ready, in the order in which it became so."""
-        found: list[tuple[int, int]] = []
+    def take(self, most: int) -> list[bytes]:
+        """An `epoll_event` for each that is ready, in the order in which they became so."""
+        found: list[bytes] = []
         for interest in [*self.changes]:
             bits = now(interest.thing) & interest.events
             if not bits:
@@ -94,7 +94,7 @@ class Epoll(Thing):
                 continue
             if len(found) == most:
                 break
-            found.append((bits, interest.data))
+            found.append(_EVENT.pack(bits, interest.data))
             self.told = interest
             del self.changes[interest]
             if interest.events & ONE_SHOT:
@@ -175,12 +175,12 @@ def epoll_pwait(
     thread: Thread, epoll: int, at: int, most: int, timeout: int, mask_at: int, *_: int
 ) -> int | None:
     thread.mask_at = mask_at
-    return epoll_wait(thread, epoll, at, most, timeout)
+    timeout &= 0xFFFFFFFF
+    return _epoll(thread, epoll, at, most, None if timeout >> 31 else timeout * _MILLI)
 
 
 def epoll_wait(thread: Thread, epoll: int, at: int, most: int, timeout: int, *_: int) -> int | None:
-    timeout &= 0xFFFFFFFF
-    return _epoll(thread, epoll, at, most, None if timeout >> 31 else timeout * _MILLI)
+    return epoll_pwait(thread, epoll, at, most, timeout, 0)
 
 
 def epoll_pwait2(
@@ -196,7 +196,7 @@ def _epoll(thread: Thread, epoll: int, at: int, most: int, duration: int | None)
     if not isinstance(thing, Epoll):
         return -errno.EBADF
     if thing.changes and (found := thing.take(number(most))):
-        thread.process.write(at, b"".join([_EVENT.pack(*one) for one in found]))
+        thread.process.write(at, b"".join(found))
         return len(found)
     if duration == 0 or thread.expired:
         return 0

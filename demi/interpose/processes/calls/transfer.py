@@ -120,13 +120,22 @@ def _receive_from(
     return thread.moved + done, found
 
 
-def has_read(thread: Thread, opened: Open) -> None:
-    """What `receive` does to a connection, where a thread has fetched all that is there by itself."""
+def has_read(thread: Thread, opened: Open, size: int) -> None:
+    """What `receive` does to a connection, where a thread has fetched so many bytes by itself."""
     end = opened.thing
     if end.serving:
         end.host.serving = end.serving
-    end.recv(len(end.buffer))
+    end.recv(size)
     end.host.work.reads(thread, end, opened.waits)
+
+
+def has_written(thread: Thread, opened: Open, data: bytes) -> None:
+    """What `send` does to a connection that takes all, where a thread has not asked."""
+    end = opened.thing
+    done = end.send(data)
+    assert done == len(data)
+    end.host.wrote(done)
+    end.host.work.sends(thread, end)
 
 
 def receive(  # noqa: PLR0912 - one kind of thing after another

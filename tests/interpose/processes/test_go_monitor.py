@@ -1,0 +1,40 @@
+"""The monitor of Go wakes late only while nobody needs it."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from demi.interpose.processes import ProcessWorld, Server, go_monitor, own_answers
+
+
+def _run(folder: Path) -> tuple[list[str], int, list[object]]:
+    """What the program prints, its calls, and all steps."""
+    world = ProcessWorld({"n1": Server("./ticking", ends=True)}, beside=folder)
+    printed, steps = [*world.reset(1).log], []
+    while world.enabled():
+        step = world.take(world.enabled()[0])
+        printed += step.log
+        steps.append((repr(step), world.now, world.kernel.traps))
+    world.close()
+    return printed, world.kernel.traps, steps
+
+
+def test_goroutines_go_on_beside_one_that_waits_in_a_call(
+    programs: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if shutil.which("go") is None:
+        pytest.skip("Go is not installed")
+    source = Path(__file__).with_name("ticking.go")
+    subprocess.run(["go", "build", "-o", programs / "ticking", source], check=True)
+    printed, calls, steps = _run(programs)
+    assert printed[0] == "waited" and int(printed[1].split()[1]) <= 20  # milliseconds
+    monkeypatch.setattr(own_answers, "OFF", True)
+    assert _run(programs)[2] == steps
+    monkeypatch.setattr(go_monitor, "_has_no_work", lambda monitor: False)
+    assert calls < _run(programs)[1] * 0.7
+    monkeypatch.setattr(go_monitor, "_has_no_work", lambda monitor: True)
+    assert int(_run(programs)[0][1].split()[1]) > 500
