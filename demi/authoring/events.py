@@ -186,12 +186,17 @@ def resume(node: str) -> External:
     return External(Kind.INJECT, _nodes("resume", node), "resume")
 
 
-def interrupt(node: str, turns: int = 1) -> External:
+def interrupt(node: str, turns: int = 1, *, workers: int = 0) -> External:
     """The next event of a node stops after so many turns of its event loop, so that another comes between.
 
     Services.  In processes the next request stops before its n-th call that others notice, such as `write`,
-    and what is returned together with this, such as a crash, happens there.
+    and what is returned together with this, such as a crash, happens there.  With `workers`, the next
+    connection passes over so many workers of the server instead.
     """
+    if type(workers) is not int or workers < 0:
+        raise _wrong("interrupt", "workers", "a number from 0 on", workers, "as in workers=1")
+    if workers:
+        return External(Kind.INJECT, _nodes("interrupt", node), "interrupt", {"workers": workers})
     if type(turns) is not int or turns < 1:
         raise _wrong("interrupt", "turns", "a number from 1 on", turns, "as in turns=2")
     return External(Kind.INJECT, _nodes("interrupt", node), "interrupt", {"turns": turns})

@@ -35,8 +35,8 @@ AT_REST = (
     "races inside a node, as between its threads or its reads and writes of a file, were not tried"
 )
 AT_CALLS = (
-    "in most runs, threads of servers were stopped before system calls that others notice:"
-    " races in memory alone were not tried"
+    "in most runs, threads of servers were stopped before system calls that others notice, and any worker"
+    " could get a connection: races in memory alone were not tried"
 )
 EVERY_PAIR = (
     "each two requests at once of which one changes something, at every place of one switch"

@@ -33,6 +33,10 @@ FAIR = (
     "obligations are judged for fair runs: a message or timer that stays possible happens in the end, and "
     "the restart or heal that belongs to a fault comes; other inputs and faults need not"
 )
+FIRST_WORKER = (
+    "a server has several workers: hunts try which one gets a connection, and so does an exploration with"
+    " demi.interrupt(NODE, workers=1) among its inputs"
+)
 AT_REST = (
     "obligations are judged where nothing more can happen: this world does not recognize loops"
 )
@@ -125,6 +129,9 @@ def _given(space: Space) -> tuple[str, list[str]]:
     if can.clocks and not any(one.label == PAUSE for one in space.externals):
         given.append("no pauses")
         notes.append(NO_PAUSES)
+    if getattr(space.world, "has_workers", False):
+        given.append("the first worker in line gets a connection")
+        notes.append(FIRST_WORKER)
     if draws_numbers(space.world):
         given.append("random numbers of one seed")
         notes.append(DRAWN)

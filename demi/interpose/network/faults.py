@@ -281,15 +281,16 @@ class Faults(ExternalEvents):
 
 
 INTERRUPT = "interrupt"
+WORKERS = "workers"  # in its args: so many of a server are passed over by the next connection
 TURNS_MAX = 100_000  # of one event, after which it may be interrupted
 
 
-def turns_of(external: External) -> int:
-    """The `turns` of an interruption's args.  Raises TargetError for anything but a number of them."""
-    given = external.args.get("turns", 1) if isinstance(external.args, dict) else 1
+def turns_of(external: External, key: str = "turns") -> int:
+    """The `turns` of an interruption's args, or its `workers`.  Raises TargetError for what is no number."""
+    given = external.args.get(key, 1) if isinstance(external.args, dict) else 1
     if type(given) is not int or not 0 < given <= TURNS_MAX:
         raise TargetError(
-            f"interrupt needs {{'turns': a number from 1 to {TURNS_MAX}}}", where=external.id
+            f"interrupt needs {{{key!r}: a number from 1 to {TURNS_MAX}}}", where=external.id
         )
     return given
 

@@ -1,0 +1,68 @@
+"""Which worker of a server gets a connection is a choice."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import demi
+from demi.authoring.programs import processes_in
+from demi.interpose.processes import ProcessWorld, Server
+from demi.interpose.processes.launch import missing
+
+pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+HERE = Path(__file__).parent
+SERVER = f"{sys.executable} -I -S forked.py"
+CLIENT = "bash -c 'cat < /dev/tcp/{s}/700'"
+
+
+@pytest.mark.parametrize(
+    ("way", "ordinary", "passed"),
+    [("epoll", "cccc", "caac"), ("accept", "cccc", "caac"), ("shared", "cabc", "cbcc")],
+)
+def test_the_next_connection_passes_over_workers(way: str, ordinary: str, passed: str) -> None:
+    nodes = {"s": Server(f"{SERVER} {way}"), "c": Server()}
+    world = ProcessWorld(nodes, inputs={"ask": lambda args: CLIENT}, beside=HERE)
+
+    def workers(*passes: int) -> str:
+        world.reset(0)
+        said: list[str] = []
+        for many in passes:
+            world.offer([demi.interrupt("s", workers=many)] if many else [])
+            world.offer([demi.input("c", "ask")])
+            while events := world.enabled():
+                said += world.take(events[0]).log
+        return "".join(line[-1] for line in said if line.startswith("number"))
+
+    assert (workers(0, 0, 0, 0), workers(0, 1, 0, 2)) == (ordinary, passed)
+    world.close()
+
+
+def test_a_hunt_tries_other_workers_and_an_exploration_says_that_it_does_not() -> None:
+    nodes: Any = {"s": f"{SERVER} epoll", "c": None}
+    target = processes_in(HERE, "forked", nodes, None, "ordered", {"items": (3, 3), "steps": 60})
+
+    @target.input("c")
+    def ask() -> str:
+        return CLIENT
+
+    @target.history
+    def each_number_once(operations: Any) -> str | None:
+        """No number is given twice."""
+        numbers = [one.result for one in operations if one.status == "ok"]
+        return "twice" if len({*numbers}) < len(numbers) else None
+
+    (found,) = demi.fuzz(target, runs=20, seed=1).violations
+    given = [
+        (one.id.partition("#")[0], one.msg) for one in found.best.trace.entries if not one.cause
+    ]
+    assert given == [
+        ("ext:ask(c)", None),
+        ("ext:ask(c)", None),
+        ("ext:interrupt(s)", {"workers": 1}),
+    ]
+    explored = demi.explore(target, inputs=2, max_executions=2)
+    assert not explored.violations and "first worker" in explored.result.given
