@@ -59,6 +59,12 @@ TIME_PASSES = "time_passes"
 DELAY = "delay"
 """The label of the fault by which what one node sends another waits, in worlds that have it."""
 
+INTERRUPT = "interrupt"
+"""The label of the input by which a node stops inside its next event, in worlds that have it."""
+
+NEXT_TURN = "next turn"
+"""The name of the timer by which what was interrupted goes on."""
+
 STALE_DNS = "stale_dns"
 """The label of the fault by which a client finds nobody under a name."""
 

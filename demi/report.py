@@ -153,7 +153,8 @@ def _facts(trace: Trace) -> str:
 
 
 def _picture(trace: Trace) -> str:
-    first = len(trace) - PICTURE_MAX + 1 if len(trace) > PICTURE_MAX else None
+    long = len(trace) > PICTURE_MAX and trace.chosen is None  # else the outline is short
+    first = len(trace) - PICTURE_MAX + 1 if long else None
     return "\n".join(line.rstrip() for line in render(trace, CELLS, first=first))
 
 
@@ -223,6 +224,7 @@ def _races(trace: Trace) -> list[str]:
 
 def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
     hidden, repeated = max(0, len(shown) - STEPS_MAX), lines.repeated
+    shortened = repeated or lines.connections
     rows = [
         (
             f"{step.number}{' VIOLATED' if step.violates else ''}",
@@ -233,9 +235,10 @@ def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
             else "; ".join(_changes(step)),
         )
         for step in shown[hidden:]
-        if not repeated or step.number in lines.steps
+        if not shortened or step.number in lines.steps
     ]
     note = [f"{hidden} earlier steps are left out."] if hidden else []
+    note += ["Steps that only open or end a connection are left out."] * lines.connections
     return [*note, _table(("step", "event", "content", "what changed"), rows)]
 
 

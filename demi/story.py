@@ -24,6 +24,7 @@ import msgspec
 
 from demi.events import EventName, Kind
 from demi.machine.disk import CRASHES
+from demi.machine.tcp import FIN
 from demi.trace import Entry, RunHeader, Trace
 
 VALUE_MAX = 24  # characters of one value in a change
@@ -261,6 +262,23 @@ def why_lost(entry: Entry, name: EventName, diff: StepDiff) -> str:
     if name.node in diff.down:
         return f"{name.node} is down"
     return "the link is cut" if (name.peer, name.node) in diff.cut else "not received"
+
+
+STREAM_ENDS = (FIN, "eof", "closed")
+"""The labels of the end of a stream, in the worlds that have connections."""
+
+
+def ends_stream(event_id: str) -> bool:
+    """Is this the id of a message that ends a stream?"""
+    return event_id.rpartition("#")[0].partition(":")[2] in STREAM_ENDS
+
+
+def losses(entry: Entry) -> tuple[str, ...]:
+    """The messages that a step lost.  The end of a stream is none where its reader closes before it."""
+    if not entry.lost or entry.is_external or entry.fail is not None:
+        return entry.lost
+    reader = f">{entry.name.node}:"
+    return tuple(gone for gone in entry.lost if not (reader in gone and ends_stream(gone)))
 
 
 MARK_EVERY = 128  # steps; a screen of 60 filtered rows folds 60 * 64 steps in about 20 ms

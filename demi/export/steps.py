@@ -24,7 +24,7 @@ from demi.quoting import spoken
 from demi.render import render
 from demi.render.cells import UNICODE, brief, safe
 from demi.render.differences import phrases
-from demi.story import StepDiff, story_of, why_lost
+from demi.story import StepDiff, losses, story_of, why_lost
 from demi.trace import Entry, Trace
 from demi.trace.codec import digest, load, stem
 
@@ -148,8 +148,8 @@ def _trouble(entry: Entry, name: EventName, diff: StepDiff) -> str:
     if entry.fail is not None:
         error, where, text = (safe(entry.fail.get(key, "")) for key in ("error", "where", "text"))
         parts.append(f"raised {error} in {where}: {text}")
-    if entry.lost:
-        parts.append("lost " + " ".join(safe(gone) for gone in entry.lost))
+    if lost := losses(entry):
+        parts.append("lost " + " ".join(safe(gone) for gone in lost))
     return "; ".join(parts)
 
 

@@ -38,7 +38,7 @@ from demi.render.cells import (
 from demi.render.differences import phrases
 from demi.render.outline import Outline, outline
 from demi.render.summary import WORD, WORDS_SCANNED, ending, guilty, heading, stories
-from demi.story import Change, Fold, StepDiff, is_crash, story_of, why_lost
+from demi.story import Change, Fold, StepDiff, is_crash, losses, story_of, why_lost
 from demi.trace import Entry, RunHeader, Trace
 
 __all__ = ["Row", "as_text", "render", "rows"]
@@ -89,6 +89,8 @@ def rows(
     last = steps if last is None else min(last, steps)
     glyphs = ASCII if ascii else UNICODE
     window = trace.entries[first - 1 : max(last, first - 1)]
+    if shown.steps:
+        window = tuple(trace.entries[step - 1] for step in sorted(shown.steps))
     apart = idle(trace.header.nodes, trace.entries, [trace.violation])
     painter = Painter(trace.header, steps, trace.violation, cells, glyphs, ascii, window, apart)
     return [
@@ -350,9 +352,9 @@ class Painter:
         changed = sorted(diff.changes, key=lambda one: self._rank(name.node, one))
         changes = phrases(changed, self.glyphs, self.plain)
         parts += [(change, "change") for change in changes]
-        if entry.lost and name.kind != Kind.DROP:
-            named = " ".join(safe(gone, self.plain) for gone in entry.lost[:LOST_MAX])
-            more = f" +{len(entry.lost) - LOST_MAX}" if len(entry.lost) > LOST_MAX else ""
+        if name.kind != Kind.DROP and (lost := losses(entry)):
+            named = " ".join(safe(gone, self.plain) for gone in lost[:LOST_MAX])
+            more = f" +{len(lost) - LOST_MAX}" if len(lost) > LOST_MAX else ""
             parts.append((f"lost {named}{more}", "lost"))
         others = [line for line in entry.log if not line.startswith(STOPPED)]
         parts += [(f'"{safe(line, self.plain)}"', "dim") for line in others]

@@ -30,10 +30,18 @@ def phrases(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]
         name = safe(change.field[:VALUE_MAX], plain)
         if change.grown:
             texts.append(f"{name} +{said(change.new)}")
+        elif more := _appended(change.old, change.new):
+            texts.append(f"{name} +{said(more)}")
         else:
             was = "" if change.old is UNKNOWN else f"{said(change.old)}{glyphs.to}"
             texts.append(f"{name} {was}{said(change.new)}")
     return sorted(texts, key=lambda text: "[" in text or "{" in text)
+
+
+def _appended(old: Any, new: Any) -> list[Any]:
+    """What a list has behind all its earlier items: cut short, both would look the same."""
+    longer = isinstance(old, list) and isinstance(new, list) and old and new[: len(old)] == old
+    return list(new[len(old) :]) if longer else []
 
 
 COMPARED = ("msg", "delta", "fell", "fail", "out", "armed", "lost", "log")

@@ -1,8 +1,10 @@
 """Which steps of a run a picture shows, and which of them stand for several.
 
 A reader needs a step for what comes of it, so steps of which nothing comes are one line
-where they repeat each other, and where a few chosen events made a long run fail, those, the changes that the
-violation speaks of, and the messages that led to them say it all.
+where they repeat each other.  Where a few chosen events made a run fail, steps that only open or end a
+connection are left out, and of a long run idle timers, too.  If that is still too much, the chosen events,
+the requests that overlap, the changes that the violation speaks of, and the messages that led to them say it,
+with all that came of an input where that is little.
 
 *Repeated*: timers that fire again and again, or threads that start, with nothing else in between, without a
 change and without a message that arrives; two servers that poll in turn are one line, too.
@@ -13,42 +15,59 @@ Not here: the trace, which keeps every step; how a line looks (`demi/render/__in
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import groupby
 from typing import NamedTuple
 
+from demi.events import NEXT_TURN, Kind, parse_id
+from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cells import safe
+from demi.story import STREAM_ENDS, ends_stream, losses
 from demi.trace import Entry, Trace
 
 SHOWN_MAX = 40  # steps: a screen
+WHOLE_MAX = 2 * SHOWN_MAX  # steps: a second screen is better than a guess at what matters
 REPEATED_MIN = 3  # steps that are worth a line of their own instead
 NAMED_MAX = 2  # kinds of repeated steps that such a line names
 RESUMES = ":resume"  # ends the name of an event by which a thread goes on
+
+OPENING = {
+    CONNECT: (ACCEPTED, "hello"),
+    ACCEPTED: ("tls?", "gss?", "startup"),
+    "gss?": ("no tls",), "tls?": ("no tls",), "no tls": ("tls?", "startup"),
+    "startup": ("authentication",), "authentication": ("password",), "password": ("authentication",),
+    "hello": ("login",), "login": ("password?", "ok login"), "password?": ("login",),
+}  # fmt: skip
+"""A message that opens a connection of TCP, PostgreSQL or MySQL -> those of its answers that do so, too."""
+SETTINGS = frozenset(("settings", "settings ack"))  # frames that open a connection of HTTP/2
+ENDING = (*STREAM_ENDS, "terminate", "quit")
 
 
 class Outline(NamedTuple):
     """steps: those to show, counted from 1; none where all are.
 
     repeated: for a step that stands for those behind it as well, what they do.
+    connections: all that is left out besides only opens or ends a connection.
     """
 
     steps: frozenset[int] = frozenset()
     repeated: Mapping[int, str] = {}
+    connections: bool = False
 
     @property
     def told(self) -> str:
         """What is left out, "" for nothing."""
-        if self.repeated:
-            return "repeated steps in one line"
+        said = ["without steps that only open or end a connection"] * self.connections
+        said += ["repeated steps in one line"] * bool(self.repeated)
+        if said:
+            return ", ".join(said)
         others = "the others in the ordinary order"
         return f"showing {len(self.steps)}, {others}" if self.steps else ""
 
 
 def outline(trace: Trace) -> Outline:
     """The steps to show."""
-    if trace.chosen is not None and len(trace) > SHOWN_MAX:
-        return Outline(_telling(trace, trace.chosen))
-    return _repeated(trace)
+    return _repeated(trace) if trace.chosen is None else _telling(trace, trace.chosen)
 
 
 def _repeated(trace: Trace) -> Outline:
@@ -83,7 +102,7 @@ def _routine(entry: Entry, arrives: set[str]) -> str:
     """What several such steps in a row do, with a place for their number; "" for a step that matters."""
     if not entry.is_timer or entry.delta or entry.also or entry.fail or entry.log or entry.lost:
         return ""
-    if not arrives.isdisjoint(entry.out):
+    if _goes_on(entry) or not arrives.isdisjoint(entry.out):
         return ""
     node, label = (
         part.replace("{", "{{").replace("}", "}}") for part in (entry.name.node, entry.name.label)
@@ -97,23 +116,106 @@ def _routine(entry: Entry, arrives: set[str]) -> str:
     )
 
 
-def _telling(trace: Trace, chosen: Sequence[str]) -> frozenset[int]:
+def _telling(trace: Trace, chosen: Sequence[str]) -> Outline:
     """The steps that tell how the chosen events made a run fail."""
     entries, found = trace.entries, trace.violation
     steps = {entry.id: step for step, entry in enumerate(entries, 1)}
+    last = [min(found.step + 1, len(entries))] if found is not None else []
+    needed = [*last, *(steps[one] for one in chosen if one in steps)]
+    quiet = _connections(entries).difference(needed)
+    if len(entries) <= SHOWN_MAX:
+        whole = _repeated(trace)
+        shown = frozenset(whole.steps or steps.values()) - quiet
+        return Outline(shown, whole.repeated, connections=True) if quiet else whole
+    arrives = set(steps)
+    quiet |= {step for step, one in enumerate(entries, 1) if _routine(one, arrives)} - {*needed}
+    rest = frozenset(steps.values()) - quiet
+    if len(rest) <= WHOLE_MAX:
+        return Outline(rest) if quiet else Outline()
+    work = [_work(entries, step) - quiet for step in needed if entries[step - 1].is_external]
+    races = _nearest([*_races(entries, steps, set().union(*work))])[: SHOWN_MAX // 2]
+    order = [*needed, *races, *_leading(trace, steps, last)]
+    shown = frozenset([*dict.fromkeys(step for step in order if step not in quiet)][:SHOWN_MAX])
+    for one in sorted(work, key=len):
+        if len(one) <= SHOWN_MAX and len(shown | one) <= WHOLE_MAX:
+            shown |= one
+    return Outline(shown)
+
+
+def _connections(entries: Sequence[Entry]) -> set[int]:
+    """The steps that open or end a connection, and of which nothing else comes."""
+    opening: dict[str, str] = {}  # id -> label
+    found = set()
+    for step, entry in enumerate(entries, 1):
+        name = entry.name
+        if name.kind != Kind.DELIVER:
+            continue
+        first = name.label == CONNECT and entry.msg is None
+        first |= name.label == entry.msg and SETTINGS.issuperset(name.label.split("+"))
+        if first or name.label in OPENING.get(opening.get(entry.cause, ""), ()):
+            opening[entry.id] = name.label
+        elif name.label not in ENDING or not all(map(ends_stream, entry.out)):
+            continue
+        stops = any(parse_id(timer).label == NEXT_TURN for timer in entry.armed)
+        said = entry.delta or entry.also or entry.log or entry.decides
+        if not (said or stops or entry.fail or entry.fell or losses(entry)):
+            found.add(step)
+    return found
+
+
+def _leading(trace: Trace, steps: Mapping[str, int], last: Sequence[int]) -> list[int]:
+    """The changes that the violation in `last` speaks of, the messages that led to them, other changes."""
+    entries, found = trace.entries, trace.violation
     guilty = found.detail.nodes if found else ()
-    wanted = [steps[one] for one in chosen if one in steps]
     changed = [step for step, entry in enumerate(entries, 1) if entry.delta]
     ends = [step for step in changed if entries[step - 1].name.node in guilty]
-    if found is not None:
-        ends.append(min(found.step + 1, len(entries)))
-    ends = sorted({*ends}, reverse=True)
+    ends = sorted({*ends, *last}, reverse=True)
     chains = [_chain(entries, steps, end) for end in ends]
-    order = [*ends[:1], *wanted, *ends, *_nearest(chains), *reversed(changed)]
-    return frozenset([*dict.fromkeys(order)][:SHOWN_MAX])
+    return [*ends, *_nearest(chains), *reversed(changed)]
 
 
-def _chain(entries: Sequence[Entry], steps: dict[str, int], step: int) -> list[int]:
+def _races(
+    entries: Sequence[Entry], steps: Mapping[str, int], asked: Set[int]
+) -> Iterator[list[int]]:
+    """Of each interruption: where it stops and goes on, what of `asked` comes between, and the answers."""
+    for step, entry in enumerate(entries, 1):
+        if not _goes_on(entry) or entry.cause not in steps:
+            continue
+        stop = steps[entry.cause]
+        between = [
+            at
+            for at in range(stop + 1, step)
+            if at in asked and entries[at - 1].name.node == entry.name.node
+        ]
+        race = [stop, step, *between[:1], *between[-1:]]
+        sent = [steps[one] for at in race for one in entries[at - 1].out if one in steps]
+        calls = {_call(entries[at - 1]) for at in race} - {""}
+        answers = [at for at, one in enumerate(entries, 1) if _call(one) in calls]
+        yield [*dict.fromkeys([*race, *answers, *sent, *between])]
+
+
+def _goes_on(entry: Entry) -> bool:
+    """Does what was interrupted go on in this step?"""
+    return entry.is_timer and entry.name.label == NEXT_TURN
+
+
+def _call(entry: Entry) -> str:
+    """The id of the call that a message asks or answers; "" for none."""
+    return str(entry.msg.get("call", "")) if isinstance(entry.msg, dict) else ""
+
+
+def _work(entries: Sequence[Entry], step: int) -> set[int]:
+    """An input and what came of it; of timers only those by which its node or a thread goes on."""
+    node, found = entries[step - 1].name.node, {entries[step - 1].id: step}
+    for at, entry in enumerate(entries[step:], step + 1):
+        if entry.cause in found and (
+            not entry.is_timer or entry.name.node == node or _goes_on(entry)
+        ):
+            found[entry.id] = at
+    return {*found.values()}
+
+
+def _chain(entries: Sequence[Entry], steps: Mapping[str, int], step: int) -> list[int]:
     """The messages that led to a step, the last first, back to a timer or to the outside."""
     found: list[int] = []
     while (step and not found) or (step and step < found[-1]):
@@ -124,6 +226,6 @@ def _chain(entries: Sequence[Entry], steps: dict[str, int], step: int) -> list[i
 
 
 def _nearest(chains: Sequence[Sequence[int]]) -> list[int]:
-    """The steps of all chains, those first that are nearest to the ends."""
+    """The steps of all chains, those first that come first in theirs."""
     longest = max(map(len, chains), default=0)
     return [chain[at] for at in range(longest) for chain in chains if at < len(chain)]

@@ -16,7 +16,7 @@ from demi.minimizer.certificate import explanation
 from demi.quoting import spoken
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
 from demi.render.summary import story
-from demi.story import UNKNOWN
+from demi.story import UNKNOWN, losses
 from demi.trace import Entry, Trace, original_text
 from demi.viewer.comparison import MOVED, REVERSED, WORDS
 from demi.viewer.model import ViewerModel
@@ -217,7 +217,7 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
             unread = model.reading
             when = f" {to} step {later}" if later else "" if unread else f" {to} not in this trace"
             lines.append((f"{word} {safe(made, plain)}{when}", "" if later else "dim"))
-    lines += [(f"loses {safe(gone, plain)}", "lost") for gone in entry.lost]
+    lines += [(f"loses {safe(gone, plain)}", "lost") for gone in losses(entry)]
     return Section(f"step {step}  {safe(entry.id, plain)}", tuple(lines) or (("no effect", "dim"),))
 
 

@@ -216,7 +216,8 @@ def picture(
     """The rows of a trace as messages; with a filter, of the steps that pass."""
     from demi.render import rows
 
-    shown = rows(run, columns, ascii=ascii_only, first=first, last=last)
+    begin = first or 1 if filter_ else first  # a filter chooses among all steps, not the outline
+    shown = rows(run, columns, ascii=ascii_only, first=begin, last=last)
     if filter_:
         from demi.viewer.search import parse
 

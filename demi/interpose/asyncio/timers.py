@@ -33,7 +33,7 @@ from math import inf
 from types import FrameType
 from typing import Any
 
-from demi.events import Event, Kind
+from demi.events import NEXT_TURN, Event, Kind
 from demi.interpose import Step
 from demi.interpose.asyncio.host import Host, HostClock
 from demi.interpose.network.faults import DURATIONS_MAX
@@ -180,7 +180,7 @@ class Timers:
         """What is ready at a host waits; that it goes on is an event."""
         if host.index in self.turns:
             return
-        self.names[TURN] = "next turn"
+        self.names[TURN] = NEXT_TURN
         timer = self.make(host, TURN, host.clock.now, _go_on, (), host.context)
         self.armed[timer.event] = self.turns[host.index] = timer
         step = self.step
