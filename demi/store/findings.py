@@ -24,7 +24,7 @@ from typing import NamedTuple
 import msgspec
 
 from demi.errors import StoreError, UsageError
-from demi.events import DELAY, TIME_PASSES, Kind
+from demi.events import DELAY, INTERRUPT, TIME_PASSES, Kind
 from demi.store import SEEDS_MAX, Purpose, Store
 from demi.trace import Trace
 from demi.trace.codec import digest, load, save
@@ -97,13 +97,14 @@ def event_classes(trace: Trace) -> str:
 def event_types(trace: Trace) -> tuple[frozenset[str], frozenset[str]]:
     """The types of a run's inputs and faults, and of its messages, numbers left out.
 
-    Not of what lets it wait, as in `event_classes`: a message also waits without a fault that delays it.
+    Not of what lets it wait, as in `event_classes`: a message also waits without a fault that delays it,
+    and requests also overlap without an interruption.
     """
     inputs, messages = set(), set()
     for name in (entry.name for entry in trace.entries):
         if name.kind is Kind.DELIVER:
             messages.add(_NUMBER.sub("0", name.label))
-        elif name.kind is not Kind.TIMER and name.label != TIME_PASSES:
+        elif name.kind is not Kind.TIMER and name.label not in (TIME_PASSES, INTERRUPT):
             inputs.add(f"{name.kind.name} {name.label} of {len(name.nodes)}")
     return frozenset(inputs - {f"{Kind.INJECT.name} {DELAY} of 2"}), frozenset(messages)
 

@@ -290,6 +290,7 @@ def test_findings_of_different_programs_are_apart(tmp_path: Path) -> None:
             1,
         ),  # of types that are there
         (["n1>n3:Hello#1"], 1),  # a local minimum with a message more
+        (["ext:interrupt(n1)#9", "n1!next turn#1"], 1),  # it only decides an order
         (["ext:crash(n1)#9"], 2),
         (["ext:delay(n1)#9"], 2),  # an input of that name
     ],

@@ -161,3 +161,53 @@ def test_two_inputs_that_must_come_together_need_no_third_before_them(
     original = record(subject, choices.taken, 1, strategy="test")
     assert original.externals == len(who)
     assert small_of(subject, original).externals == 2
+
+
+class Batcher(Node):
+    """Loses an item that comes while its batch is on the way."""
+
+    def __init__(self) -> None:
+        self.busy = self.lost = False
+
+    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        if sender == "c":
+            self.lost = self.busy
+            return
+        self.busy = sender == "ext"
+        if self.busy:
+            ctx.send("sink", "batch")
+
+
+class Sink(Node):
+    """Answers at once; after an interruption, only when no message is left."""
+
+    def __init__(self) -> None:
+        self.stops = False
+
+    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        if sender == "ext":
+            self.stops = True
+        elif self.stops:
+            ctx.set_timer("next turn", 1.0)
+        else:
+            ctx.send("batcher", "ok")
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        ctx.send("batcher", "ok")
+
+
+class Putter(Node):
+    def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        ctx.send("batcher", "item")
+
+
+def test_an_interruption_goes_where_the_next_input_can_come_sooner() -> None:
+    """Without it, the item comes in time only if it is sent before the batch arrives."""
+    nodes = {"batcher": Batcher, "sink": Sink, "c": Putter}
+    subject = subject_of(lambda: ActorWorld(nodes), never(lambda view: view["batcher"]["lost"]))
+    inputs = number([inject("sink", "interrupt"), inject("batcher", "flush"), inject("c", "put")])
+    events = [Chosen(one.id, one, (0.0, at)) for one, at in zip(inputs, (0, 1, 3), strict=True)]
+    choices = Choices(subject.world)
+    assert execute(subject, Scheduled(events, 50), 1, observer=choices).violation is not None
+    original = record(subject, choices.taken, 1, strategy="test")
+    assert small_of(subject, original).chosen == ("ext:flush(batcher)#1", "ext:put(c)#1")

@@ -11,9 +11,10 @@ rest.
 *Deviations*, for systems that need most of their events.  A cluster that boots, elects and sends heartbeats
 breaks when one of a thousand messages is left out, but hardly any of them was chosen: they come in the
 ordinary order (`strategies/deviate.py`).  Events out of turn go first, then inputs, by ddmin; the others keep
-their moments.  Then every wait is made as short as it can be.  At the end every chosen event is left out
-once more, alone, and what happens then is kept beside it.  In the trace the key `chosen` of the footer names
-these events.  After delay-bounded scheduling (Emmi, Qadeer, Rakamaric, POPL'11).
+their moments.  An interruption goes if what overtakes it can as well come sooner.  Then every wait is made as
+short as it can be.  At the end every chosen event is left out once more, alone, and what happens then is kept
+beside it.  In the trace the key `chosen` of the footer names these events.  After delay-bounded scheduling
+(Emmi, Qadeer, Rakamaric, POPL'11).
 
 *Inputs or deviations*, for systems judged at rest whose nodes never stop talking: the former where the
 plainest schedule shows the bug, and the latter where it does not.
@@ -28,7 +29,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from demi.events import FIRST_EXTERNAL, TIME_PASSES, Event
+from demi.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, parse_id
 from demi.interpose import Step, World
 from demi.minimizer.certificate import Why, why_of, without
 from demi.minimizer.engine import (
@@ -191,6 +192,9 @@ INPUTS = Pipeline(
 
 
 FEW = 8  # groups; of so few, most are needed, and halves hardly ever fail
+SOONER_MAX = (
+    6  # events; a request that overlaps without an interruption has to connect a little sooner
+)
 PRECISION = 16  # a wait is shortened to a sixteenth of it
 
 SHORT = 40  # events; they fit on a screen
@@ -199,13 +203,17 @@ Group = tuple[Chosen, ...]
 """Events that leave together: a crash and its restart, or one event alone."""
 
 
-def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """The run as its inputs and what came out of turn."""
+def _observed(problem: Problem, run: ShorterRun) -> Deviations:
     finder = Deviations(problem.subject.world)
     choices = [want.choice for want in run.plan]
     problem.spend(1)
     execute(problem.subject, Scripted(choices), problem.seed, observer=finder)
-    found = finder.found()
+    return finder
+
+
+def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
+    """The run as its inputs and what came out of turn."""
+    found = _observed(problem, run).found()
     chosen, moments = tuple(at for at, _ in found), tuple(one for _, one in found)
     problem.better(replace(run, chosen=chosen, moments=moments))
     return problem.best
@@ -276,6 +284,38 @@ def _closed_up(groups: Sequence[Group], at: int) -> list[Group]:
 
     later = [tuple(sooner(one) for one in group) for group in groups[at + 1 :]]
     return [*groups[:at], *later]
+
+
+def remove_interruptions(problem: Problem, run: ShorterRun) -> Asking:
+    """Leave out interruptions that only keep a node waiting until an input has come."""
+    while any(map(_interrupts, problem.best.moments[:-1])):
+        best = problem.best
+        plans = _uninterrupted(best, _observed(problem, best).events)
+        if not (yield Plans(plans, fits=smaller_than(best), follow=_scheduled(problem))):
+            break
+    return problem.best
+
+
+def _interrupts(one: Chosen) -> bool:
+    """Is it an interruption, and not one that aims a fault?"""
+    return one.external is not None and one.external.label == INTERRUPT and not one.external.group
+
+
+def _uninterrupted(
+    run: ShorterRun, events: Sequence[Chosen]
+) -> Iterator[tuple[None, list[Chosen]]]:
+    """Without one interruption, the last input before its node goes on ever sooner.  events: all."""
+    chosen = {at: events[at] for at in run.chosen or ()}
+    names = [(name.node, name.label) for name in (parse_id(one.name) for one in events)]
+    for at, one in chosen.items():
+        if not _interrupts(one):
+            continue
+        turn = parse_id(one.name).node, NEXT_TURN
+        end = next((i for i in range(at, len(events)) if names[i] == turn), len(events))
+        for last in [i for i in chosen if at < i < end and chosen[i].external is not None][-1:]:
+            for before in events[:last][::-1][:SOONER_MAX]:
+                sooner = chosen | {last: replace(chosen[last], moment=before.moment)}
+                yield None, _in_order([other for i, other in sooner.items() if i != at])
 
 
 def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
@@ -364,6 +404,7 @@ DEVIATIONS = Pipeline(
         "deviations": read_deviations,
         "turns": remove_deviations,
         "inputs": remove_inputs,
+        "interruptions": remove_interruptions,
         "waits": shorten_waits,
     },
     certificate=certify_chosen,

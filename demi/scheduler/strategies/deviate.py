@@ -139,6 +139,11 @@ class Deviations:
         self._clock.passed()
         self._namer.happened(step)
 
+    @property
+    def events(self) -> Sequence[Chosen]:
+        """All events of the run, each with its moment."""
+        return self._events
+
     def found(self) -> list[tuple[int, Chosen]]:
         """Inputs and events out of turn, each with its position in the run."""
         pairs = [(early, self._at.get(late, early)) for early, late in self._passed]
