@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
@@ -42,6 +42,7 @@ EVERY_PAIR = (
     "each two requests at once of which one changes something, at every place of one switch"
 )
 ALIKE = "a bug that breaks the same invariant by the same types of events counts as known, too"
+LONGER = 4  # times the steps are proposed where all runs are cut off
 REFUSED_SHOWN = 3  # kinds of errors that runs ended in; the first to be mended are enough
 
 
@@ -121,7 +122,6 @@ def conclude(
         again = ["fuzz", job.loaded.spec, *job.words, *(["--new-only"] if job.new_only else [])]
         on = ["--on", job.settings.on] if job.settings.on else []
         same = [*(["--strategy", job.settings.strategy] if job.settings.strategy else []), *on]
-        after_last = job.plan.seed + result.runs
         if result.refused:
             first = job.plan.seed + result.refused[0].number
             commands = [command(*again, "--strategy", job.plan.strategy, "--seed", first, "-n", 1)]
@@ -143,12 +143,7 @@ def conclude(
         ):  # in the same order, and on with other values and a third request
             commands = [command(*again, *same, "-n", 10 * job.settings.runs)]
         else:
-            commands = [command(*again, *same, "-n", 10 * job.settings.runs, "--seed", after_last)]
-            if can.timers != FREE and can.how not in ONE_CLOCK and _may_choose(job, "timers"):
-                free = ["--set", f"timers={FREE}", "-n", job.settings.runs]
-                commands.insert(0, command(*again, *same, *free))
-            other = "pct" if job.plan.strategy != "pct" else "random"
-            commands.append(command(*again, *on, "-n", job.settings.runs, "--strategy", other))
+            commands = [command(*words) for words in _other_hunts(job, result, again, same, on)]
         if resumable:
             commands = [command(*again, *same, "-n", job.settings.runs, "--resume"), *commands]
     session.writer.emit(
@@ -162,6 +157,23 @@ def conclude(
     return code
 
 
+def _other_hunts(
+    job: HuntOrder, result: HuntResult, again: Sequence[str], same: Sequence[str], on: Sequence[str]
+) -> Iterator[list[object]]:
+    """The words of hunts that may find more, the best first.
+
+    again: those of this one.  same: its strategy and cluster.  on: its cluster alone.
+    """
+    can, runs = job.subject.world.capabilities, job.settings.runs
+    if can.timers != FREE and can.how not in ONE_CLOCK and _may_choose(job, "timers"):
+        yield [*again, *same, "--set", f"timers={FREE}", "-n", runs]
+    if _cut_off(result):
+        at = again.index("--steps") if "--steps" in again else len(again)
+        yield [*again[:at], "--steps", LONGER * job.plan.steps, *again[at + 2 :], *same, "-n", runs]
+    yield [*again, *same, "-n", 10 * runs, "--seed", job.plan.seed + result.runs]
+    yield [*again, *on, "-n", runs, "--strategy", "pct" if job.plan.strategy != "pct" else "random"]
+
+
 def _covered(job: HuntOrder, result: HuntResult) -> list[Line]:
     """What the runs of a hunt have tried, and under which assumptions."""
     target, can = job.loaded.target, job.subject.world.capabilities
@@ -171,7 +183,17 @@ def _covered(job: HuntOrder, result: HuntResult) -> list[Line]:
     elif target.scope is not None:
         tried = target.scope.after(job.config, job.plan.seed, result.runs)
     rows = {"tried": tried, "given": _given(can, job.plan.profile.interruptions)}
+    if _cut_off(result):
+        rows["limit"] = (
+            f"each run was cut off after {plural(job.plan.steps, 'step')}, so nothing later was tried:"
+            " raise --steps if the inputs and what comes of them may need more"
+        )
     return [Line(head, text) for head, text in rows.items() if text]
+
+
+def _cut_off(result: HuntResult) -> bool:
+    """Did every run end at the limit of its steps?"""
+    return [*result.ends] == ["step budget"]
 
 
 def unjudged(job: HuntOrder) -> Blind | None:
@@ -257,8 +279,10 @@ def verdict_of(
     if blind is not None:
         said = f"{blind.why}. No violation in {_ran(plan, result)} says nothing."
         remedy = blind.remedy
-        if result.activity.words and [*result.ends] == ["step budget"]:
-            remedy = f"--steps {4 * plan.steps}: each run ended at its limit before it answered"
+        if result.activity.words and _cut_off(result):
+            remedy = (
+                f"--steps {LONGER * plan.steps}: each run ended at its limit before it answered"
+            )
         lines = [Line("result", said, "bad"), Line("remedy", remedy), *behind]
         return UNTESTED, ExitCode.NOTHING, lines
     return (
@@ -349,7 +373,7 @@ def activity_lines(result: HuntResult) -> list[Line]:
     lines += [Line("asked", text, "warn") for text in _refused_always(seen)]
     where = f" in {_sample(result)}"
     lines += [Line("never", text, "warn") for text in _never(seen, where)]
-    if seen.never_applied and [*result.ends] == ["step budget"]:
+    if seen.never_applied and _cut_off(result):
         lines.append(Line("never", f"came to rest{where}: {UNRESTED}", "warn"))
     logged = _commonest(seen)
     for line, many in logged[:LOGGED_MAX]:

@@ -221,3 +221,15 @@ def test_an_exploration_whose_time_is_up_proposes_a_bound_on_delays(demi: Demi) 
     assert cut.next[1].endswith("--bound timers=4 --bound delays=1..4")
     bounded = demi.here("explore", polls, "--max-time", "0.001s", "--bound", "delays=1")
     assert not [one for one in bounded.next if "delays=1..4" in one]
+
+
+def test_runs_that_are_all_cut_off_propose_more_steps(demi: Demi) -> None:
+    done = demi.here("fuzz", demi.write("t.py", POLLS + HOLDS), "--seed", 1, "-n", 5, "-j", 1)
+    assert done.code == 0 and "limit each run was cut off after 40 steps" in " ".join(
+        done.out.split()
+    )
+    assert "demi fuzz t.py --steps 160 -n 5" in done.next
+    longer = demi.here("fuzz", "t.py", "--steps", 160, "-n", 5, "-j", 1)
+    assert "demi fuzz t.py --steps 640 -n 5" in longer.next
+    ends = demi.here("fuzz", demi.write("u.py", NODES + INPUT + HOLDS), "-n", 5, "-j", 1)
+    assert ends.code == 0 and "--steps" not in ends.out
