@@ -175,6 +175,39 @@ def nearest(word: str, known: Iterable[str]) -> str:
     return f"did you mean {close[0]!r}? {listing}" if close else listing
 
 
+_KEYWORD = r"([\w.]+)\(\) got an unexpected keyword argument '(\w+)'"
+
+
+def meant_keyword(error: BaseException) -> str:
+    """`nearest` for the TypeError of a keyword that a function lacks; "" for other errors.
+
+    The error only names the function, so it is looked for where it was called, then in demi's modules.
+    """
+    import inspect
+    import re
+    import traceback
+
+    said = re.match(_KEYWORD, str(error.args[0])) if error.args else None
+    if said is None:
+        return ""
+    (first, *rest), word = said[1].split("."), said[2]
+    callers = [frame.f_globals for frame, _ in traceback.walk_tb(error.__traceback__)][-1:]
+    own = [vars(sys.modules[name]) for name in sorted(sys.modules) if name.startswith("demi.")]
+    for names in (*callers, *own):
+        found = names.get(first)
+        for part in rest:
+            found = getattr(found, part, None)
+        if inspect.isfunction(found):
+            taken = inspect.signature(found).parameters.values()
+            known = [
+                one.name for one in taken
+                if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY) and one.name != "self"
+            ]  # fmt: skip
+            if known and word not in known:
+                return nearest(next((one for one in known if one.startswith(word)), word), known)
+    return ""
+
+
 _DEMI = os.path.dirname(os.path.abspath(__file__)) + os.sep
 _COMMANDS = os.path.join(_DEMI, "cli") + os.sep
 _TARGETS = os.path.join(_DEMI, "targets") + os.sep

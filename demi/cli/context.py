@@ -31,7 +31,7 @@ from demi.cli.settings import (
     Settings,
     read_configuration,
 )
-from demi.errors import DemiError, TargetError, UsageError
+from demi.errors import DemiError, TargetError, UsageError, meant_keyword
 from demi.files import write
 from demi.interpose.process_setup import pin
 from demi.invariant import same_bug
@@ -129,7 +129,14 @@ class CommandSession:
         if bug and bug != "none":  # the command line asks for a bug: the file may not undo it
             found = target.bugs.get(bug) or target.bugs.get(f"{target.name}-{bug}")
             chosen = {k: v for k, v in chosen.items() if found is None or k not in found.config}
-        return configure(target, bug, {**chosen, **parse_sets(target, words)})
+        try:
+            return configure(target, bug, {**chosen, **parse_sets(target, words)})
+        except TargetError:
+            from demi.cli.messages import command
+
+            if self.words:  # it lists the bugs and settings
+                self.again = (command("targets", loaded.spec),)
+            raise
 
     def read(self, path: Path) -> Trace:
         from demi.trace.codec import load
@@ -215,7 +222,7 @@ def make_subject(target: Target, config: dict[str, Any]) -> Subject:
         raise TargetError(
             f"{target.name} cannot be built: {type(error).__name__}: {error}"[:300],
             where=f"{os.path.basename(at.filename)}:{at.lineno}",
-            remedy="correct the target's code, or its settings",
+            remedy=meant_keyword(error) or "correct the target's code, or its settings",
         ) from error
 
 

@@ -26,7 +26,15 @@ from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING
 
 from demi.cli.settings import Configuration, renamed_option
-from demi.errors import MISSING, DemiError, TargetError, UsageError, is_users, nearest
+from demi.errors import (
+    MISSING,
+    DemiError,
+    TargetError,
+    UsageError,
+    is_users,
+    meant_keyword,
+    nearest,
+)
 from demi.interpose.escapes import hold_connectors
 from demi.interpose.process_setup import ImportLimit
 from demi.target import Target, as_target
@@ -37,6 +45,7 @@ if TYPE_CHECKING:
 
 GROUP = "demi.targets"
 ATTRIBUTE = "TARGET"  # what `file.py` means without an attribute
+BROKEN = "cannot import the target"
 COMPOSE = (".yaml", ".yml")
 
 
@@ -370,7 +379,7 @@ def _broken(error: BaseException, spec: str) -> TargetError:
     place = f", {frames[-1]}" if frames else ""
     if isinstance(error, SyntaxError):
         place = f", {os.path.basename(error.filename or '')}:{error.lineno}"
-    remedy = "correct the target's code"
+    remedy = meant_keyword(error) or "correct the target's code"
     if isinstance(error, ModuleNotFoundError):
         remedy = MISSING
         if missing := missing_packages(spec):
@@ -379,7 +388,7 @@ def _broken(error: BaseException, spec: str) -> TargetError:
             remedy = "import from demi itself: import demi"
     elif variable := _variable(error):
         remedy = f"it may need the variable {variable}: {variable}=... demi fuzz {spec}"
-    text = f"cannot import the target: {type(error).__name__}: {error}"
+    text = f"{BROKEN}: {type(error).__name__}: {error}"
     return TargetError(text[:300], where=f"{spec}{place}", remedy=remedy)
 
 

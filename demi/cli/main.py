@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from demi import __version__
 from demi.cli import Told
 from demi.cli.context import CommandSession
+from demi.cli.load_target import BROKEN
 from demi.cli.messages import command, failure
 from demi.cli.settings import renamed_option
 from demi.errors import (
@@ -36,6 +37,7 @@ from demi.errors import (
     UsageError,
     is_users,
     line_of,
+    meant_keyword,
 )
 
 _FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
@@ -65,12 +67,11 @@ def explain(error: BaseException, session: CommandSession) -> tuple[Told, int]:
     where = line_of(at.path, at.line)
     if at.innermost:
         what = f"the target raised {name} in {at.function}: {said}"
-        fault = TargetError(what[:400], where=where, remedy="correct the target's code")
+        remedy = meant_keyword(error) or "correct the target's code"
     else:
         what = f"{at.function} called demi, which raised {name}: {said}"
         remedy = f"correct what this line passes to demi; if it is right, report {report(text)}"
-        fault = TargetError(what[:400], where=where, remedy=remedy)
-    return explain(fault, session)
+    return explain(TargetError(what[:400], where=where, remedy=remedy), session)
 
 
 def is_usage(error: BaseException) -> bool:
@@ -149,6 +150,8 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     if first := list(session.again) or _installs(error, target):
         return first
     unknown = isinstance(error, TargetError) and error.what.startswith("unknown target")
+    if error.what.startswith(BROKEN):
+        return []
     if isinstance(error, TargetError) and session.trace and not target:
         named = re.search(r"pass --target (\S+)", error.what)
         path = named[1] if named else "FILE.py"
@@ -175,7 +178,8 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     if other_kind:
         return [other_kind[0]]
     if isinstance(error, (TargetError, ContractError)) and target and not unknown:
-        return ["demi targets"] if session.command == "targets" else [command("targets", target)]
+        unfit = session.trace and error.where == session.trace
+        return [command("targets", target)] if unfit else []  # else it would end in the same error
     return ["demi targets"]
 
 

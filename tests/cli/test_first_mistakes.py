@@ -88,7 +88,28 @@ def test_a_mistake_is_named_with_its_place(demi: Demi, name: str) -> None:
     done = demi("fuzz", demi.write("t.py", text), "--seed", 1, "-n", 20)
     said = " ".join(done.text.split())
     assert done.code == 2 and what in said and where in said, said
-    assert "TARGET" not in said
+    assert "TARGET" not in said and "next demi targets" not in said
+
+
+KEYWORDS = {
+    'demi.processes("t", {"s": demi.Server("true", env={})})': "did you mean 'environment'?",
+    'demi.processes("t", {"s": lambda: demi.Server("true", show={})})': "did you mean 'shows'?",
+    'demi.interrupt("a", turn=2)': "did you mean 'turns'? known: node, turns",
+    "Server(env={})": "did you mean 'envelope'? known: envelope",
+    "len(env=1)": "correct the target's code",
+}
+
+
+@pytest.mark.parametrize("call", KEYWORDS)
+def test_a_keyword_that_is_nearly_right_gets_its_name(demi: Demi, call: str) -> None:
+    own = "class Server:\n    def __init__(self, envelope): pass\n" * call.startswith("Server")
+    done = demi.here("fuzz", demi.write("t.py", f"import demi\n{own}target = {call}"), "--json")
+    assert (done.last("error")["remedy"], done.last("error")["next"]) == (KEYWORDS[call], [])
+
+
+def test_a_wrong_setting_leads_to_the_list_of_settings(demi: Demi) -> None:
+    done = demi.here("fuzz", demi.write("t.py", NODES + HOLDS), "--set", "x=1")
+    assert done.next == ["demi targets t.py"]
 
 
 @pytest.mark.parametrize(
