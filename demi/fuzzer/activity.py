@@ -19,7 +19,7 @@ from zlib import crc32
 
 from demi.calls import status_of
 from demi.errors import TargetError
-from demi.events import FIRST_EXTERNAL, TIME_PASSES, Event, External, Kind, Program
+from demi.events import FIRST_EXTERNAL, INTERRUPT, TIME_PASSES, Event, External, Kind, Program
 from demi.history import FAIL, INFO, OK, ClientEvent, pair
 from demi.history.invariants import history_of
 from demi.interpose import (
@@ -30,7 +30,7 @@ from demi.interpose import (
     never_shown,
     unseen_errors,
 )
-from demi.interpose.network.faults import INTERRUPT, PAUSES
+from demi.interpose.network.faults import PAUSES
 from demi.interpose.network.model import goes_on
 from demi.invariant import Conditional, View
 from demi.scheduler.candidate import unnumbered

@@ -31,6 +31,7 @@ class Rules:
     and each timeout of one that polls is an event, however long it has been silent.
     zombies: a child can be waited for, though its parent ignores SIGCHLD.
     watchful: the monitor of Go wakes on time, though it has nothing to do.
+    high: sockets and pipes of a process have numbers from 512 on, and nothing new gets 0.
     """
 
     machine: int = 2
@@ -43,6 +44,7 @@ class Rules:
     drowsy: bool = False
     zombies: bool = False
     watchful: bool = False
+    high: bool = False
 
 
 NEWEST = Rules()
@@ -58,6 +60,7 @@ _RULES = {
         drowsy=True,
         zombies=True,
         watchful=True,
+        high=True,
     ),
     NEWEST.machine: NEWEST,
 }

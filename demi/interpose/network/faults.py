@@ -280,7 +280,6 @@ class Faults(ExternalEvents):
         self._system.stop(node)
 
 
-INTERRUPT = "interrupt"
 WORKERS = "workers"  # in its args: so many of a server are passed over by the next connection
 TURNS_MAX = 100_000  # of one event, after which it may be interrupted
 

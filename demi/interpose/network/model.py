@@ -27,7 +27,7 @@ from typing import Any, Protocol
 from zlib import crc32
 
 from demi.errors import ContractError, TargetError
-from demi.events import Event, Kind, remove_sorted, valid_label
+from demi.events import NEXT_TURN, Event, Kind, remove_sorted, valid_label
 from demi.interpose.canonical import canonical
 
 DELIVER = int(Kind.DELIVER)
@@ -193,7 +193,7 @@ def timer_slot(name: str) -> int:
     return slot
 
 
-TURN = timer_slot("next turn")
+TURN = timer_slot(NEXT_TURN)
 """A node that was stopped between two turns of its event loop goes on, as an event in this slot."""
 _TURNS = {TURN}
 

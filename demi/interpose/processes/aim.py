@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from demi.events import Event, External
-from demi.interpose.network.faults import INTERRUPT
+from demi.events import INTERRUPT, Event, External
 from demi.interpose.network.on_the_way import ConnectionFaults
 from demi.interpose.network.ports import Ports
 

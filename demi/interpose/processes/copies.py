@@ -53,6 +53,7 @@ _STREAMS = {0, 1, 2}
 _KERNEL_FILES = {"0", "1", "2", str(PAGE_FD)}
 _PRIVATE = Epoll, EventCounter, NodeUnix, NodePipe
 _NEW_MOUNTS = 0x20000
+_PATH_MAX = 4096
 _LINKS = 24  # bytes of the head of a list of locks
 
 
@@ -84,6 +85,7 @@ class Copy:
     loops: dict[int, bytes]
     files: dict[int, Open]
     closed_by_exec: set[int]
+    low: set[int]
     unix: dict[str, Any]
 
     def fits(self, node: ProcessNode) -> bool:
@@ -152,7 +154,7 @@ class Copies:
         node.time.now += copy.took
         machine = thread.machine
         machine.look()
-        _enter(process, machine, copy.regs[RSP] - BELOW_STACK, home)
+        _enter(process, machine, copy.regs[RSP] - BELOW_STACK - _PATH_MAX, home)
         if copy.locks:
             machine.inject(NUMBERS["set_robust_list"], copy.locks, _LINKS)
         thread.clears = copy.clears
@@ -172,7 +174,7 @@ class Copies:
             for opened in process.files.values():
                 if isinstance(opened.thing, NodeUnix):
                     opened.thing.owner = owner_of(process)
-        process.closed_by_exec = {*copy.closed_by_exec}
+        process.closed_by_exec, process.low = {*copy.closed_by_exec}, {*copy.low}
         node.begins(process)
         machine.repeat(copy.regs)
         machine.put()
@@ -225,7 +227,8 @@ class Copies:
             return
         if "time" in youth.facts and not process.recurs:  # nobody will begin at that time
             return
-        if len(process.threads) > 1 or {*os.listdir(f"/proc/{process.pid}/fd")} - _KERNEL_FILES:
+        kept = {*_KERNEL_FILES, *map(str, process.files)}
+        if len(process.threads) > 1 or {*os.listdir(f"/proc/{process.pid}/fd")} - kept:
             return
         if _rights(process.pid) != _rights(
             os.getpid()
@@ -251,7 +254,7 @@ class Copies:
         made = Copy(
             Registers(tid), regs, youth.copy(node), node.time.now - youth.began, process.number,
             thread.clears, locks, process.clocks, {*process.changed_code}, {**process.loops},
-            deepcopy(private, _same(node, node.unix)), {*process.closed_by_exec}, node.unix,
+            deepcopy(private, _same(node, node.unix)), {*process.closed_by_exec}, {*process.low}, node.unix,
         )  # fmt: skip
         made.machine.look()
         self._kept.setdefault(key, []).append(made)

@@ -15,21 +15,35 @@
     56   the same if it only naps
     64   a descriptor from which something can be read now
     68   how much is left: all that is there, which lies just before WRITTEN
-    72   a bit for each connection from FIRST on that takes whatever fits in the page
+    72   a bit for each of the first 64 descriptors that is a connection, and takes whatever fits in the page
     80   bytes used at WRITTEN: for each write the time, the descriptor, the size, and what was written;
          for each option its value, its level and its number in two bytes each, the descriptor, and 0
     88   two registers, while bytes are copied
+   104   a descriptor of a file, whose number would stop the thread; 0: none
 
    `rounds.c` says when those from 40 to 56 are set; then nothing is to be read.  */
 
         .set    PAGE, 0x6fff00000000
         .set    TURN, 200
         .set    NAP, 10000000
-        .set    FIRST, 512
         .set    WRITTEN, 2048
         .set    ROOM, 2048
 
-        cmp     $281, %eax              /* epoll_pwait */
+unseen: syscall                         /* the filters for descriptors let it through: `native.py` */
+        jmp     *behind(%rip)
+
+        movabs  $PAGE + 104, %rcx       /* the jump leads here */
+        cmp     (%rcx), %edi
+        jne     1f
+        test    %edi, %edi
+        je      1f
+        cmp     $8, %eax                /* lseek */
+        je      file
+        cmp     $3, %eax                /* close; read and write */
+        ja      1f
+        cmp     $2, %eax
+        jne     file
+1:      cmp     $281, %eax              /* epoll_pwait */
         je      epoll
         test    %eax, %eax              /* read */
         je      read
@@ -58,6 +72,13 @@
         jle     ask
         mov     24(%rcx), %eax
         jmp     answered
+
+file:   sub     $104, %rcx
+        cmpq    $0, 8(%rcx)
+        jle     ask
+        decq    8(%rcx)
+        incq    32(%rcx)
+        jmp     unseen
 
 child:  movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
@@ -122,7 +143,7 @@ sendto: test    $~0x4040, %r10d         /* other flags than MSG_NOSIGNAL and MSG
 write:  movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
         jle     ask
-        lea     -FIRST(%rdi), %r11d
+        mov     %edi, %r11d
         cmp     $64, %r11d
         jae     ask
         bt      %r11, 72(%rcx)

@@ -28,37 +28,45 @@ from typing import Any
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.calls.transfer import has_read, has_written
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.native import FIRST_FD, NR, NUMBERS, RIP, SYSCALL_SIZE
+from demi.interpose.processes.native import (
+    NR,
+    NUMBERS,
+    OWN_CODE,
+    OWN_CODE_SIZE,
+    OWN_ROOM,
+    RIP,
+    SYSCALL_SIZE,
+)
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import NON_BLOCKING, Open, Process, Thread, mapped
 from demi.machine.tcp import OPEN
 
 OFF = os.environ.get("DEMI_MACHINE_CODE") == "0"
 CODE = bytes.fromhex(
-    "3d190100000f845702000085c00f84a000000083f8010f846901000083f8230f849d0200003dca0000000f849a0200"
-    "003de80000000f84270200003de60000000f846c02000083f82d746883f82c0f841b01000083f8360f84e700000083"
-    "f83d742683f8270f852203000048b900000000ff6f000048837908000f8e0d0300008b4118e9f702000048b9000000"
-    "00ff6f000048837908000f8ef002000083791c000f84e602000048c7c0f6ffffffe9cc0200004885d20f84d1020000"
-    "85ff0f84c902000048b900000000ff6f000048837908000f8eb40200003b7914750c48c7c0f5ffffffe9950200003b"
-    "79400f859a02000048837950000f858f02000085c074124585d20f85820200004d85c00f85790200008b41444989c3"
-    "4c39da4c0f42da44295944750389791448897158488979604889f7488db1000800004829c6e9c90000004983f8040f"
-    "853f0200004883fe0175064883fa09742b4883fe060f85290200004883fa0d761be91e02000041f7c2bfbfffff0f85"
-    "110200004d85c00f850802000048b900000000ff6f000048837908000f8ef3010000448d9f00feffff4183fb400f83"
-    "e20100004c0fa359480f83d701000083f836746a4c8d5aff4981fb000800000f83c10100004c8b59504d8d5c131049"
-    "81fb000800000f87ab010000488b41504c895950488d8401000800004c8b194c891889780889500c48897158488979"
-    "60488d78104989d34c89d84c87d9f3a44c89d9488b7158488b7960e95a0100004c8b59504981fbf00700000f875701"
-    "000048834150104e8d9c1900080000418b024189036641897304664189530641897b0831c04189430ce91d01000048"
-    "b900000000ff6f000048837908000f8e160100003b79100f850d0100004189c34489d085c00f84f10000000f88e600"
-    "00004181fb1901000075094d85c00f85d40000004869c040420f00e98600000085f60f85d30000004189c34889d1eb"
-    "2b4189c34889f9eb2381fe800000000f85b700000039170f85af0000004c89d14885c90f84a30000004189c3837904"
-    "000f858300000048690100ca9a3b480341087e764889c148c1e920756d48b900000000ff6f000048837908007e5c41"
-    "81fbca0000007411483d809698007709480301483b4138eb07480301483b413073394883795000753248ff49287828"
-    "48890148c74108c7000000488341200231c04181fbca000000750748c7c092ffffffff252200000048ff41284489d8"
-    "eb0e48ff490848ff4120ff250b0000000f05ff2503000000000000"
+    "0f05ff25e003000048b968000000ff6f00003b39751b85ff741783f8080f849a00000083f803770983f8020f858c00"
+    "00003d190100000f847302000085c00f84c000000083f8010f848901000083f8230f84b90200003dca0000000f84b6"
+    "0200003de80000000f84430200003de60000000f848802000083f82d0f848400000083f82c0f843701000083f8360f"
+    "840301000083f83d744283f8270f853a03000048b900000000ff6f000048837908000f8e250300008b4118e90f0300"
+    "004883e96848837908000f8e0e03000048ff490848ff4120e927ffffff48b900000000ff6f000048837908000f8eec"
+    "02000083791c000f84e202000048c7c0f6ffffffe9c80200004885d20f84cd02000085ff0f84c502000048b9000000"
+    "00ff6f000048837908000f8eb00200003b7914750c48c7c0f5ffffffe9910200003b79400f85960200004883795000"
+    "0f858b02000085c074124585d20f857e0200004d85c00f85750200008b41444989c34c39da4c0f42da442959447503"
+    "89791448897158488979604889f7488db1000800004829c6e9c50000004983f8040f853b0200004883fe0175064883"
+    "fa09742b4883fe060f85250200004883fa0d761be91a02000041f7c2bfbfffff0f850d0200004d85c00f8504020000"
+    "48b900000000ff6f000048837908000f8eef0100004189fb4183fb400f83e20100004c0fa359480f83d701000083f8"
+    "36746a4c8d5aff4981fb000800000f83c10100004c8b59504d8d5c13104981fb000800000f87ab010000488b41504c"
+    "895950488d8401000800004c8b194c891889780889500c4889715848897960488d78104989d34c89d84c87d9f3a44c"
+    "89d9488b7158488b7960e95a0100004c8b59504981fbf00700000f875701000048834150104e8d9c1900080000418b"
+    "024189036641897304664189530641897b0831c04189430ce91d01000048b900000000ff6f000048837908000f8e16"
+    "0100003b79100f850d0100004189c34489d085c00f84f10000000f88e60000004181fb1901000075094d85c00f85d4"
+    "0000004869c040420f00e98600000085f60f85d30000004189c34889d1eb2b4189c34889f9eb2381fe800000000f85"
+    "b700000039170f85af0000004c89d14885c90f84a30000004189c3837904000f858300000048690100ca9a3b480341"
+    "087e764889c148c1e920756d48b900000000ff6f000048837908007e5c4181fbca0000007411483d80969800770948"
+    "0301483b4138eb07480301483b413073394883795000753248ff4928782848890148c74108c7000000488341200231"
+    "c04181fbca000000750748c7c092ffffffff252500000048ff41284489d8eb0e48ff490848ff4120ff250e0000000f"
+    "05ff2506000000000000000000"
 )
-_SYSCALL = CODE.index(b"\x0f\x05")
-_ROOM = len(CODE) + 8  # for each `syscall` instruction
-_PAGE, _PAGE_SIZE = 0x10000, 16384  # where they are: the lowest address that Linux allows
+_SYSCALL, _ENTRY = CODE.rindex(b"\x0f\x05"), 8  # where it asks, and where it begins
 _MAP = (
     7,
     0x100022,
@@ -86,10 +94,13 @@ _WRITES = frozenset({NUMBERS["write"], NUMBERS["sendto"]})
 _ACCEPTS = frozenset({NUMBERS["accept"], NUMBERS["accept4"]})
 _SETS = NUMBERS["setsockopt"]
 _PREPARES = frozenset({_SETS, NUMBERS["getsockname"]})
+_OPENS = frozenset({NUMBERS["open"], NUMBERS["openat"]})
+ON_FILES = frozenset(NUMBERS[name] for name in ("read", "write", "close", "lseek"))
+"""Calls that it may make itself, where only the number of a file would stop it (`calls/numbers.py`)."""
 _GETPID, _WAIT = NUMBERS["getpid"], NUMBERS["wait4"]
 _CALL = struct.Struct("<112xI4xQQ")  # of the registers: the first argument, the call, the address
 _KNOWN = struct.Struct("<Q4I")  # what the page has from its second word on
-_LEFT, _READABLE, _WRITABLE, _USED = 1, 8, 9, 10  # words of the page
+_LEFT, _READABLE, _WRITABLE, _USED, _FILE = 1, 8, 9, 10, 13  # words of the page
 _UNREAD, _WRITTEN = 128, 2048  # bytes of the page: the first ends, and the second begins, at 2048
 _WRITE = struct.Struct("<QII")  # before what was written: when, where, how much
 _OPTION = struct.Struct("<4sHH")  # in the place of the time: value, level, number
@@ -113,8 +124,13 @@ class OwnAnswers:
         """A thread is about to go on behind a call that gave `result`.  left: calls of its turn."""
         process = thread.process
         fd, call, site = _CALL.unpack_from(thread.machine.regs)
-        source = 0
-        if call in _POLLS:
+        source = file = 0
+        if call in ON_FILES and fd not in process.files:
+            file = (
+                fd  # the first change of a program takes the place of a call, so this cannot be it
+            )
+            own = fd in process.low and bool(process.sites)
+        elif call in _POLLS:
             if result >= 0:
                 process.polled = fd, (opened := process.files[fd])
                 source = opened.thing.told.fd if result else 0
@@ -129,13 +145,14 @@ class OwnAnswers:
             source, own = fd, call == _SETS
         else:
             source = self.source if call in _ACCEPTS else 0
+            file = result if call in _OPENS and result not in process.files else 0
             own = call == _GETPID or (call == _WAIT and process.childless)
-        if own and site >= _PAGE + _PAGE_SIZE:
+        if own and site >= OWN_CODE + OWN_CODE_SIZE:
             could_answer(node, thread)
         if source:
             self.source = source
         if process.sites and left > 0:
-            self.given = left
+            self.given, self._words[_FILE] = left, file if file in process.low else 0
             drained = self._tell_of(node, process, source) if source else 0
             _KNOWN.pack_into(
                 self._page, 8, left, quiet_epoll(process), drained, process.number, process.childless
@@ -149,8 +166,8 @@ class OwnAnswers:
         writable = _writable(process, fd) if fd in process.written else 0
         known, drained = process.files.get(fd), 0
         if known is not None and isinstance(end := known.thing, NodeSocket) and _takes(end):
-            if end.joined and FIRST_FD <= fd < FIRST_FD + _BITS:
-                writable |= 1 << fd - FIRST_FD
+            if end.joined and fd < _BITS:
+                writable |= 1 << fd
             if known.flags & NON_BLOCKING and not end.finished:
                 size = len(end.buffer)
                 if not size:
@@ -166,7 +183,7 @@ class OwnAnswers:
         """How many calls it has answered, now that it has stopped.  Its reads and writes happen now."""
         words = self._words
         found: int = self.given - words[_LEFT]
-        self.given = words[_LEFT] = words[_WRITABLE] = 0
+        self.given = words[_LEFT] = words[_WRITABLE] = words[_FILE] = 0
         if self._unread is not None:
             opened, self._unread = self._unread, None
             if size := len(opened.thing.buffer) - (words[_READABLE] >> 32):
@@ -210,7 +227,7 @@ def _notes_write(process: Process, fd: int, source: int) -> bool:
     opened = process.files.get(fd)
     if opened is None or not isinstance(opened.thing, NodeSocket) or not opened.thing.joined:
         return False
-    if not FIRST_FD <= fd < FIRST_FD + _BITS:
+    if fd >= _BITS:
         return False
     if fd == source:
         return True
@@ -226,7 +243,7 @@ def _writable(process: Process, source: int) -> int:
     found = 0
     for fd, opened in process.written[source].items():
         if _takes(opened.thing) and process.files.get(fd) is opened:
-            found |= 1 << fd - FIRST_FD
+            found |= 1 << fd
     return found
 
 
@@ -264,15 +281,15 @@ def _lead_there(thread: Thread, site: int) -> None:
     process = thread.process
     if process.read(site, 3) == _CANCELLED and thread.machine.regs[NR] != _GETPID:
         return
-    used = sum(one < _PAGE + _PAGE_SIZE for one in process.sites)
+    used = sum(one < OWN_CODE + OWN_CODE_SIZE for one in process.sites)
     free = next(_free(process, site), None)
-    if free is None or (used + 1) * _ROOM > _PAGE_SIZE:
+    if free is None or (used + 1) * OWN_ROOM > OWN_CODE_SIZE:
         return
-    if not used and thread.machine.make("mmap", _PAGE, _PAGE_SIZE, *_MAP) != _PAGE:
+    if not used and thread.machine.make("mmap", OWN_CODE, OWN_CODE_SIZE, *_MAP) != OWN_CODE:
         return
-    at = _PAGE + used * _ROOM
+    at = OWN_CODE + used * OWN_ROOM
     process.write(at, CODE + struct.pack("<Q", site + SYSCALL_SIZE))
-    process.write(free, b"\xb9" + struct.pack("<I", at) + b"\xff\xe1")  # to the address in rcx
+    process.write(free, b"\xb9" + struct.pack("<I", at + _ENTRY) + b"\xff\xe1")  # by way of rcx
     process.write(site, b"\xeb" + struct.pack("<b", free - site - SYSCALL_SIZE))
     process.sites[at + _SYSCALL] = process.sites[site] = site
 

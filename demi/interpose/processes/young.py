@@ -15,9 +15,10 @@ from typing import Any
 
 from demi.interpose.actors import Stream, stream_seed
 from demi.interpose.processes.calls import number
+from demi.interpose.processes.calls.locks import ASKING, WAITING
 from demi.interpose.processes.calls.unix import find
 from demi.interpose.processes.clock import LOOKS
-from demi.interpose.processes.native import NR, NUMBERS, R10, RDI, RDX, RSI
+from demi.interpose.processes.native import BY_DESCRIPTOR, NR, NUMBERS, R10, RDI, RDX, RSI
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
 from demi.interpose.processes.program import SAME_EVERYWHERE
@@ -39,6 +40,7 @@ _NUMBERED = _calls("getpid gettid getppid getpgrp")
 _MAKES = _calls("epoll_create epoll_create1 socketpair pipe pipe2 eventfd eventfd2")
 _ON_OWN = _calls("close fcntl ioctl setsockopt getsockopt getsockname epoll_ctl")
 """Descriptors of ours that nobody else has: what is behind them is copied, too."""
+_BY_DESCRIPTOR, _FCNTL = _calls(" ".join(BY_DESCRIPTOR)), NUMBERS["fcntl"]
 _WAITS = {NUMBERS["epoll_wait"]: R10, NUMBERS["epoll_pwait"]: R10}
 _SOCKET, _CONNECT, _UNIX = NUMBERS["socket"], NUMBERS["connect"], 1
 _UNIX_ADDRESS = b"\1\0"
@@ -143,6 +145,8 @@ class Youth:
         own = fd > _LAST and fd in process.files
         if call in _QUIET or call in _MAKES:
             return True
+        if call in _BY_DESCRIPTOR and fd > _LAST and not own:  # a file with a number that stops
+            return call != _FCNTL or regs[RSI] not in (*ASKING, *WAITING)
         if call in _STATS:
             self._asks_inode(process, fd)
             return True

@@ -16,9 +16,9 @@ from typing import Any
 
 from demi.calls import CallTree
 from demi.errors import DemiError, TargetError
-from demi.events import Event, External, remove_sorted
+from demi.events import INTERRUPT, Event, External, remove_sorted
 from demi.interpose.canonical import canonical
-from demi.interpose.network.faults import INTERRUPT, PAUSES, turns_of
+from demi.interpose.network.faults import PAUSES, turns_of
 from demi.interpose.network.model import DELIVER, TIMER
 from demi.interpose.network.service_faults import SERVICE
 from demi.interpose.network.world import ConnectedWorld

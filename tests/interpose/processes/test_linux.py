@@ -57,6 +57,7 @@ def held(command: list[str], folder: Path) -> list[str]:
         "interfaces lo",
         "passing",
         "local",
+        "numbers",
         "watching",
         "calls locks",
         "calls memory",

@@ -24,6 +24,7 @@ def test_the_code_is_that_of_its_source(tmp_path: Path) -> None:
     source, made = Path(own_answers.__file__).with_suffix(".S"), tmp_path / "own_answers.o"
     subprocess.run([compiler, "-c", str(source), "-o", str(made)], check=True)
     assert own_answers.CODE in made.read_bytes()
+    assert len(own_answers.CODE) + 8 <= own_answers.OWN_ROOM
 
 
 def test_the_same_with_and_without(programs: Path, monkeypatch: pytest.MonkeyPatch) -> None:

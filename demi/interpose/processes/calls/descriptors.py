@@ -19,11 +19,10 @@ from demi.interpose.processes.calls import (
     write_time,
 )
 from demi.interpose.processes.calls.locks import ASKING, WAITING, lock_part, who_has
+from demi.interpose.processes.calls.numbers import CLOSE_BY_EXEC, give, of_files, take
 from demi.interpose.processes.calls.proc import translate
 from demi.interpose.processes.calls.sockets import Socket
 from demi.interpose.processes.native import (
-    BELOW_STACK,
-    FIRST_FD,
     NAMES,
     NR,
     R8,
@@ -31,16 +30,11 @@ from demi.interpose.processes.native import (
     RDI,
     RDX,
     RSI,
-    RSP,
-    filter_of,
 )  # fmt: skip
 from demi.interpose.processes.node import EPOCH, EventCounter, ProcessOutput, ProcessTimer
 from demi.interpose.processes.process import NON_BLOCKING, Open, Thread
 from demi.machine.pipes import PAGE, PipeEnd
 
-_CLOSE_BY_EXEC = 0o2000000
-_ERRORS = 2  # the last of the three descriptors whose calls are always trapped
-_FILTER = 1  # with 1 as its next argument it is one for all threads
 _DUPFD, _GETFD, _SETFD, _GETFL, _SETFL, _DUPFD_CLOEXEC, _SETPIPE, _GETPIPE = (
     0,
     1,
@@ -68,7 +62,7 @@ def close(thread: Thread, fd: int, *_: int) -> int:
     if number(fd) not in thread.process.files:
         return PASS
     thread.process.close(number(fd))
-    return PASS if _of_files(number(fd)) else 0
+    return PASS if of_files(thread, number(fd)) else 0
 
 
 def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> int:
@@ -87,32 +81,11 @@ def _copy(thread: Thread, fd: int, least: int, flags: int) -> int:
     if opened is None:
         return PASS
     opened.links += 1
-    return process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC), least=least)
+    return give(thread, opened, flags, least)
 
 
 def dup(thread: Thread, fd: int, *_: int) -> int:
     return _copy(thread, fd, 0, 0)
-
-
-def _of_files(fd: int) -> bool:
-    """Is it a number that the kernel gives to files?  It keeps 0, which the others are copies of."""
-    return 0 < fd < FIRST_FD
-
-
-def _take_number(thread: Thread, to: int, flags: int) -> int:
-    """Let the kernel give this number to no file, and stop the process when it uses it.
-
-    The trapped call copies a descriptor of ours.  Now it copies the standard input, which is nothing.
-    """
-    machine, process = thread.machine, thread.process
-    result = machine.make("dup3", 0, to, flags)
-    if result > _ERRORS and to not in process.low:
-        process.low.add(to)
-        at = (machine.regs[RSP] & ~15) - BELOW_STACK
-        program = filter_of(to)
-        process.write(at, struct.pack("<QQ", len(program) // 8, at + 16) + program)
-        result = machine.make("seccomp", _FILTER, len(process.threads) > 1, at)
-    return result
 
 
 def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
@@ -125,10 +98,10 @@ def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
     if opened is None:  # a file takes the number
         process.has_input = process.has_input or not to
         return PASS
-    if _of_files(to) and (result := _take_number(thread, to, flags)) < 0:
+    if of_files(thread, to) and (result := take(thread, to, flags)) < 0:
         return result
     opened.links += 1
-    process.put_at(to, opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+    process.put_at(to, opened, close_by_exec=bool(flags & CLOSE_BY_EXEC))
     return to
 
 
@@ -140,7 +113,7 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
     process, fd, command = thread.process, number(fd), number(command)
     opened = process.files.get(fd)
     if command in (_DUPFD, _DUPFD_CLOEXEC):
-        return _copy(thread, fd, argument, _CLOSE_BY_EXEC if command == _DUPFD_CLOEXEC else 0)
+        return _copy(thread, fd, argument, CLOSE_BY_EXEC if command == _DUPFD_CLOEXEC else 0)
     if process.is_closed(fd):
         return -errno.EBADF
     if opened is None:
@@ -153,7 +126,7 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
         process.closed_by_exec.discard(fd)
         if argument & 1:
             process.closed_by_exec.add(fd)
-        return PASS if _of_files(fd) else 0
+        return PASS if of_files(thread, fd) else 0
     if command == _GETFL:
         return opened.flags
     if command == _SETFL:
@@ -230,11 +203,10 @@ def _of_process(thread: Thread, register: int) -> int:
     known = translate(node_of(thread), process, path) if path.startswith("/proc/") else path
     if known == path:
         return -errno.ENOENT
-    at = (machine.regs[RSP] & ~15) - BELOW_STACK
-    process.write(at, known.encode() + b"\0")
     arguments = [machine.regs[one] for one in (RDI, RSI, RDX, R10, R8)]
-    arguments[(RDI, RSI).index(register)] = at
-    return machine.make(NAMES[machine.regs[NR]], *arguments)
+    with thread.holding(known.encode() + b"\0") as at:
+        arguments[(RDI, RSI).index(register)] = at
+        return machine.make(NAMES[machine.regs[NR]], *arguments)
 
 
 def stat(thread: Thread, path: int, at: int, *_: int) -> int:
@@ -280,7 +252,7 @@ def newfstatat(thread: Thread, fd: int, path: int, at: int, flags: int, *_: int)
 def eventfd2(thread: Thread, value: int, flags: int = 0, *_: int) -> int:
     counter = EventCounter(node_of(thread), value & 0xFFFFFFFF, bool(flags & _SEMAPHORE))
     opened = Open(counter, 2 | flags & NON_BLOCKING)
-    return thread.process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+    return give(thread, opened, flags)
 
 
 def eventfd(thread: Thread, value: int, *_: int) -> int:
@@ -289,7 +261,7 @@ def eventfd(thread: Thread, value: int, *_: int) -> int:
 
 def timerfd_create(thread: Thread, clock: int, flags: int, *_: int) -> int:
     opened = Open(ProcessTimer(node_of(thread), number(clock) == 0), 2 | flags & NON_BLOCKING)
-    return thread.process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+    return give(thread, opened, flags)
 
 
 def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_: int) -> int:

@@ -15,12 +15,12 @@ import resource
 import stat
 
 from demi.interpose.processes.calls import PASS, Answer, node_of, number
+from demi.interpose.processes.calls.numbers import give
 from demi.interpose.processes.calls.pipes import fifo, has_fifos, keep_fifo, open_fifo
 from demi.interpose.processes.calls.proc import NOWHERE, list_processes, translate
 from demi.interpose.processes.calls.refusals import refuse
 from demi.interpose.processes.calls.unix import find
 from demi.interpose.processes.native import (
-    BELOW_STACK,
     FIRST_FD,
     MORE_FILES,
     MOST_FILES,
@@ -30,7 +30,6 @@ from demi.interpose.processes.native import (
     RDI,
     RDX,
     RSI,
-    RSP,
     limit,
 )  # fmt: skip
 from demi.interpose.processes.node import ProcessNode
@@ -87,7 +86,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
     if stream in process.files:
         opened = process.files[stream]
         opened.links += 1
-        return process.give(opened)
+        return give(thread, opened, flags * (not node.network.rules.high))
     if flags & _WRITES:
         _note_stray(thread, folder, asked)
     other = _instead(node, asked, flags) or (asked if asked != given else None)
@@ -106,11 +105,10 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
             found = os.stat(f"/proc/{process.pid}/fd/{result}")
             node.synced.always.add(found.st_ino)
         return result
-    at = machine.regs[RSP] - BELOW_STACK
-    process.write(at, other.encode() + b"\0")
     kept = machine.regs[register]
-    machine.regs[register] = at
-    result = machine.perform()
+    with thread.holding(other.encode() + b"\0") as at:
+        machine.regs[register] = at
+        result = machine.perform()
     machine.regs[register] = kept
     return result
 

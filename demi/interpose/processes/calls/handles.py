@@ -11,6 +11,7 @@ import re
 from contextlib import suppress
 
 from demi.interpose.processes.calls import Answer, node_of, number
+from demi.interpose.processes.calls.numbers import CLOSE_BY_EXEC, give
 from demi.interpose.processes.calls.signals import MOST, send_to
 from demi.interpose.processes.node import Thing
 from demi.interpose.processes.process import NON_BLOCKING, Open, Process, Thread
@@ -38,10 +39,10 @@ class ProcessHandle(Thing):
         self.process.handles.remove(self)
 
 
-def give_handle(thread: Thread, process: Process, flags: int = 0) -> int:
+def give_handle(thread: Thread, process: Process, flags: int = 0, least: int = 0) -> int:
     """A new descriptor of a process, which other programs do not inherit."""
     opened = Open(ProcessHandle(process), 2 | flags & NON_BLOCKING)
-    return thread.process.give(opened, close_by_exec=True)
+    return give(thread, opened, CLOSE_BY_EXEC, least)
 
 
 def _all(thread: Thread) -> list[Process]:

@@ -16,13 +16,13 @@ import struct
 from weakref import finalize
 
 from demi.interpose.processes.calls import Answer, node_of, number
+from demi.interpose.processes.calls.numbers import give
 from demi.interpose.processes.calls.unix import opened_path
 from demi.interpose.processes.native import libc
 from demi.interpose.processes.node import ProcessNode, Thing
 from demi.interpose.processes.process import NON_BLOCKING, Open, Thread
 from demi.machine.tcp import IN
 
-_CLOSE_BY_EXEC = 0o2000000
 _FIONREAD = 0x541B
 _ONLY_FOLDERS, _KEEP_LINKS = 0x01000000, 0x02000000  # IN_ONLYDIR, IN_DONT_FOLLOW
 _NOTICE = struct.Struct("<iIII")  # watch, what happened, cookie, size of the name
@@ -94,7 +94,7 @@ def inotify_init1(thread: Thread, flags: int, *_: int) -> int:
     except OSError as error:
         return -(error.errno or errno.EMFILE)
     opened = Open(watch, os.O_RDONLY | flags & NON_BLOCKING)
-    return thread.process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+    return give(thread, opened, flags)
 
 
 def inotify_init(thread: Thread, *_: int) -> int:

@@ -18,7 +18,8 @@ from contextlib import suppress
 from weakref import finalize
 
 from demi.interpose.processes.calls import node_of
-from demi.interpose.processes.native import BELOW_STACK, NUMBERS, RSP, libc
+from demi.interpose.processes.calls.numbers import CLOSE_BY_EXEC, give
+from demi.interpose.processes.native import NUMBERS, libc
 from demi.interpose.processes.process import Open, Process, Thread
 
 _HEADER = struct.Struct("<Qii")  # size, level, kind
@@ -41,11 +42,12 @@ class PassedFile:
 
     def open_by(self, thread: Thread, close_by_exec: bool) -> int:
         """A descriptor of the thread's process, or an error."""
-        machine, process = thread.machine, thread.process
-        at = machine.regs[RSP] - BELOW_STACK
-        process.write(at, f"/proc/{os.getpid()}/fd/{self.descriptor}\0".encode())
+        machine = thread.machine
         flags = fcntl.fcntl(self.descriptor, fcntl.F_GETFL) & ~(os.O_CREAT | os.O_NOFOLLOW)
-        found = machine.make("openat", _HERE, at, flags | (os.O_CLOEXEC if close_by_exec else 0), 0)
+        with thread.holding(f"/proc/{os.getpid()}/fd/{self.descriptor}\0".encode()) as at:
+            found = machine.make(
+                "openat", _HERE, at, flags | (os.O_CLOEXEC if close_by_exec else 0), 0
+            )
         if found >= 0:
             with suppress(OSError):  # a terminal has no position
                 machine.make("lseek", found, os.lseek(self.descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
@@ -107,7 +109,7 @@ def receive(thread: Thread, at: int, room: int, flags: int, credentials: bytes) 
     fit = max(0, room - used - _HEADER.size) // 4
     for one in came[:fit]:
         if isinstance(one, Open):
-            numbers.append(process.give(one, close_by_exec=close))
+            numbers.append(give(thread, one, CLOSE_BY_EXEC if close else 0))
         else:
             found = one.open_by(thread, close)
             if found < 0:

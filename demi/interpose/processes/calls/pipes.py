@@ -12,12 +12,12 @@ import errno
 import os
 
 from demi.interpose.processes.calls import Answer, node_of
+from demi.interpose.processes.calls.numbers import give
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import NON_BLOCKING, Open, Thread
 from demi.machine.pipes import ENDLESS, Pipe, PipeEnd
 
 _ACCESS, _PACKETS = 3, 0o40000
-_CLOSE_BY_EXEC = 0o2000000
 _FIFOS = "fifos"  # what stays on the disk of a node: the files of named pipes
 
 
@@ -68,7 +68,7 @@ def pipe2(thread: Thread, at: int, flags: int = 0, *_: int) -> int:
     for index in (0, 1):
         end = NodePipe(node, pipe, reads=not index, writes=bool(index))
         opened = Open(end, index | flags & NON_BLOCKING)
-        fd = process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+        fd = give(thread, opened, flags)
         process.put(at + 4 * index, fd)
     return 0
 
@@ -116,7 +116,7 @@ def open_fifo(thread: Thread, pipe: Pipe, flags: int) -> int | None:
         thread.name = "open"
         return None
     opened = Open(end, flags & (_ACCESS | NON_BLOCKING))
-    return thread.process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+    return give(thread, opened, flags)
 
 
 ANSWERS: dict[str, Answer] = {"pipe": pipe, "pipe2": pipe2}

@@ -13,6 +13,7 @@ import struct
 from typing import Any
 
 from demi.interpose.processes.calls import Answer, node_of, number, read_time
+from demi.interpose.processes.calls.numbers import give
 from demi.interpose.processes.calls.refusals import refuse
 from demi.interpose.processes.node import ProcessNode, Thing
 from demi.interpose.processes.process import Open, Process, Thread
@@ -25,7 +26,6 @@ _ADD, _DEL, _MOD = 1, 2, 3
 _EVENT = struct.Struct("<IQ")
 _POLL = struct.Struct("<ihh")
 _MILLI, _SECOND = 10**6, 10**9
-_CLOSE_BY_EXEC = 0o2000000
 
 
 ONE_SHOT, EDGE, EXCLUSIVE = 1 << 30, 1 << 31, 1 << 28
@@ -131,7 +131,7 @@ def _is_over(thread: Thread, duration: int | None) -> bool:
 
 def epoll_create(thread: Thread, flags: int, *_: int) -> int:
     opened = Open(Epoll(node_of(thread)))
-    return thread.process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+    return give(thread, opened, flags)
 
 
 def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: int) -> int:

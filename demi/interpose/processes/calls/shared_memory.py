@@ -17,7 +17,6 @@ import os
 import struct
 
 from demi.interpose.processes.calls import Answer, node_of, number
-from demi.interpose.processes.native import BELOW_STACK, RSP
 from demi.interpose.processes.node import ProcessNode, Segment
 from demi.interpose.processes.process import Thread, mapped
 
@@ -63,10 +62,9 @@ def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
     segment = node.segments.get(number(which))
     if segment is None:
         return -errno.EINVAL
-    place = machine.regs[RSP] - BELOW_STACK
-    process.write(place, segment.path.encode() + b"\0")
     reads = bool(flags & _READS)
-    descriptor = machine.make("openat", _HERE, place, os.O_RDONLY if reads else os.O_RDWR, 0)
+    with thread.holding(segment.path.encode() + b"\0") as place:
+        descriptor = machine.make("openat", _HERE, place, os.O_RDONLY if reads else os.O_RDWR, 0)
     if descriptor < 0:
         return descriptor
     how = mmap.MAP_SHARED

@@ -14,7 +14,7 @@ import signal
 import struct
 
 from demi.interpose.processes.calls import Answer, node_of, number, read_time
-from demi.interpose.processes.native import BELOW_STACK, RSP
+from demi.interpose.processes.calls.numbers import give
 from demi.interpose.processes.process import INFO, NON_BLOCKING, Open, Process, Thread
 from demi.interpose.processes.signals import (
     Signals,
@@ -24,7 +24,6 @@ from demi.interpose.processes.signals import (
 )
 from demi.interpose.processes.stops import end
 
-_CLOSE_BY_EXEC = 0o2000000
 _BY_USER, _BY_THREAD = 0, -6  # codes
 MOST = 64  # signals
 
@@ -94,11 +93,10 @@ def rt_sigsuspend(thread: Thread, mask_at: int, *_: int) -> int | None:
 
 def _take(thread: Thread, wanted: int) -> bytes:
     """The `siginfo` of one of these signals, which is there; empty when it is not."""
-    process, at = thread.process, (thread.machine.regs[RSP] & ~15) - BELOW_STACK
-    process.write(at, struct.pack("<QQQ", wanted, 0, 0))
-    if thread.machine.make("rt_sigtimedwait", at, at + 32, at + 8, 8) <= 0:
-        return b""
-    return as_known(process, process.read(at + 32, INFO))
+    with thread.holding(struct.pack(f"<Q{24 + INFO}x", wanted)) as at:  # no time, and room for it
+        if thread.machine.make("rt_sigtimedwait", at, at + 32, at + 8, 8) <= 0:
+            return b""
+        return as_known(thread.process, thread.process.read(at + 32, INFO))
 
 
 def rt_sigtimedwait(
@@ -124,7 +122,7 @@ def signalfd4(thread: Thread, fd: int, mask_at: int, size: int, flags: int = 0, 
     mask &= ~(bit(signal.SIGKILL) | bit(signal.SIGSTOP))
     if number(fd) < 0:
         opened = Open(Signals(node_of(thread), process, mask), 2 | flags & NON_BLOCKING)
-        return process.give(opened, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+        return give(thread, opened, flags)
     known = process.files.get(number(fd))
     if known is None or not isinstance(known.thing, Signals):
         return -errno.EINVAL

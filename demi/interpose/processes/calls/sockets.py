@@ -17,6 +17,7 @@ from typing import Any
 
 from demi.interpose.processes.calls import Answer, node_of, number, unix
 from demi.interpose.processes.calls.interfaces import NETLINK, Netlink
+from demi.interpose.processes.calls.numbers import give
 from demi.interpose.processes.calls.refusals import refuse_option, refuse_socket
 from demi.interpose.processes.calls.unix import NodeUnix, owner_of, path_of
 from demi.interpose.processes.process import NON_BLOCKING, Open, Process, Thread
@@ -92,7 +93,7 @@ def write_address(process: Process, at: int, size_at: int, family: int, name: An
 
 
 _STREAM, _DATAGRAM, _SEQPACKET = 1, 2, 5
-_KIND, _CLOSE_BY_EXEC = 0xF, 0o2000000
+_KIND = 0xF
 _SOL_SOCKET, _SO_TYPE, _SO_ERROR, _SO_SNDBUF, _SO_RCVBUF = 1, 3, 4, 7, 8
 _SO_ACCEPTCONN, _SO_PROTOCOL, _SO_DOMAIN, _SO_PEERCRED = 30, 38, 39, 17
 _ONLY_IPV6, _LINGER = (41, 26), (_SOL_SOCKET, 13)
@@ -148,7 +149,7 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
     plain = kind & _KIND
     if family == NETLINK and not protocol:  # others tell of more than interfaces
         netlink = Socket(Netlink(node_of(thread)), kind, family, _DATAGRAM)
-        return thread.process.give(netlink, close_by_exec=bool(kind & _CLOSE_BY_EXEC))
+        return give(thread, netlink, kind)
     if code := refuse_socket(thread, family, plain, protocol):
         return code
     node = node_of(thread)
@@ -160,7 +161,7 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
     else:
         thing = network(thread).stream(node)
     opened = Socket(thing, kind, family, plain)
-    return thread.process.give(opened, close_by_exec=bool(kind & _CLOSE_BY_EXEC))
+    return give(thread, opened, kind)
 
 
 def socketpair(thread: Thread, family: int, kind: int, protocol: int, at: int, *_: int) -> int:
@@ -174,7 +175,7 @@ def socketpair(thread: Thread, family: int, kind: int, protocol: int, at: int, *
     ends[0].pairs(ends[1])
     for index, end in enumerate(ends):
         opened = Socket(end, kind, family, plain)
-        fd = process.give(opened, close_by_exec=bool(kind & _CLOSE_BY_EXEC))
+        fd = give(thread, opened, kind)
         process.put(at + 4 * index, fd)
     return 0
 
@@ -231,7 +232,7 @@ def accept(thread: Thread, fd: int, at: int, size_at: int, flags: int = 0, *_: i
     name = ("", made.remote) if isinstance(listener, NodeUnix) else made.remote
     write_address(thread.process, at, size_at, opened.form, name)
     socket = Socket(made, flags, opened.family, opened.kind)
-    return thread.process.give(socket, close_by_exec=bool(flags & _CLOSE_BY_EXEC))
+    return give(thread, socket, flags)
 
 
 def accept_plain(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int | None:

@@ -16,7 +16,7 @@ import struct
 
 from demi.interpose.processes.calls import PASS, Answer, node_of, number, read_time
 from demi.interpose.processes.calls.handles import give_handle, process_behind
-from demi.interpose.processes.native import RAX, RDI, VFORK, WALL, signed
+from demi.interpose.processes.native import FIRST_FD, RAX, RDI, VFORK, WALL, signed
 from demi.interpose.processes.process import INFO, Process, Thread
 from demi.interpose.processes.signals import how_ended
 from demi.interpose.processes.stops import (
@@ -87,8 +87,8 @@ def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: 
     process.threads[tid] = new
     if flags & _PARENT_SETTID:
         parent.put(parent_at, new_number)
-    if flags & _HANDLE:
-        parent.put(handle_at, give_handle(thread, process))
+    if flags & _HANDLE:  # in the middle of this call it can make no other, to keep a low number
+        parent.put(handle_at, give_handle(thread, process, least=FIRST_FD))
     if flags & _CHILD_SETTID:
         process.put(child_at, new_number)
     if flags & _CHILD_CLEARTID:

@@ -20,7 +20,7 @@ from typing import Any
 
 from demi.interpose.processes.calls import node_of
 from demi.interpose.processes.calls.passing import Parcel
-from demi.interpose.processes.native import BELOW_STACK, NUMBERS, RSP, libc
+from demi.interpose.processes.native import NUMBERS, libc
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
 from demi.machine.unix import UnixSocket
@@ -132,9 +132,8 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
 def make(thread: Thread, path: str) -> SocketFile | int:
     """The file of a socket that is bound to a path, or an error."""
     process = thread.process
-    at = thread.machine.regs[RSP] - BELOW_STACK
-    process.write(at, os.fsencode(path) + b"\0")
-    result = thread.machine.make("mknodat", _HERE, at, stat.S_IFSOCK | 0o777, 0)
+    with thread.holding(os.fsencode(path) + b"\0") as at:
+        result = thread.machine.make("mknodat", _HERE, at, stat.S_IFSOCK | 0o777, 0)
     if result < 0:
         return -errno.EADDRINUSE if result == -errno.EEXIST else result
     file = find(process, path)
