@@ -20,9 +20,21 @@ UNKNOWN = ""
 
 
 class Work:
-    """Of one node.  An id of a call is `UNKNOWN` where it can be any."""
+    """Of one node.  An id of a call is `UNKNOWN` where it can be any.
 
-    __slots__ = ("_asked", "_cause", "_printed", "_readers", "_shared", "_waiting")
+    other: the number of a process that has read a request, where another one had the last at that port; or 0.
+    """
+
+    __slots__ = (
+        "_asked",
+        "_cause",
+        "_printed",
+        "_readers",
+        "_shared",
+        "_waiting",
+        "_workers",
+        "other",
+    )
 
     def __init__(self) -> None:
         self._readers: dict[Thread, str] = {}
@@ -31,6 +43,8 @@ class Work:
         ] = {}  # connection -> for whom something was last sent there
         self._waiting: set[NodeSocket] = set()  # nothing has come back since
         self._shared: set[NodeSocket] = set()
+        self._workers: dict[int, int] = {}  # port -> process
+        self.other = 0
         self.begin()
 
     def begin(self, packet: WirePacket | None = None, end: NodeSocket | None = None) -> None:
@@ -64,8 +78,13 @@ class Work:
     def reads(self, thread: Thread, end: NodeSocket, waits: bool) -> None:
         """A thread got something from a connection.  waits: it does nothing else until something is there."""
         self._waiting.discard(end)
-        if waits and end.serving and end.joined and end.framing.answers:
+        if not (end.joined and end.framing.answers):
+            return
+        if waits and end.serving:
             self._readers[thread] = end.serving
+        process, port = thread.process, end.local[1]
+        if self._workers.setdefault(port, process.number) != process.number and process.is_worker:
+            self._workers[port] = self.other = process.number
 
     def calls(self) -> list[tuple[str, int]] | None:
         """See `CallTree.working`."""

@@ -20,6 +20,7 @@ while True:
         client = server.accept()[0]
     except BlockingIOError:
         continue
+    client.recv(9)
     count += 1
     print("number", count, "of", name, flush=True)
     client.sendall(b"%d" % count)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +17,12 @@ from demi.interpose.processes.launch import missing
 pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
 HERE = Path(__file__).parent
 SERVER = f"{sys.executable} -I -S forked.py"
-CLIENT = "bash -c 'cat < /dev/tcp/{s}/700'"
+CLIENT = "bash -c 'exec 3<>/dev/tcp/{s}/700; echo >&3; cat <&3'"
 
 
 @pytest.mark.parametrize(
     ("way", "ordinary", "passed"),
-    [("epoll", "cccc", "caac"), ("accept", "cccc", "caac"), ("shared", "cabc", "cbcc")],
+    [("epoll", "cccc", "caac"), ("accept", "cabc", "cbcc"), ("shared", "cabc", "cbcc")],
 )
 def test_the_next_connection_passes_over_workers(way: str, ordinary: str, passed: str) -> None:
     nodes = {"s": Server(f"{SERVER} {way}"), "c": Server()}
@@ -35,7 +36,10 @@ def test_the_next_connection_passes_over_workers(way: str, ordinary: str, passed
             world.offer([demi.input("c", "ask")])
             while events := world.enabled():
                 said += world.take(events[0]).log
-        return "".join(line[-1] for line in said if line.startswith("number"))
+        took = "".join(line[-1] for line in said if line.startswith("number"))
+        changes = sum(one != other for one, other in pairwise(took))
+        assert sum(line.startswith("another worker reads it") for line in said) == changes
+        return took
 
     assert (workers(0, 0, 0, 0), workers(0, 1, 0, 2)) == (ordinary, passed)
     world.close()

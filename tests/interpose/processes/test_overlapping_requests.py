@@ -137,3 +137,30 @@ def test_a_hunt_interrupts_requests_by_itself_and_an_exploration_when_it_is_aske
             subject.world.offer([demi.input("s", "interrupt", {"turns": 0})])
     finally:
         subject.world.close()
+
+
+@pytest.mark.parametrize(("paused", "seconds"), [(False, 0.2), (True, 2.0)])
+def test_a_thread_is_set_aside_for_a_moment_and_no_timeout_ends_meanwhile(
+    paused: bool, seconds: float
+) -> None:
+    ticks = f"{PYTHON} -c 'import time\nwhile 1: time.sleep(0.1); print(1, flush=True)'"
+    nodes = {
+        "s": demi.Server(f"{PYTHON} overlap.py"),
+        "c1": demi.Server(f"{PYTHON} ask_twice.py {{s}}"),
+        "clock": demi.Server(ticks),
+    }
+    made = ProcessWorld(
+        nodes, inputs={"add": lambda args: {"add": 1}}, beside=Path(__file__).parent
+    )
+    made.reset(0)
+    while (first := made.enabled()[0])[0] == Kind.DELIVER:
+        made.take(first)
+    for one in demi.input("c1", "add"), demi.interrupt("s"):
+        made.take(made.offer([one])[0])
+    (goes_on,) = made.take(made.enabled()[0]).armed
+    if paused:
+        made.take(made.offer([demi.pause("s")])[0])
+    while made.now < 2 and (others := [one for one in made.enabled() if one != goes_on]):
+        made.take(others[0])
+    assert round(made.now, 1) == seconds
+    made.close()

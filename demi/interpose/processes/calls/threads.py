@@ -76,6 +76,7 @@ def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: 
         for descriptor, opened in parent.files.items():
             opened.links += 1
             process.files[descriptor] = opened
+            process.is_worker &= not getattr(opened.thing, "joined", False)
         process.has_input, parent.childless = parent.has_input, False
         shares = event == VFORK or flags & _MEMORY
         process.sites = parent.sites if shares else {**parent.sites}
