@@ -28,7 +28,8 @@ class Rules:
     drawn: a process draws from the chance of its node from its start on, and not only when others notice it.
     few_protocols: messages of MySQL, MongoDB and AMQP have no names.
     drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time;
-    and each timeout of one that polls is an event, however long it has been silent.
+    and each timeout of one that polls is an event, however long it has been silent; one that only yields
+    never sleeps.
     zombies: a child can be waited for, though its parent ignores SIGCHLD.
     watchful: the monitor of Go wakes on time, though it has nothing to do.
     high: sockets and pipes of a process have numbers from 512 on, and nothing new gets 0.

@@ -164,3 +164,26 @@ def test_a_thread_is_set_aside_for_a_moment_and_no_timeout_ends_meanwhile(
         made.take(others[0])
     assert round(made.now, 1) == seconds
     made.close()
+
+
+YIELDS = """
+import os, threading, time
+done = []
+def wait():
+    while not done:
+        os.sched_yield()
+    print("went on", flush=True)
+for _ in range(2):
+    threading.Thread(target=wait).start()
+time.sleep(0.1)
+done.append(1)
+"""
+
+
+def test_threads_that_only_yield_wait_for_an_event() -> None:
+    made = ProcessWorld({"s": demi.Server([*PYTHON.split(), "-c", YIELDS], ends=True)})
+    said = [*made.reset(0).log]
+    while events := made.enabled():
+        said += made.take(events[0]).log
+    assert "".join(said).count("went on") == 2 and 0.1 <= made.now < 0.12
+    made.close()

@@ -21,7 +21,7 @@ from typing import Any
 
 from demi.interpose.processes.go_monitor import note_sleep
 from demi.interpose.processes.native import MOST_FILES, NAMES, NR
-from demi.interpose.processes.node import NAP, ProcessNode
+from demi.interpose.processes.node import NAP, SHORT, ProcessNode
 from demi.interpose.processes.process import Thread
 
 Answer = Callable[[Thread, int, int, int, int, int, int], int | None]
@@ -115,9 +115,21 @@ def _sleep(thread: Thread, duration: int) -> int | None:
     return None
 
 
+_YIELDS, _APART = 5000, 100_000  # in a row, at most so many nanoseconds apart
+
+
 def sched_yield(thread: Thread, *_: int) -> int | None:
-    """The others first."""
+    """The others first.  A thread that does nothing else waits for what only an event brings, such as one
+    that is set aside; so it sleeps."""
     node = node_of(thread)
+    if thread.deadline is not None:
+        thread.yielded = node.time.now
+        return _sleep(thread, SHORT)
+    if not (thread.expired or node.network.rules.drowsy):
+        thread.yields = thread.yields + 1 if node.time.now - thread.yielded < _APART else 0
+        thread.yielded = node.time.now
+        if thread.yields > _YIELDS:
+            return _sleep(thread, SHORT)
     if node.queue and not thread.expired:
         thread.expired = True
         node.ready(thread)
