@@ -219,7 +219,9 @@ def processes(
     one_machine: what a node sends to `localhost` reaches whichever node listens at that port there.
     An input is a function that takes its drawn arguments and settings by name.  It returns a command for a
     client; for a program that runs, a line for its standard input, or a dict, which it is given as a line of
-    JSON and answers by a line `{"ok": VALUE}`, `{"fail": WHY}` or `{"info": WHY}`.
+    JSON and answers by a line `{"ok": VALUE}`, `{"fail": WHY}` or `{"info": WHY}`.  A `"cause"` beside
+    `fail` says that the operation is meant to succeed, so that a hunt in which it never does is no answer:
+    `"input"` if it never can, `"state"` if it may another time.
     A function decorated with `observe` takes by name `log` (the lines of the node), `fields` (what the
     patterns of its Server found) and `history`.
     Raises TargetError for arguments of a wrong type and for a function that needs something else.

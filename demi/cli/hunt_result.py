@@ -249,6 +249,8 @@ def verdict_of(
     plan: FuzzPlan, result: HuntResult, unjudged: Blind | None = None
 ) -> tuple[str, ExitCode, list[Line]]:
     """What a hunt says: verdict, exit code and the lines for people.  unjudged: see the function."""
+    from demi.fuzzer.activity import ASK
+
     if result.interrupted:
         what = f"interrupted after {_ran(plan, result)}; {plural(len(result.found), 'violation')} saved"
         stopped = Line("stopped", what, "warn")
@@ -279,7 +281,7 @@ def verdict_of(
     if blind is not None:
         said = f"{blind.why}. No violation in {_ran(plan, result)} says nothing."
         remedy = blind.remedy
-        if result.activity.words and _cut_off(result):
+        if remedy.startswith(ASK) and _cut_off(result):
             remedy = (
                 f"--steps {LONGER * plan.steps}: each run ended at its limit before it answered"
             )
@@ -404,6 +406,10 @@ def _refused_always(seen: Activity) -> list[str]:
         f"{answer.removeprefix(UNKNOWN)}: {many} x an error or no answer, so it was not tested"
         for answer, many in sorted(seen.answers.items())
         if answer.startswith(UNKNOWN) and answer.removeprefix(UNKNOWN) not in ended
+    ]
+    lost += [
+        f"{operation}: {many} x refused, so it was not tested: {one.why}"
+        for operation, (many, one) in seen.refusals.items()
     ]
     answers: dict[str, dict[int, int]] = {}
     for answer, often in seen.answers.items():

@@ -16,6 +16,7 @@ from typing import Any
 
 from demi.errors import ContractError, DemiError, UsageError
 from demi.fuzzer.activity import Activity, Blind, combined
+from demi.interpose import Reply
 from demi.interpose.refusals import EscapeError, MissingError
 from demi.invariant import Violation, violation_from_json, violation_to_json
 from demi.scheduler import ExitReason
@@ -354,7 +355,9 @@ def to_data(result: HuntResult) -> dict[str, Any]:
             "states": [[*one] for one in activity.states.items()],
             "ways": [[*one] for one in activity.ways.items()], "answers": activity.answers,
             "restless": activity.restless, "chose": activity.chose, "failed": activity.failed,
-            "empty": activity.empty, "words": activity.words,
+            "empty": activity.empty, "words": activity.words, "waited": activity.waited,
+            "replies": [[*one, count] for one, count in activity.replies.items()],
+            "out_of_reach": activity.out_of_reach,
         },
     }  # fmt: skip
 
@@ -378,6 +381,8 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
                 {int(way): int(count) for way, count in activity.get("ways", ())},
                 dict(activity.get("answers", {})), int(activity.get("failed", 0)),
                 dict(activity.get("empty", {})), dict(activity.get("words", {})),
+                {Reply(*one): int(count) for *one, count in activity.get("replies", ())},
+                dict(activity.get("out_of_reach", {})), float(activity.get("waited", 0)),
             ),
         )  # fmt: skip
     except (KeyError, TypeError, ValueError) as error:

@@ -12,6 +12,7 @@ Python's, equal within one hunt, and decide nothing.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
@@ -19,15 +20,30 @@ from zlib import crc32
 
 from demi.calls import status_of
 from demi.errors import TargetError
-from demi.events import FIRST_EXTERNAL, INTERRUPT, TIME_PASSES, Event, External, Kind, Program
+from demi.events import (
+    FIRST_EXTERNAL,
+    INTERRUPT,
+    TIME_PASSES,
+    Event,
+    External,
+    Item,
+    Kind,
+    Program,
+    Wait,
+)
 from demi.history import FAIL, INFO, OK, ClientEvent, pair
 from demi.history.invariants import history_of
 from demi.interpose import (
+    BY_INPUT,
+    BY_STATE,
+    Reply,
     Step,
     World,
     calls_of,
     last_words,
     never_shown,
+    out_of_reach,
+    replies_of,
     unseen_errors,
 )
 from demi.interpose.network.faults import PAUSES
@@ -43,6 +59,8 @@ RECENT = 5  # the last runs in which kinds are counted: behind 100 runs, they ar
 EACH_STEP, THINNED = 300, 16  # steps whose states are looked at; then every 16th
 LINES_MAX = 1000  # different log lines that are counted
 BLIND_RUNS = 8  # before these, nothing is said of what runs cannot show
+REFUSALS_MIN = 8  # of an operation that may succeed another time; fewer may be chance
+START_SECONDS = 30  # are proposed for a server that needs time
 ANSWERS_MAX = 20  # different ones that are counted in a run
 SAID_MAX = 200  # characters of a line that a server said
 BAD_STATUS = 400
@@ -67,10 +85,12 @@ class Blind(NamedTuple):
 
 
 LOOK = "look at one run, and mend the inputs or the services first"
-ASK = (
-    "ask the server by hand, started as in the target; if it needs time first, give the target"
-    " prefix=[Wait(seconds=30)]"
+ASK = "ask the server by hand, started as in the target"
+WAIT = (
+    f"if it needs time first, a target in Python takes prefix=[demi.Wait(seconds={START_SECONDS})]"
 )
+LISTEN = "let it listen at 0.0.0.0"
+MEND = "mend this input, or give it the data that it needs"
 LOG_IN = "--login NAME:PASSWORD, of a user that may do this"
 REFUSED = "no request succeeded"
 BY_CHANCE = "the same requests in the same order get other answers"
@@ -92,7 +112,9 @@ class Activity:
     them are enough.  answers: what clients from outside got, `404 GET /items`, "" for nothing -> how often.
     words: what was said last where no request was carried out -> in how many runs.
     failed: inputs that raised.  empty: why a run that tried all orders of its requests says nothing -> how
-    many did.
+    many did.  replies: what programs answered to operations -> how often.  out_of_reach: who was asked where
+    it listens for its own node alone -> in how many runs.  waited: seconds of the prefix, in runs with
+    `words`.
     """
 
     runs: int = 0
@@ -110,6 +132,9 @@ class Activity:
     failed: int = 0
     empty: dict[str, int] = field(default_factory=dict)
     words: dict[str, int] = field(default_factory=dict)
+    replies: dict[Reply, int] = field(default_factory=dict)
+    out_of_reach: dict[str, int] = field(default_factory=dict)
+    waited: float = 0
 
     @property
     def blind(self) -> Blind | None:
@@ -121,8 +146,17 @@ class Activity:
                 )
             unknown = all(status_of(one) in (401, 403) for one in self.answers)
             return Blind(self.unanswered, LOG_IN if unknown else LOOK)
+        if self.mistaken:
+            return Blind(self.mistaken, MEND)
+        if self.out_of_reach and self.unanswered:
+            return Blind(self.unanswered, LISTEN)
+        if self.out_of_reach and self._all_failed():
+            return Blind(f"{_most(self.out_of_reach)}, and every input failed", LISTEN)
         if self.words and self.unanswered:
-            return Blind(self.unanswered, ASK)
+            tried = f"a wait of {self.waited:g} s at the beginning did not help"
+            return Blind(
+                self.unanswered, f"{ASK}; {WAIT if self.waited < START_SECONDS else tried}"
+            )
         if self.runs < BLIND_RUNS:
             return None
         if not self.chose and len(self.ways) == 1:
@@ -134,9 +168,34 @@ class Activity:
             return Blind(why, remedy)
         if self.unanswered:
             return Blind(self.unanswered, LOOK)
-        if self.failed and not self.answers and self.failed >= self.requests():
+        if self._all_failed():
             return Blind(f"every input failed: {_most(self.logged, RAISED)}", LOOK)
         return None
+
+    def _all_failed(self) -> bool:
+        """Did every input raise?"""
+        return bool(self.failed) and not self.answers and self.failed >= self.requests()
+
+    @property
+    def refusals(self) -> dict[str, tuple[int, Reply]]:
+        """Operations that never ended well -> (how often they were refused, the refusal that says most)."""
+        well = {one.operation for one in self.replies if one.well}
+        found: dict[str, tuple[int, Reply]] = {}
+        for one in sorted(self.replies, key=lambda r: (r.cause == BY_INPUT, self.replies[r], r)):
+            if one.operation not in well:
+                before, _ = found.get(one.operation, (0, one))
+                found[one.operation] = before + self.replies[one], one
+        return dict(sorted(found.items()))
+
+    @property
+    def mistaken(self) -> str:
+        """An operation that is meant to succeed and never did, and not by chance; with what it was told."""
+        found = [
+            (one.cause != BY_INPUT, f"{name} never ended well, so it was not tested: {one.why}")
+            for name, (often, one) in self.refusals.items()
+            if one.cause == BY_INPUT or (one.cause == BY_STATE and often >= REFUSALS_MIN)
+        ]
+        return min(found)[1] if found else ""
 
     @property
     def unanswered(self) -> str:
@@ -146,7 +205,9 @@ class Activity:
             return ""
         most = max(bad, key=lambda one: (self.answers[one], one))
         often = f"{self.answers[most]} of {asked} got {most or 'no answer at all'}"
-        said = max(self.words, key=lambda one: (self.words[one], one), default="")
+        if self.out_of_reach:
+            return f"{_most(self.out_of_reach)}, and no request was answered well: {often}"
+        said = _most(self.words)
         return f"no request was answered well: {often}{'; ' * bool(said)}{said}"
 
     def requests(self) -> int:
@@ -222,6 +283,7 @@ class Activity:
         self.restless += other.restless
         self.chose += other.chose
         self.failed += other.failed
+        self.waited = max(self.waited, other.waited)
         for way, count in other.ways.items():
             if way in self.ways or len(self.ways) < 2:
                 self.ways[way] = self.ways.get(way, 0) + count
@@ -229,7 +291,8 @@ class Activity:
             (self.possible, other.possible), (self.happened, other.happened),
             (self.vacuous, other.vacuous), (self.silent, other.silent),
             (self.owed, other.owed), (self.answers, other.answers), (self.empty, other.empty),
-            (self.words, other.words),
+            (self.words, other.words), (self.replies, other.replies),
+            (self.out_of_reach, other.out_of_reach),
         ):  # fmt: skip
             _add(mine, theirs)
         for state, first in other.states.items():
@@ -280,7 +343,7 @@ def _is_well(answer: str) -> bool:
     return 0 < status_of(answer) < BAD_STATUS
 
 
-def _most(logged: Mapping[str, int], beginning: str) -> str:
+def _most(logged: Mapping[str, int], beginning: str = "") -> str:
     """The commonest line that begins so."""
     lines = [line for line in logged if line.startswith(beginning)]
     return max(lines, key=lambda line: (logged[line], line), default=beginning.strip())
@@ -379,7 +442,7 @@ class ActivityWatch:
 
     def __init__(self, subject: Subject, program: Program, number: int = 0) -> None:
         self._world, self._label = subject.world, subject.world.label
-        self._number = number
+        self._subject, self._number = subject, number
         self._abstract = subject.target.abstract
         self._kinds: Kinds | None = None
         self.activity = Activity(runs=1)
@@ -458,7 +521,9 @@ class ActivityWatch:
             self._said.add(line)
         seen.vacuous = dict.fromkeys(self._premises, 1)
         seen.restless = int(self._only_rest and len(self._premises) == self._judges)
-        seen.answers, seen.words = answers_in(self._world)
+        _note_answers(seen, self._world)
+        if seen.words:
+            seen.waited = _waited(self._subject.target.profile(self._subject.config).prefix)
         if not seen.chose:
             seen.ways = {crc32(self._world.digest(), self._order & _BITS): 1}
         seen.silent = dict.fromkeys(never_shown(self._world), 1)
@@ -468,22 +533,30 @@ class ActivityWatch:
         return seen
 
 
-def answers_in(world: World) -> tuple[dict[str, int], dict[str, int]]:
-    """(`answers`, `words`) of a run that is over, see `Activity`."""
-    answers = _answers(world) or _operations(world.observe())
-    if any(map(_is_well, answers)):
-        return answers, {}
+def _waited(prefix: Sequence[Item]) -> float:
+    """The seconds that runs wait at their beginning."""
+    return sum(one.seconds for one in prefix if isinstance(one, Wait))
+
+
+def _note_answers(seen: Activity, world: World) -> None:
+    """Note what the requests of a run that is over came to, and what may say why."""
+    seen.answers = _answers(world) or _operations(world.observe())
+    seen.replies = dict(Counter(one._replace(why=one.why[:SAID_MAX]) for one in replies_of(world)))
+    seen.out_of_reach = dict.fromkeys(out_of_reach(world), 1)
+    if any(map(_is_well, seen.answers)):
+        return
     said = [
         f"{name} said {f'last: {line.strip()[:SAID_MAX]}' if line else 'nothing'}"
         for name, line in last_words(world).items()
     ]
-    return answers, {"; ".join(said): 1} if answers and said else {}
+    seen.words = {"; ".join(said): 1} if seen.answers and said else {}
 
 
-def unanswered_in(world: World) -> Blind | None:
-    """Why the run that is over in this world can show nothing, where its servers answered nobody well."""
-    answers, words = answers_in(world)
-    return Activity(1, answers=answers, words=words).blind
+def unanswered_in(world: World, prefix: Sequence[Item]) -> Blind | None:
+    """Why the run that is over in this world can show nothing, by what its requests came to."""
+    seen = Activity(1, waited=_waited(prefix))
+    _note_answers(seen, world)
+    return seen.blind
 
 
 def _answers(world: World) -> dict[str, int]:

@@ -18,7 +18,7 @@ import sys
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
@@ -310,6 +310,34 @@ def last_words(world: object) -> Mapping[str, str]:
     """Where requests of clients were not carried out: nodes that may say why -> the last line of each."""
     find = getattr(world, "last_words", None)
     return find() if find is not None else {}
+
+
+def out_of_reach(world: object) -> Sequence[str]:
+    """Who was asked in this run at a port where it listens for its own node alone, each in a sentence."""
+    find = getattr(world, "out_of_reach", None)
+    return find() if find is not None else ()
+
+
+BY_INPUT, BY_STATE = "input", "state"
+
+
+class Reply(NamedTuple):
+    """How a program ended an operation: well, or with a refusal.
+
+    why: of a refusal.  cause: of it, where the program knows that the operation is meant to succeed:
+    `BY_INPUT` if it never can, `BY_STATE` if it may another time.
+    """
+
+    operation: str
+    well: bool
+    why: str = ""
+    cause: str = ""
+
+
+def replies_of(world: object) -> Sequence[Reply]:
+    """What programs that read operations have answered in this run; most worlds have none."""
+    find = getattr(world, "replies", None)
+    return find() if find is not None else ()
 
 
 NOTICES_MAX = 20  # of one world: more would not be read

@@ -35,6 +35,7 @@ from demi.interpose.processes import Server
 _ARGUMENT = re.compile(r"\{(\w+)\}")
 LEVELS = "serializable", "repeatable read", "read committed"
 HERE = Path(__file__).parent
+_SHOWS = {"never": r"^never: (.*)", "refused": r"^refused: (.*)"}  # what the query `never` gave
 _START = 2  # seconds until a slow server listens, and the sessions have asked for it again
 
 
@@ -81,7 +82,7 @@ class SqlServer:
             raise TargetError(f"no isolation level {level!r}", remedy=f"one of {', '.join(LEVELS)}")
 
         def client(level: str) -> Server:
-            return Server(self.session("db", level, never), shows={"never": r"^never: (.*)"})
+            return Server(self.session("db", level, never), shows=_SHOWS)
 
         chosen: Any = {
             "items": (4, 12), "spacing": (0, 7), "steps": 600, "strategy": "random",
@@ -109,7 +110,8 @@ class SqlServer:
         is what an earlier statement of the transaction has read.  never: a query that must give no row; it
         is asked after each transaction.  level: of isolation, a setting; "" for that of a new server.
         options: those of `demi.processes`.
-        Raises TargetError for an unknown level, and at the first run where the server is missing.
+        Raises TargetError for an unknown level, and in a run where the server is missing or refuses the
+        schema or `never`.  A hunt in which a transaction never ends well has tested nothing, and says so.
         """
         sessions = [f"c{number + 1}" for number in range(clients)]
         target = self.with_sessions(
@@ -127,6 +129,12 @@ class SqlServer:
             @target.invariant
             def never_true(view: Any) -> str | None:
                 """The query gives no row."""
+                for node in view:
+                    if why := getattr(node, "refused", None):
+                        raise TargetError(
+                            f"the server refuses the query never={never!r}: {why}",
+                            remedy="mend the query",
+                        )
                 return next((node.never for node in view if getattr(node, "never", None)), None)
 
         return target

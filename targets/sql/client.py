@@ -4,7 +4,7 @@ A line on its standard input is a transaction, {"sql": [STATEMENT, ...]}, and it
 gave.  In a statement `:column` stands for what an earlier one has read.  With {"steps": [[F, KEY, VALUE],
 ...]}, one for each statement, the answer is these steps, each `r` with the value that it has read.  With
 {"thinks": N} the session does something else for a second behind N statements.  After each transaction that
-was committed the session asks NEVER, and prints what it gives.
+was committed the session asks NEVER, and prints what it gives, or why the server refuses it.
 """
 
 import json
@@ -16,11 +16,16 @@ import time
 from typing import Any
 
 COLUMN = re.compile(r"(?<!:):([a-z_]\w*)")
+# How an SQLSTATE begins where the statement is wrong whatever the data: syntax and names, what is not
+# supported, an unknown database or schema, a wrong number of values.
+MISTAKES = "42", "0A", "3D", "3F", "21S"
+# And where the statement is not to blame: conflicts and locks, resources, a shutdown, the disk.
+PASSING = "40", "55P03", "53", "57", "58", "XX"
 Row = dict[str, str | None]
 
 
 class Refused(Exception):
-    """The server refused a statement."""
+    """The server refused a statement: its SQLSTATE and its message."""
 
 
 class Session:
@@ -206,8 +211,18 @@ def transaction(session: Session, statements: list[str], thinks: int) -> dict[st
         session.ask("commit")
     except Refused as why:
         session.ask("rollback")
-        return {"fail": str(why)}
+        return {"fail": str(why), "cause": "input" if str(why).startswith(MISTAKES) else "state"}
     return {"ok": given}
+
+
+def ask_never(session: Session, never: str) -> None:
+    """Print the rows of the query.  After a refusal that passes, the next transaction asks again."""
+    try:
+        for row in session.ask(never):
+            print("never:", *row.values(), flush=True)
+    except Refused as why:
+        if not str(why).startswith(PASSING):
+            print("refused:", *str(why).split(), flush=True)
 
 
 def told(steps: list[list[Any]], given: list[list[list[Any]]]) -> list[list[Any]]:
@@ -230,8 +245,7 @@ def main() -> None:
             if "steps" in asked and "ok" in answer:
                 answer = {"ok": told(asked["steps"], answer["ok"])}
             if never and "ok" in answer:
-                for row in session.ask(never):
-                    print("never:", *row.values(), flush=True)
+                ask_never(session, never)
         except OSError as error:  # a crash of the server: whether it was committed is not known
             answer, session = {"info": str(error)}, kind(host, level)
         print(json.dumps(answer), flush=True)

@@ -18,10 +18,10 @@ from marks import one_in
 from demi.cli.hunt_result import activity_lines, title, verdict_of
 from demi.cli.progress import pace
 from demi.errors import ExitCode
-from demi.fuzzer import NOTHING
+from demi.fuzzer import NOTHING, from_data, to_data
 from demi.fuzzer.activity import Activity
 from demi.fuzzer.plan import FuzzPlan
-from demi.interpose import process_setup
+from demi.interpose import Reply, process_setup
 from demi.target import LATE, Profile
 from demi.trace.codec import load
 
@@ -91,6 +91,29 @@ def test_an_input_that_never_ended_well_is_named() -> None:
     lines = activity_lines(replace(NOTHING, activity=Activity(1, answers=answers)))
     asked = [line.text for line in lines if line.head == "asked"]
     assert asked == ["add: 3 x an error or no answer, so it was not tested"]
+
+
+@pytest.mark.parametrize(
+    ("cause", "refused", "well", "code"),
+    [
+        ("input", 1, 0, ExitCode.NOTHING),
+        ("state", 8, 0, ExitCode.NOTHING),
+        ("state", 7, 0, ExitCode.OK),  # may be chance
+        ("state", 50, 1, ExitCode.OK),  # conflicts
+        ("", 50, 0, ExitCode.OK),  # may be meant
+    ],
+)
+def test_an_operation_that_was_always_refused(
+    cause: str, refused: int, well: int, code: int
+) -> None:
+    replies = {Reply("book", True): 3, Reply("close", False, "no", cause): refused}
+    seen = Activity(1, replies=replies | ({Reply("close", True): well} if well else {}))
+    result = from_data(to_data(replace(NOTHING, runs=1, activity=seen)))
+    assert result.activity == seen
+    _, got, lines = verdict_of(FuzzPlan(Profile(), "random"), replace(result, blind=seen.blind))
+    asked = [line.text for line in lines if line.head == "asked"]
+    assert got == code
+    assert asked == ([] if well else [f"close: {refused} x refused, so it was not tested: no"])
 
 
 def test_the_answer_does_not_depend_on_workers(demi: Demi) -> None:

@@ -125,6 +125,14 @@ def test_an_exploration_that_could_show_nothing_says_so(
     assert done.code == code and re.search(says, said) and "no violation" not in said, said
 
 
+def test_a_service_at_127_0_0_1_is_the_cause_that_comes_first(demi: Demi) -> None:
+    text = SERVICES.replace('"0.0.0.0", PORT', '"127.0.0.1", 80').replace("PATH", "/items")
+    done = demi.here("fuzz", demi.write("t.py", text), "--seed", 1, "-n", 2, "-j", 1)
+    said = " ".join(done.out.split())
+    assert done.code == 5 and "result api listens at 127.0.0.1:80, which no other node" in said
+    assert "remedy let it listen at 0.0.0.0" in said
+
+
 PATIENT = """
 import asyncio
 import demi

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+import demi
 from demi.errors import TargetError
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
@@ -47,6 +48,35 @@ def test_write_skew_is_found_where_the_level_allows_it() -> None:
         found[level] = [one.fingerprint for one in violations if one]
     assert "never_true" in found["repeatable read"]
     assert found["serializable"] == []
+
+
+def _hunt(**changed: Any) -> demi.Hunt:
+    """One short run of the doctors."""
+    target = postgres("doctors", **{**DOCTORS, **changed}, clients=1, items=(4, 4))
+    try:
+        return demi.fuzz(target, runs=1, seed=1, workers=1)
+    except TargetError as error:
+        if "is not installed" in error.what:
+            pytest.skip(error.what)
+        raise
+
+
+@pytest.mark.slow
+def test_a_transaction_with_a_typo_was_not_tested() -> None:
+    hunt = _hunt(transactions={"look": ["select 1"], "leave": ["update doctor set on_cal = false"]})
+    assert hunt.blind == (
+        "leave never ended well, so it was not tested:"
+        ' 42703 column "on_cal" of relation "doctor" does not exist'
+    )
+
+
+@pytest.mark.slow
+def test_a_typo_in_never_is_an_error_in_the_target() -> None:
+    with pytest.raises(TargetError) as error:
+        _hunt(never="select nam from doctor")
+    assert error.value.what == (
+        "the server refuses the query never='select nam from doctor': 42703 column \"nam\" does not exist"
+    )
 
 
 def test_a_missing_server_is_named_with_the_command_that_installs_it(

@@ -70,7 +70,10 @@ def run(
     judged = Wanted("", tuple(invariant or ()), tuple(ignore or ()))
     job = ordered(context, target, given, bug, set_ or (), judged)
     seen: list[Blind | None] = []
-    trace = record_run(job.subject, job.plan, 0, lambda world: seen.append(unanswered_in(world)))
+    prefix = job.plan.profile.prefix
+    trace = record_run(
+        job.subject, job.plan, 0, lambda world: seen.append(unanswered_in(world, prefix))
+    )
     (unanswered,) = seen
     job.subject.world.close()
     path = trace_path(job.settings, f"{job.loaded.target.name}-seed{job.plan.seed}")

@@ -411,6 +411,10 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         shown = [host is None or not self._starting(host) for host in self.hosts]
         return sorted(name for name in self._view.asked if not shown[self.index[name]])
 
+    def out_of_reach(self) -> list[str]:
+        """See `demi.interpose.out_of_reach`."""
+        return [*self.wires.out_of_reach]
+
     def close(self) -> None:
         """Remove the substitutes."""
         if not self._closed:

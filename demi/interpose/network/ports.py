@@ -81,6 +81,7 @@ class Ports:
         self.unfinished: dict[Any, None] = {}
         self.opening: dict[Any, None] = {}
         self.refused: dict[tuple[int, int], int] = {}  # where nobody listened -> who asked last
+        self.out_of_reach: dict[str, None] = {}  # see `demi.interpose.out_of_reach`
 
     # ---- what a way of intercepting says
 
@@ -183,9 +184,9 @@ class Ports:
         """Who takes a connection to an address of a node."""
         found = host.machine.listener(address)
         if found is None and host.machine.listener(("127.0.0.1", address[1])) is not None:
-            self.tells(
-                f"{host.name} listens at 127.0.0.1:{address[1]}, which no other node reaches"
-            )
+            why = f"{host.name} listens at 127.0.0.1:{address[1]}, which no other node reaches"
+            self.out_of_reach[why] = None
+            self.tells(why)
         return found
 
     def not_made(self, end: Any, index: int | None) -> None:

@@ -117,6 +117,10 @@ class ConnectedWorld(Lifecycle):
         """Links that are cut, in both directions."""
         return self.links.cut
 
+    def out_of_reach(self) -> list[str]:
+        """See `demi.interpose.out_of_reach`."""
+        return [*self.net.out_of_reach]
+
     def packet(self, event: Event) -> WirePacket:
         """A message in flight, or the one that has just arrived."""
         if self._last is not None and self._last[0] == event:

@@ -36,6 +36,7 @@ from typing import TYPE_CHECKING, Any
 
 from demi.errors import TargetError
 from demi.history import FAIL, INFO, OK, Journal
+from demi.interpose import Reply
 from demi.interpose.processes.launch import Command, ids_of
 from demi.interpose.processes.mounts import LAYERS, Spaces, layered, listed
 from demi.interpose.processes.node import CHANCE, ProcessNode
@@ -288,14 +289,17 @@ class Speech:
     """What the programs of one node have said since it started.
 
     lines: all of them.  fields: what the patterns of `Server.shows` found.  journal: operations of a
-    client.
+    client.  replies: how a program that goes on has ended them, where it knew.
     """
 
-    __slots__ = ("_commands", "_fatal", "_open", "_patterns", "fatal", "fields", "journal", "lines")
+    __slots__ = (
+        "_commands", "_fatal", "_open", "_patterns", "fatal", "fields", "journal", "lines", "replies",
+    )  # fmt: skip
 
     def __init__(self, server: Server) -> None:
         self.lines: list[str] = []
         self.journal = Journal()
+        self.replies: list[Reply] = []
         self.fields: dict[str, Any] = dict.fromkeys(server.shows)
         self.fatal = False
         self._patterns = {name: re.compile(one) for name, one in server.shows.items()}
@@ -355,6 +359,12 @@ class Speech:
             self.journal.ok(answer[OK], process=name)
         else:
             getattr(self.journal, kinds[0])(process=name)
+        operation = self.journal.events[-1].f
+        if kinds[0] == OK:
+            self.replies.append(Reply(operation, True))
+        elif kinds[0] == FAIL:
+            cause = str(answer.get("cause", ""))
+            self.replies.append(Reply(operation, False, str(answer[FAIL]), cause))
 
     def shown(self) -> dict[str, Any]:
         """What invariants see by default."""

@@ -93,9 +93,18 @@ def test_a_server_that_does_not_start_says_why(
         world.close()
 
 
-def test_one_run_in_which_nothing_was_answered_says_so_with_the_servers_last_words() -> None:
+@pytest.mark.parametrize(
+    ("prefix", "remedy"),
+    [
+        ([], "takes prefix=[demi.Wait(seconds=30)]"),
+        ([demi.Wait(seconds=30)], "target; a wait of 30 s at the beginning did not help"),
+    ],
+)
+def test_one_run_in_which_nothing_was_answered_says_so_with_the_servers_last_words(
+    prefix: list[demi.Wait], remedy: str
+) -> None:
     mute = "sh -c 'echo no licence; sleep infinity'"
-    target = demi.processes("deaf", {"n1": mute, "c1": None}, items=(1, 2), steps=9)
+    target = demi.processes("deaf", {"n1": mute, "c1": None}, items=(1, 2), steps=9, prefix=prefix)
 
     @target.input("c1")
     def ask() -> list[str]:
@@ -108,6 +117,39 @@ def test_one_run_in_which_nothing_was_answered_says_so_with_the_servers_last_wor
     hunt = demi.fuzz(target, runs=1, workers=1)
     assert hunt.blind.startswith("no request was answered well")
     assert hunt.blind.endswith("n1 said last: no licence")
+    assert hunt.activity.blind is not None and hunt.activity.blind.remedy.endswith(remedy)
+
+
+def test_an_operation_that_is_meant_to_succeed_and_never_does_was_not_tested() -> None:
+    client = ["sh", "-c", 'while read -r line; do echo "$line"; done']
+    target = demi.processes(
+        "typo", {"c1": client}, prefix=[demi.input("c1", "close")], items=(1, 1)
+    )
+
+    @target.input("c1")
+    def book() -> dict[str, int]:
+        return {"ok": 1}
+
+    @target.input("c1", weight=1e-9)
+    def close() -> dict[str, str]:
+        return {"fail": "no such column", "cause": "input"}
+
+    hunt = demi.fuzz(target, runs=1, workers=1)
+    assert hunt.blind == "close never ended well, so it was not tested: no such column"
+
+
+def test_a_server_at_127_0_0_1_is_the_first_thing_that_is_said() -> None:
+    serve = "import socket; socket.create_server(('127.0.0.1', 700)).accept()"
+    nodes = {"n1": [sys.executable, "-S", "-c", serve], "c1": None}
+    target = demi.processes("local", nodes, items=(1, 1), steps=9)
+
+    @target.input("c1")
+    def ask() -> list[str]:
+        return ["bash", "-c", "exec 3<>/dev/tcp/{n1}/700"]
+
+    blind = demi.fuzz(target, runs=1, workers=1).activity.blind
+    assert blind is not None and blind.remedy == "let it listen at 0.0.0.0"
+    assert blind.why.startswith("n1 listens at 127.0.0.1:700, which no other node reaches, and no")
 
 
 def test_a_client_reads_and_answers_lines_of_json(world: ProcessWorld) -> None:
