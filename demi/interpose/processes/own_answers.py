@@ -5,7 +5,7 @@ costs more than what they do then.  What such a call gives until the thread stop
 since nobody else runs.  So it is left in the page that programs share with demi, where machine code in the
 program looks it up (`own_answers.S`).  So is a short message at the connection that it is busy with; and
 what it writes to a connection that takes it, or sets as an option, waits in the page.  All that happens first
-at its next stop.
+at its next stop.  Calls for the file that it is busy with go to the kernel.
 
 The `syscall` instruction has two bytes, and so has a short jump.  It leads to bytes between
 two functions, which nobody runs, and from there to the code; all other instructions stay as they were, and
@@ -126,9 +126,8 @@ class OwnAnswers:
         fd, call, site = _CALL.unpack_from(thread.machine.regs)
         source = file = 0
         if call in ON_FILES and fd not in process.files:
-            file = (
-                fd  # the first change of a program takes the place of a call, so this cannot be it
-            )
+            file = fd
+            # The first change of a program takes the place of its call, which the kernel still has to make.
             own = fd in process.low and bool(process.sites)
         elif call in _POLLS:
             if result >= 0:
