@@ -195,6 +195,18 @@ def texts(packet: bytes) -> list[str | None]:
     return found
 
 
+def unread(sql: str) -> Row:
+    """What a statement without rows may have been to read: its words, and any column where it has a star."""
+    return dict.fromkeys(re.findall(r"(?<![:\w])\w+|\*", sql.lower()))
+
+
+def filled(sql: str, known: Row) -> str:
+    """A statement with what earlier ones have read.  Any other `:word` stays: the server judges it."""
+    return COLUMN.sub(
+        lambda name: (known.get(name[1]) or "null") if {name[1], "*"} & {*known} else name[0], sql
+    )
+
+
 def transaction(session: Session, statements: list[str], thinks: int) -> dict[str, Any]:
     """What a transaction gave, or why it was refused.  thinks: behind so many statements, for a second."""
     begin, known = session.begin, Row()
@@ -203,10 +215,9 @@ def transaction(session: Session, statements: list[str], thinks: int) -> dict[st
         for sql in statements:
             if thinks and len(given) == thinks:
                 time.sleep(1)
-            filled = COLUMN.sub(lambda name: known.get(name[1]) or "null", sql)
-            rows = session.ask(begin + filled)
+            rows = session.ask(begin + filled(sql, known))
             begin = ""
-            known.update(rows[0] if rows else {})
+            known = {**known, **rows[0]} if rows else {**unread(sql), **known}
             given.append([[*row.values()] for row in rows])
         session.ask("commit")
     except Refused as why:
@@ -251,4 +262,5 @@ def main() -> None:
         print(json.dumps(answer), flush=True)
 
 
-main()
+if __name__ == "__main__":
+    main()

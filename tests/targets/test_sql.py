@@ -15,7 +15,7 @@ from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 from demi.target import configure
-from demi.targets.sql import failover, postgres, transactions
+from demi.targets.sql import client, failover, postgres, transactions
 
 DOCTORS: dict[str, Any] = {
     "schema": "create table doctor(name text, on_call bool);"
@@ -123,3 +123,10 @@ def test_an_unknown_level_and_a_wrong_schema_are_named() -> None:
     target = postgres("t", schema="create tabel t()", transactions={"a": ["select 1"]}).target
     with pytest.raises(TargetError, match=r"is not installed|refuses the schema: .*tabel"):
         target.make(configure(target)).reset(0)
+
+
+def test_only_what_was_asked_for_stands_in_for_a_column() -> None:
+    sql = "update t set n = :n, m = :nn, at = 'noon:ish'::text"
+    assert client.filled(sql, {"n": "3"}) == sql.replace(":n,", "3,")
+    assert client.filled(sql, client.unread("select n from t")) == sql.replace(":n,", "null,")
+    assert client.filled("select :m", client.unread("select * from t")) == "select null"
