@@ -179,7 +179,8 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
         return [other_kind[0]]
     if isinstance(error, (TargetError, ContractError)) and target and not unknown:
         unfit = session.trace and error.where == session.trace
-        return [command("targets", target)] if unfit else []  # else it would end in the same error
+        ready = session.command != "targets" and not {*".:/ "} & {*target}  # it lists its options
+        return [command("targets", target)] if unfit or ready else []  # else the same error comes
     return ["demi targets"]
 
 

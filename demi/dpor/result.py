@@ -16,7 +16,7 @@ from typing import Any
 from demi.authoring import Obligation
 from demi.dpor.state_stack import Space
 from demi.dpor.tally import ExecutionTally, SearchEnd
-from demi.interpose import LOOP, World
+from demi.interpose import LOOP, World, has_workers
 from demi.interpose.actors.world import actors
 from demi.interpose.network import network_of
 from demi.interpose.network.faults import PAUSE
@@ -129,7 +129,7 @@ def _given(space: Space) -> tuple[str, list[str]]:
     if can.clocks and not any(one.label == PAUSE for one in space.externals):
         given.append("no pauses")
         notes.append(NO_PAUSES)
-    if getattr(space.world, "has_workers", False):
+    if has_workers(space.world):
         given.append("the first worker in line gets a connection")
         notes.append(FIRST_WORKER)
     if draws_numbers(space.world):

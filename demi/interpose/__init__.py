@@ -277,6 +277,11 @@ def reads_clock(world: World) -> bool:
     return bool(getattr(world, "reads_clock", False))
 
 
+def has_workers(world: World) -> bool:
+    """Could several workers of a server have taken one connection, in any run so far?"""
+    return bool(getattr(world, "has_workers", False))
+
+
 def due_of(world: object, event: Event) -> float:
     """When an armed timer is due, in virtual seconds, in a world that says it by `due(event)`; else 0."""
     due = getattr(world, "due", None)

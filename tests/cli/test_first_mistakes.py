@@ -94,7 +94,7 @@ def test_a_mistake_is_named_with_its_place(demi: Demi, name: str) -> None:
 KEYWORDS = {
     'demi.processes("t", {"s": demi.Server("true", env={})})': "did you mean 'environment'?",
     'demi.processes("t", {"s": lambda: demi.Server("true", show={})})': "did you mean 'shows'?",
-    'demi.interrupt("a", turn=2)': "did you mean 'turns'? known: node, turns",
+    'demi.interrupt("a", turn=2)': "did you mean 'turns'? known: node, turns, workers",
     "Server(env={})": "did you mean 'envelope'? known: envelope",
     "len(env=1)": "correct the target's code",
 }
