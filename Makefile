@@ -59,7 +59,7 @@ kept: .venv/.stamp
 	@$(BIN)/uv build --quiet --wheel --out-dir build/kept .
 	@$(BIN)/uv venv --quiet --python $(BIN)/python .venvs/wheel
 	@$(BIN)/uv pip install --quiet --python .venvs/wheel/bin/python --constraint constraints.txt \
-		"$$(ls build/kept/*.whl)[asyncio,threads]" pytest pytest-xdist
+		"$$(ls build/kept/*.whl)[asyncio,threads]" flask pytest pytest-xdist
 	@cp -r tests/kept build/kept/tests
 	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -n $(WORKERS)
 	$(BIN)/python -m pytest $(PARALLEL) tests/kept -k 'boxes or raftos or sdn or openflow'

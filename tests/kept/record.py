@@ -4,56 +4,47 @@
 
 BIN: the folder of programs of an environment with that release, its extras and pytest.  The folder of the
 commit holds what was written against it: `programs`, `settings` and `answers.toml`, which `test_kept.py`
-compares.  The rest is made here, and never again: a later demi has to read it as it is.
+compares, and whose table `[record]` says what to record.  The rest is made here, and never again:
+a later demi has to read it as it is.
 """
 
 from __future__ import annotations
 
 import gzip
 import os
+import shlex
 import shutil
 import sqlite3
 import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from pathlib import Path
-
-HUNTS = ("rounds.py", "seatmap.py", "ledger.py", "counted.py", "served.toml")
-RUNS = {"rounds.py": 2, "seatmap.py": 2, "ledger.py": 2, "counted.py": 1}  # seeds
-SHIPPED = (
-    "raft", "w0", "w1", "spark", "drizzle", "ddc", "maglev", "e2", "ftmb", "packets", "boxes", "sdn",
-    "aiohttp_shop", "shop", "websockets_chat", "redis_client", "raftos", "pysyncobj", "pysyncobj-tcp",
-)  # fmt: skip
-EXPLORATIONS = {
-    "orders": "rounds.py --algorithm source --max-executions 20",
-    "states": "rounds.py --algorithm stateful --max-executions 20",
-}
-
-BOUNDS = "--items 1 --bound steps=6 --ignore one_token --no-minimize"
 
 
 def main(programs: Path, folder: Path) -> None:
+    plan = tomllib.loads((folder / "answers.toml").read_text("utf-8"))["record"]
     place = Path(tempfile.mkdtemp())
     shutil.copytree(folder / "programs", place, dirs_exist_ok=True)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("DEMI_")}
 
     def demi(line: str) -> None:
-        words = [str(programs / "demi"), "-q", *line.split()]
+        words = [str(programs / "demi"), "-q", *shlex.split(line)]
         done = subprocess.run(words, cwd=place, env=environment, capture_output=True, check=False)
         print(done.returncode, line, flush=True)
 
-    for target in HUNTS:
+    for target in plan["hunts"]:
         demi(f"fuzz {target} --seed 1 -j 1 -n 400")
     demi("findings mark 1 --link https://example.org/issues/7")
-    for target, seeds in RUNS.items():
+    for target, seeds in plan.get("runs", {}).items():
         for seed in range(1, seeds + 1):
             demi(f"run {target} --seed {seed}")
-    for target in SHIPPED:
+    for target in plan.get("shipped", ()):
         demi(f"run {target} --seed 1 --out traces/shipped")
-    for name, line in EXPLORATIONS.items():
-        demi(f"explore {line} {BOUNDS} --resume {name}.resume")
-    killed(programs / "demi", place, environment)
+    for name, line in plan.get("explorations", {}).items():
+        demi(f"explore {line} {plan['bounds']} --resume {name}.resume")
+    record_killed_hunt(programs / "demi", plan["killed"], place, environment)
     shutil.copytree(place / ".demi", folder / "store", ignore=shutil.ignore_patterns(".gitignore"))
     for file in sorted((place / "traces").rglob("*.jsonl")):
         packed = folder / file.relative_to(place).with_name(f"{file.name}.gz")
@@ -74,6 +65,7 @@ def main(programs: Path, folder: Path) -> None:
         os.devnull,
         "--rootdir",
         here,
+        "--noconftest",
         "-k",
         "command",
         here,
@@ -81,9 +73,11 @@ def main(programs: Path, folder: Path) -> None:
     subprocess.run(words, cwd=place, env={**environment, "RECORD": folder.name}, check=False)
 
 
-def killed(program: Path, place: Path, environment: dict[str, str]) -> None:
-    """A hunt that is killed once it has told how far it is."""
-    words = [str(program), "-q", "fuzz", "rounds.py", "--ignore", "one_token", "--seed", "1"]
+def record_killed_hunt(
+    program: Path, arguments: str, place: Path, environment: dict[str, str]
+) -> None:
+    """Start a hunt, and kill it as soon as it has stored its progress."""
+    words = [str(program), "-q", "fuzz", *arguments.split(), "--seed", "1"]
     words += ["-j", "1", "-n", "1000000"]
     process = subprocess.Popen(words, cwd=place, env=environment)
     query = "SELECT COUNT(*) FROM campaigns WHERE rest != ''"

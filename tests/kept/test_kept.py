@@ -65,7 +65,8 @@ def test_a_trace_replays_event_for_event(file: Path) -> None:
         header = json.loads(lines.readline())
     name, versions = header["target"], header["versions"]
     folder = next(folder for folder in RELEASES if folder in file.parents)
-    if (folder / "programs" / f"{name}.toml").is_file():
+    by_command = RELEASES[folder].get("named_by_command", ())
+    if name in by_command or (folder / "programs" / f"{name}.toml").is_file():
         return  # only a command can name it; there is one in answers.toml
     if name in NEEDS:
         pytest.importorskip(NEEDS[name])
@@ -108,6 +109,8 @@ def test_a_command_answers_as_it_did(
     projects: dict[Path, Path], release: Path, asked: dict[str, Any]
 ) -> None:
     line, wanted = asked["line"], asked["says"]
+    if "needs" in asked and shutil.which(asked["needs"]) is None:
+        pytest.skip(f"{asked['needs']} is not installed")
     environment = {k: v for k, v in os.environ.items() if not k.startswith("DEMI_")}
     environment["PYTHONPATH"] = "plugin"  # as if it were installed
     done = subprocess.run(
