@@ -85,6 +85,11 @@ class DemiError(Exception):
         self._remedy = remedy
 
     @property
+    def kind(self) -> str:
+        """The name of this error in JSON output, which programs may compare."""
+        return type(self).__name__
+
+    @property
     def remedy(self) -> str:
         """What to do next."""
         return self._remedy if isinstance(self._remedy, str) else self._remedy()
@@ -118,6 +123,30 @@ class TargetError(DemiError):
     """A target cannot be loaded, configured or built."""
 
     exit_code = ExitCode.USAGE
+
+
+class TargetLoadError(TargetError):
+    """A target cannot be loaded. Subclasses tell the reasons apart, but JSON output does not."""
+
+    @property
+    def kind(self) -> str:
+        """The name that released versions print for all of these errors."""
+        return TargetError.__name__
+
+
+class UnknownTargetError(TargetLoadError):
+    """No installed target, configured target or file has the given name."""
+
+
+class TargetImportError(TargetLoadError):
+    """The target's own code raised an exception while it was being imported."""
+
+
+class TargetRequiredError(TargetLoadError):
+    """A trace names a target that demi does not load unless the user passes `--target`."""
+
+    suggested_path = "FILE.py"
+    """The file that most likely defines the target."""
 
 
 class ContractError(DemiError):

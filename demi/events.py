@@ -310,3 +310,10 @@ class Program:
 
     def externals(self) -> Iterator[External]:
         return (item for item in self.items if isinstance(item, External))
+
+
+# Traces store log lines that begin with these prefixes, and later releases must still recognize them.
+INPUT_RAISED_PREFIX = "input raised "
+"""Begins the log line that a world writes when an input ends with an exception."""
+THREAD_STOPPED_PREFIX = "a thread waits before "
+"""Begins the log line that names the system call before which a thread was preempted."""

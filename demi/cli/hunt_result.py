@@ -22,6 +22,7 @@ from demi.cli.remember import Memory
 from demi.errors import ExitCode, nearest
 from demi.hunting import Place
 from demi.invariant import CRASH
+from demi.scheduler import ExitReason
 from demi.target import LATE
 
 if TYPE_CHECKING:
@@ -193,17 +194,18 @@ def _covered(job: HuntOrder, result: HuntResult) -> list[Line]:
 
 def _cut_off(result: HuntResult) -> bool:
     """Did every run end at the limit of its steps?"""
-    return [*result.ends] == ["step budget"]
+    return [*result.ends] == [ExitReason.STEPS.value]
 
 
-def unjudged(job: HuntOrder) -> Blind | None:
+def unjudged(job: HuntOrder, *, finished: bool = True) -> Blind | None:
     """What a hunt cannot find where nothing says what is wrong, unless crashes are what it looks for."""
     from demi.fuzzer.activity import Blind
 
     if job.subject.invariants or job.plan.wanted:
         return None
     remedy = "write what must hold (@target.invariant); --expect crash looks for crashes alone"
-    return Blind("the target has no invariant, so only a crash would have been seen", remedy)
+    seen = "would have been seen" if finished else "can be seen"
+    return Blind(f"the target has no invariant, so only a crash {seen}", remedy)
 
 
 def _to_see(job: HuntOrder) -> list[str]:
@@ -249,8 +251,6 @@ def verdict_of(
     plan: FuzzPlan, result: HuntResult, unjudged: Blind | None = None
 ) -> tuple[str, ExitCode, list[Line]]:
     """What a hunt says: verdict, exit code and the lines for people.  unjudged: see the function."""
-    from demi.fuzzer.activity import ASK
-
     if result.interrupted:
         what = f"interrupted after {_ran(plan, result)}; {plural(len(result.found), 'violation')} saved"
         stopped = Line("stopped", what, "warn")
@@ -281,7 +281,7 @@ def verdict_of(
     if blind is not None:
         said = f"{blind.why}. No violation in {_ran(plan, result)} says nothing."
         remedy = blind.remedy
-        if remedy.startswith(ASK) and _cut_off(result):
+        if blind.server_may_be_slow and _cut_off(result):
             remedy = (
                 f"--steps {LONGER * plan.steps}: each run ended at its limit before it answered"
             )
@@ -351,11 +351,11 @@ _FRAME = re.compile(r"(stderr: )?(\s|==|--|Traceback \(|$)")  # of a traceback a
 _REMARK = re.compile(r"(stderr: )?(INFO|DEBUG)\b")  # says that all is well
 _COMPLAINT = re.compile(r"error|exception|warn|critical|fail|refuse|timed out|timeout|raised", re.I)
 _ENDS = {
-    "quiescence": "when nothing was left to happen",
-    "end of time": "at the end of their time (life)",
-    "step budget": "at the limit of their steps",
-    "violation": "in a violation that was not asked for",
-    "strategy ended": "when the strategy had nothing left",
+    ExitReason.QUIESCENCE.value: "when nothing was left to happen",
+    ExitReason.TIME.value: "at the end of their time (life)",
+    ExitReason.STEPS.value: "at the limit of their steps",
+    ExitReason.VIOLATION.value: "in a violation that was not asked for",
+    ExitReason.STRATEGY.value: "when the strategy had nothing left",
 }
 
 

@@ -30,6 +30,9 @@ from demi.errors import (
     MISSING,
     DemiError,
     TargetError,
+    TargetImportError,
+    TargetRequiredError,
+    UnknownTargetError,
     UsageError,
     is_users,
     meant_keyword,
@@ -45,7 +48,6 @@ if TYPE_CHECKING:
 
 GROUP = "demi.targets"
 ATTRIBUTE = "TARGET"  # what `file.py` means without an attribute
-BROKEN = "cannot import the target"
 COMPOSE = (".yaml", ".yml")
 
 
@@ -140,7 +142,7 @@ def load_target(spec: str, configuration: Configuration) -> Loaded:
         raise UsageError(f"{spec} stands where a target is expected", remedy=remedy)
     file = f"{spec}.py"
     remedy = f"{file} is here: name that" if Path(file).is_file() else _nearest(spec, known)
-    raise TargetError(f"unknown target {spec!r}", remedy=remedy)
+    raise UnknownTargetError(f"unknown target {spec!r}", remedy=remedy)
 
 
 def _package(folder: Path) -> tuple[str, Path] | None:
@@ -164,10 +166,12 @@ def load_recorded(name: str, given: str, configuration: Configuration) -> Loaded
     for file in (f"{name}{end}" for end in (".py", ".toml", *COMPOSE)):
         if re.fullmatch(r"[\w-]+", name) and Path(file).is_file():
             path = file
-    raise TargetError(
+    error = TargetRequiredError(
         f"trace was recorded with target {name!r}; pass --target {path} to load it",
         remedy=f"or give its path under [tool.demi.targets.{name}] in pyproject.toml",
     )
+    error.suggested_path = path
+    raise error
 
 
 def _nearest(word: str, known: Mapping[str, str]) -> str:
@@ -328,7 +332,7 @@ def _import_file(path: Path, spec: str) -> ModuleType:
         remedy = nearest(path.name, beside) if beside else "demi init writes a target to begin with"
         named = "" if spec.partition(":")[0].endswith(".py") else f"[tool.demi.targets.{spec}]"
         what = f"unknown target: no file {os.path.relpath(path)}"
-        raise TargetError(what, where=named, remedy=remedy)
+        raise UnknownTargetError(what, where=named, remedy=remedy)
     name = "demi_target_" + "".join(c if c.isalnum() else "_" for c in path.stem)
     hold_connectors()  # the file may import a client that is compiled
     made = importlib.util.spec_from_file_location(name, path)
@@ -388,8 +392,8 @@ def _broken(error: BaseException, spec: str) -> TargetError:
             remedy = "import from demi itself: import demi"
     elif variable := _variable(error):
         remedy = f"it may need the variable {variable}: {variable}=... demi fuzz {spec}"
-    text = f"{BROKEN}: {type(error).__name__}: {error}"
-    return TargetError(text[:300], where=f"{spec}{place}", remedy=remedy)
+    text = f"cannot import the target: {type(error).__name__}: {error}"
+    return TargetImportError(text[:300], where=f"{spec}{place}", remedy=remedy)
 
 
 def target_names(incomplete: str) -> list[str]:

@@ -21,7 +21,6 @@ from dataclasses import dataclass
 from demi import __version__
 from demi.cli import Told
 from demi.cli.context import CommandSession
-from demi.cli.load_target import BROKEN
 from demi.cli.messages import command, failure
 from demi.cli.settings import renamed_option
 from demi.errors import (
@@ -33,7 +32,10 @@ from demi.errors import (
     ExitCode,
     StoreError,
     TargetError,
+    TargetImportError,
+    TargetRequiredError,
     TraceError,
+    UnknownTargetError,
     UsageError,
     is_users,
     line_of,
@@ -149,12 +151,11 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     target = session.target
     if first := list(session.again) or _installs(error, target):
         return first
-    unknown = isinstance(error, TargetError) and error.what.startswith("unknown target")
-    if error.what.startswith(BROKEN):
+    unknown = isinstance(error, UnknownTargetError)
+    if isinstance(error, TargetImportError):
         return []
     if isinstance(error, TargetError) and session.trace and not target:
-        named = re.search(r"pass --target (\S+)", error.what)
-        path = named[1] if named else "FILE.py"
+        path = error.suggested_path if isinstance(error, TargetRequiredError) else "FILE.py"
         return [command(session.command, session.trace, "--target", path), "demi targets"]
     if isinstance(error, DivergenceError):
         given = ["--target", session.given] if session.given else []

@@ -269,7 +269,7 @@ def refused(one: RefusedRuns, runs: int, seed: int) -> Told:
     lines += [Line("remedy", error.remedy)] if error.remedy else []
     lines += [Line("first", f"seed {seed}")]
     data = {
-        "error": type(error).__name__, "what": error.what, "where": error.where,
+        "error": error.kind, "what": error.what, "where": error.where,
         "remedy": error.remedy, "count": one.count, "seed": seed,
     }  # fmt: skip
     return Told("refused", data, tuple(lines))

@@ -22,6 +22,7 @@ from demi.calls import status_of
 from demi.errors import TargetError
 from demi.events import (
     FIRST_EXTERNAL,
+    INPUT_RAISED_PREFIX,
     INTERRUPT,
     TIME_PASSES,
     Event,
@@ -82,6 +83,8 @@ class Blind(NamedTuple):
 
     why: str
     remedy: str
+    server_may_be_slow: bool = False
+    """True if a server never responded, so that longer runs could help."""
 
 
 LOOK = "look at one run, and mend the inputs or the services first"
@@ -94,7 +97,6 @@ MEND = "mend this input, or give it the data that it needs"
 LOG_IN = "--login NAME:PASSWORD, of a user that may do this"
 REFUSED = "no request succeeded"
 BY_CHANCE = "the same requests in the same order get other answers"
-RAISED = "input raised "  # begins what a world logs of an input that failed
 
 
 @dataclass(slots=True)
@@ -154,9 +156,8 @@ class Activity:
             return Blind(f"{_most(self.out_of_reach)}, and every input failed", LISTEN)
         if self.words and self.unanswered:
             tried = f"a wait of {self.waited:g} s at the beginning did not help"
-            return Blind(
-                self.unanswered, f"{ASK}; {WAIT if self.waited < START_SECONDS else tried}"
-            )
+            remedy = f"{ASK}; {WAIT if self.waited < START_SECONDS else tried}"
+            return Blind(self.unanswered, remedy, server_may_be_slow=True)
         if self.runs < BLIND_RUNS:
             return None
         if not self.chose and len(self.ways) == 1:
@@ -169,7 +170,7 @@ class Activity:
         if self.unanswered:
             return Blind(self.unanswered, LOOK)
         if self._all_failed():
-            return Blind(f"every input failed: {_most(self.logged, RAISED)}", LOOK)
+            return Blind(f"every input failed: {_most(self.logged, INPUT_RAISED_PREFIX)}", LOOK)
         return None
 
     def _all_failed(self) -> bool:
@@ -500,7 +501,7 @@ class ActivityWatch:
                 self._armed[label] = self._armed.get(label, 0) + 1
         for line in step.log:
             self._said.add(line)
-            self.activity.failed += line.startswith(RAISED)
+            self.activity.failed += line.startswith(INPUT_RAISED_PREFIX)
         if self._kinds is not None:
             self._kinds.look()
         for name, (obligation, memory) in self._owed.items():
@@ -582,6 +583,7 @@ def _operations(view: View) -> dict[str, int]:
     return found
 
 
+# Response counts are stored under keys with this prefix, so it must not be reworded.
 UNKNOWN = "an error or no answer to "
 _ENDS = {OK: "200 ", FAIL: "a refusal of ", INFO: UNKNOWN}
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from demi.events import EventName, Kind
+from demi.events import THREAD_STOPPED_PREFIX, EventName, Kind
 from demi.invariant import Violation
 from demi.quoting import spoken
 from demi.render.cells import (
@@ -50,9 +50,6 @@ Parts = list[tuple[str, str]]
 PAYLOAD_MAX = 80  # characters of a payload beside its arrow
 COUNTED_MIN = 10  # steps that are left out; of fewer, the numbers of the others say enough
 THREAD = "a thread "
-STOPPED = (
-    f"{THREAD}waits before "  # a call, in the log of a step that was interrupted: what decides most
-)
 LOST_MAX = 2  # ids of lost messages named in one row
 _STYLE = {Kind.DELIVER: "deliver", Kind.TIMER: "timer", Kind.INJECT: "input"}
 
@@ -347,7 +344,11 @@ class Painter:
         payload = brief(spoken(entry.msg), PAYLOAD_MAX, self.glyphs.more, self.plain)
         if name.kind == Kind.INJECT and entry.msg is not None:
             parts.append((payload, "input"))
-        stops = [line.removeprefix(THREAD) for line in entry.log if line.startswith(STOPPED)]
+        stops = [
+            line.removeprefix(THREAD)
+            for line in entry.log
+            if line.startswith(THREAD_STOPPED_PREFIX)
+        ]
         parts += [(safe(line, self.plain), "timer") for line in stops]
         changed = sorted(diff.changes, key=lambda one: self._rank(name.node, one))
         changes = phrases(changed, self.glyphs, self.plain)
@@ -356,7 +357,7 @@ class Painter:
             named = " ".join(safe(gone, self.plain) for gone in lost[:LOST_MAX])
             more = f" +{len(lost) - LOST_MAX}" if len(lost) > LOST_MAX else ""
             parts.append((f"lost {named}{more}", "lost"))
-        others = [line for line in entry.log if not line.startswith(STOPPED)]
+        others = [line for line in entry.log if not line.startswith(THREAD_STOPPED_PREFIX)]
         parts += [(f'"{safe(line, self.plain)}"', "dim") for line in others]
         if name.kind == Kind.DELIVER and entry.msg not in (None, {}, []):
             parts.append((payload, "payload"))

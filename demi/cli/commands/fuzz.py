@@ -168,10 +168,9 @@ def _hunt(session: CommandSession, order: HuntOrder, resume: bool) -> ExitCode:
         tell_notices(session, take_notices(order.subject.world))  # before anything runs
         if target.scope is not None:
             tell_notices(session, target.scope.before(order.config))
-        blind = unjudged(order)
+        blind = unjudged(order, finished=False)
         if blind is not None:
-            why = blind.why.replace("would have been", "can be")
-            tell_notices(session, [f"{why}: {blind.remedy}"])
+            tell_notices(session, [f"{blind.why}: {blind.remedy}"])
         if before is not None:
             session.writer.note(
                 notice("resumed", f"after {plural(before.runs, 'run')}", runs=before.runs)

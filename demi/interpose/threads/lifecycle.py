@@ -16,7 +16,7 @@ from typing import Any
 
 from demi.calls import CallTree
 from demi.errors import DemiError, TargetError
-from demi.events import INTERRUPT, Event, External, remove_sorted
+from demi.events import INPUT_RAISED_PREFIX, INTERRUPT, Event, External, remove_sorted
 from demi.interpose.canonical import canonical
 from demi.interpose.network.faults import PAUSES, turns_of
 from demi.interpose.network.model import DELIVER, TIMER
@@ -226,7 +226,7 @@ class ThreadLifecycle(ConnectedWorld):
             try:
                 func(modules, external.args)
             except OSError as error:  # clients fail all the time, where a server is down
-                self.kernel.spun.append(f"input raised {type(error).__name__}: {error}")
+                self.kernel.spun.append(f"{INPUT_RAISED_PREFIX}{type(error).__name__}: {error}")
 
         self._run(host, lambda: self.kernel.spawn(host, ask, name=external.label))
 
