@@ -37,7 +37,7 @@ help:
 	@echo 'make slow      the slow sweeps; some want Open vSwitch (apt-get install openvswitch-switch)'
 	@echo 'make browser   the exported pages and demi serve, clicked in a headless Chromium'
 	@echo 'make pythons   the tests on each Python from 3.11 to 3.14 that is here'
-	@echo 'make check     format, lint, types and import floors'
+	@echo 'make check     format, lint, types and import layers'
 	@echo 'make bench     the benchmark tables'
 	@echo 'make mutants   break guards of demi one by one; a test must notice each (some minutes)'
 	@echo 'make install   .venv with demi and everything the above needs'
@@ -92,7 +92,7 @@ check: .venv/.stamp
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy --strict demi
-	$(BIN)/python -m pytest tests/test_floors.py
+	$(BIN)/python -m pytest tests/test_layers.py
 
 bench: .venv/.stamp
 	$(BIN)/python benchmarks/engine.py

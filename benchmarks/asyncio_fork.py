@@ -18,8 +18,8 @@ from collections.abc import Callable
 from rich.console import Console
 from rich.table import Table
 
-from demi.events import External, Kind, Program, number
-from demi.interpose import World
+from demi.core.events import External, Kind, Program, number
+from demi.core.world import World
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.record import Taken
 from demi.scheduler.strategies.published import RandomWalk

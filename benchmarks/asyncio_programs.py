@@ -36,9 +36,10 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from asyncio_workloads import PORT, PROGRAMS, Main, rate, streams_ring
 
-from demi.interpose import World
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.interpose.framing import Lines
+from demi.core.world import World
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.framing.base import Lines
 from demi.interpose.framing.recognize import Framing
 from demi.scheduler.record import Recorder
 

@@ -14,7 +14,7 @@ import time
 from rich.console import Console
 from rich.table import Table
 
-from demi.target import configure
+from demi.core.target import configure
 from demi.targets.sdn.boxes import TARGET
 from demi.targets.sdn.boxes.decision import decide
 from demi.targets.sdn.boxes.saturation import Saturation

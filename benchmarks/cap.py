@@ -22,9 +22,9 @@ import networkx as nx
 from rich.console import Console
 from rich.table import Table
 
-from demi.events import External, Kind, number
-from demi.invariant import memories
-from demi.target import configure
+from demi.core.events import External, Kind, number
+from demi.core.invariant import memories
+from demi.core.target import configure
 from demi.targets.sdn import TARGET, network
 from demi.targets.sdn.controllers.chosen import chosen
 from demi.targets.sdn.controllers.interface import Controller

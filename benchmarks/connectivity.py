@@ -18,10 +18,10 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
+from demi.core.events import Program
+from demi.core.target import configure
 from demi.dpor.explore import explore
-from demi.events import Program
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.networks.ddc import GRAPHS, ddc
 
 SMALL = ("triangle", "ring4", "diamond")

@@ -23,9 +23,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from demi.authoring.events import input as put
-from demi.errors import DemiError
-from demi.interpose.processes import ProcessWorld, Server
+from demi.authoring.faults import input as put
+from demi.core.errors import DemiError
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 
 MODULES = """
     test_socket test_subprocess test_signal test_threading test_poll test_select test_selectors test_epoll

@@ -22,7 +22,8 @@ from rich.table import Table
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from demi.dpor.explore import Result, explore, explore_processes
+from demi.dpor.explore import explore, explore_processes
+from demi.dpor.result import Result
 from tests.dpor.programs import (
     Made,
     filesystem,

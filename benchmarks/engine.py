@@ -19,17 +19,17 @@ import psutil
 from rich.console import Console
 from rich.table import Table
 
-from demi.events import Event, External, Kind, Program, number
-from demi.interpose import Step
-from demi.interpose.actors import Context, Node
+from demi.core.events import Event, External, Kind, Program, number
+from demi.core.target import Target, configure
+from demi.core.world import Step
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject, execute, footer_of, header_of
 from demi.scheduler.record import Recorder
 from demi.scheduler.strategies.published import RandomWalk, SrcDstFifo
-from demi.target import Target, configure
 from demi.targets.raft import TARGET
-from demi.trace import Entry
 from demi.trace.codec import TraceWriter
+from demi.trace.model import Entry
 
 ROUNDS = 5
 

@@ -28,10 +28,10 @@ from importlib import import_module
 from rich.console import Console
 from rich.table import Table
 
+from demi.core.target import Target, as_target, configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt_parallel
 from demi.scheduler.execute import Subject
-from demi.target import Target, as_target, configure
 from demi.targets.pysyncobj import TARGET as PYSYNCOBJ
 from demi.targets.raft import TARGET as RAFT
 

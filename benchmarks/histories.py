@@ -10,7 +10,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import Any
 
-from demi.history import FAIL, INFO, OK, Operation
+from demi.history.operations import FAIL, INFO, OK, Operation
 
 
 @dataclass(slots=True)

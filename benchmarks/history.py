@@ -18,9 +18,10 @@ from histories import register_history, transactions
 from rich.console import Console
 from rich.table import Table
 
-from demi.history import Operation, Register
 from demi.history.invariants import find_anomalies
 from demi.history.linearizability import check_linearizable, worst
+from demi.history.models import Register
+from demi.history.operations import Operation
 
 
 def judged(operations: list[Operation]) -> str:

@@ -32,7 +32,7 @@ from minimize_table import ours, side_by_side
 from originals import original
 from published import BUGS
 
-from demi.minimizer import first_run
+from demi.minimizer.driver import first_run
 from demi.minimizer.model import Budget
 from demi.minimizer.passes.forward_search import search
 from demi.minimizer.problem import Problem

@@ -17,13 +17,13 @@ from pathlib import Path
 from originals import original
 from published import BUGS
 
-from demi.minimizer import Report, minimize
 from demi.minimizer.certificate import NOT_ESTABLISHED, minimality
+from demi.minimizer.driver import Report, minimize
 from demi.minimizer.model import Budget
-from demi.minimizer.pipelines import PIPELINES
+from demi.minimizer.pipelines.default import PIPELINES
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 STRICT = 20  # replays of each result of ours
 FOUR = "four nodes"  # the default pipeline where no node may be left out, as DEMi had it

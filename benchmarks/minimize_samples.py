@@ -15,15 +15,15 @@ import time
 
 from minimize_table import markdown
 
+from demi.core.target import Target, configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt
-from demi.minimizer import minimize
 from demi.minimizer.certificate import EXPLANATION
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
-from demi.target import Target, configure
 from demi.targets.samples.bank import W0, W1
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 RUNS_MAX = 300
 SEED_STRIDE = 1000

@@ -12,13 +12,13 @@ from pathlib import Path
 
 from published import BUGS
 
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt_parallel
 from demi.scheduler.execute import Subject
-from demi.target import configure
-from demi.trace import Trace
 from demi.trace.codec import load, save
+from demi.trace.model import Trace
 
 CACHE = Path(__file__).parent.parent / "build" / "originals"
 SEED_STRIDE = 100_000

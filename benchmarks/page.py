@@ -18,7 +18,8 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 from browser import Page
 from viewer import long_trace
 
-from demi.export import FORMATS, Source
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
 from demi.trace.codec import load
 
 DRAWN = "document.querySelector('#rows g.event') !== null"

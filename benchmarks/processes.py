@@ -28,9 +28,10 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from demi.events import External, Kind
-from demi.interpose.processes import ProcessWorld, Server
-from demi.target import Target, configure
+from demi.core.events import External, Kind
+from demi.core.target import Target, configure
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 from demi.targets.etcd import target as etcd
 from demi.targets.redis import target as redis
 from demi.targets.seats import target as seats

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from demi.target import Target
+from demi.core.target import Target
 from demi.targets.raft import TARGET as RAFT
 from demi.targets.spark import TARGET as SPARK
 

@@ -27,13 +27,13 @@ import psutil
 
 sys.path.insert(0, str(Path(__file__).parent.parent))  # the small programs are those of the tests
 
-from demi.dpor import Bounds
+from demi.core.target import configure
+from demi.dpor.bounds import Bounds
 from demi.dpor.parallel import explore_parallel
 from demi.dpor.state_stack import Setup
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt_parallel
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.raft import TARGET as RAFT
 from tests.dpor.programs import raft, subject
 

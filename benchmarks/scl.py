@@ -15,9 +15,9 @@ from functools import cache
 from rich.console import Console
 from rich.table import Table
 
-from demi.events import Event, External, Kind, number
-from demi.invariant import memories
-from demi.target import configure
+from demi.core.events import Event, External, Kind, number
+from demi.core.invariant import memories
+from demi.core.target import configure
 from demi.targets.sdn import TARGET, network
 from demi.targets.sdn.check.eventual import eventual_invariants
 from demi.targets.sdn.controllers.chosen import chosen

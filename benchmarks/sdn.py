@@ -26,13 +26,13 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.table import Table
 
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt
-from demi.minimizer import minimize
+from demi.minimizer.driver import minimize
 from demi.minimizer.oracles import minimize_repeated
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.sdn import TARGET
 
 RUNS_MAX = 2000

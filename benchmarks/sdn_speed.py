@@ -18,11 +18,11 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from demi.errors import TargetError
-from demi.events import External, Kind, number
-from demi.invariant import check_all, memories
-from demi.scheduler.strategies import Draws
-from demi.target import Target, configure
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, number
+from demi.core.invariant import check_all, memories
+from demi.core.target import Target, configure
+from demi.scheduler.strategies.base import Draws
 from demi.targets.pysyncobj.tcp import TARGET as PYSYNCOBJ
 from demi.targets.sdn import TARGET as SDN
 from demi.targets.sdn.check.invariants import pair_invariants

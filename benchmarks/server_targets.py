@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from demi import Server, Wait, processes
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.events import input as put
-from demi.authoring.events import power_loss, restart
+from demi.authoring.faults import input as put
+from demi.authoring.faults import power_loss, restart
 from demi.authoring.programs import Command, processes_in
-from demi.history import Operation
+from demi.history.operations import Operation
 from demi.targets.nginx import paying
 from demi.targets.redis import nothing_lost
 from demi.targets.sql import HERE, postgres

@@ -19,9 +19,9 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from demi.events import External, Kind, number
-from demi.invariant import check_all, memories
-from demi.target import Target, configure
+from demi.core.events import External, Kind, number
+from demi.core.invariant import check_all, memories
+from demi.core.target import Target, configure
 from demi.targets.pysyncobj.tcp import TARGET as PYSYNCOBJ
 from demi.targets.sdn.controllers import faucet, osken
 

@@ -18,9 +18,9 @@ import time
 from pathlib import Path
 
 from demi.cli.commands.view import ViewRequest, prepared
-from demi.invariant import Verdict
-from demi.trace import Entry, Footer, RunHeader
+from demi.core.invariant import Verdict
 from demi.trace.codec import TraceWriter
+from demi.trace.model import Entry, Footer, RunHeader
 from demi.viewer.app import Viewer
 from demi.viewer.widgets import Sheet
 

@@ -9,7 +9,7 @@ built in, without knowing what the plug-in is good at.
 
 A check raises AssertionError with what was promised and what came; a run that does not repeat raises
 DivergenceError, which names the first step that differs.  What passes may still search badly or
-write nonsense.  Not here: loading plug-ins by name (`demi/target.py`).
+write nonsense.  Not here: loading plug-ins by name (`demi/core/target.py`).
 """
 
 from __future__ import annotations
@@ -20,27 +20,28 @@ from dataclasses import replace
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.nodes import actors
-from demi.errors import TraceError
-from demi.events import Event
-from demi.export import Format, Source
+from demi.core.errors import TraceError
+from demi.core.events import Event
+from demi.core.invariant import View
+from demi.core.target import Profile, Target, as_target, configure
+from demi.core.world import Step, World
+from demi.export.registry import Format
+from demi.export.steps import Source
 from demi.fuzzer.plan import FuzzPlan, generate
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.imports import ImportFormat as Importer
-from demi.imports.recording import as_trace
-from demi.interpose import Step, World
-from demi.interpose.actors import Context, Node
-from demi.interpose.framing import Frame, MakeDecoder
-from demi.invariant import View
-from demi.minimizer import minimize
+from demi.importers.recording import as_trace
+from demi.importers.registry import ImportFormat as Importer
+from demi.interpose.actors.node import Context, Node
+from demi.interpose.framing.base import Frame, MakeDecoder
+from demi.minimizer.driver import minimize
 from demi.minimizer.engine import Pass
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.replay import replay
-from demi.scheduler.strategies import Strategy
-from demi.target import Profile, Target, as_target, configure
-from demi.trace import Trace
+from demi.scheduler.strategies.base import Strategy
 from demi.trace.codec import encode, loads
+from demi.trace.model import Trace
 
 RUNS = 3  # of a target, each made twice
 CUTS = 50  # places where a recording is cut off

@@ -11,16 +11,16 @@
 A package's own tests call the check of its kind in `demi.conformance`.
 """
 
-from demi.events import Event
-from demi.export import Format as ExportFormat
-from demi.export import Source
-from demi.imports import ImportedRecording, ImportFormat
-from demi.imports.recording import SeenMessage
-from demi.interpose import Step, World
+from demi.core.events import Event
+from demi.core.world import Step, World
+from demi.export.registry import Format as ExportFormat
+from demi.export.steps import Source
+from demi.importers.recording import ImportedRecording, SeenMessage
+from demi.importers.registry import ImportFormat
 from demi.minimizer.model import ShorterRun as Failing
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem
-from demi.scheduler.strategies import Strategy
+from demi.scheduler.strategies.base import Strategy
 
 __all__ = [
     "Event",

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from demi.target import Target
+    from demi.core.target import Target
     from demi.testing import FailedTest, HandDriven, HuntRequest, PytestOptions
 
 SECTION = "demi"  # the head of what a failure shows below its words
@@ -130,7 +130,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
 
 def _hunt(wish: HuntRequest, invariants: Any, function: Callable[..., Any]) -> None:
     """What a test with `@demi.test` does."""
-    from demi.errors import DemiError, UsageError
+    from demi.core.errors import DemiError, UsageError
     from demi.testing import error_text, hunt_for
 
     if not _running:
@@ -186,9 +186,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     mark = metafunc.definition.get_closest_marker(MARK)
     if mark is None:
         return
-    from demi.errors import DemiError
-    from demi.testing import error_text, trace_files
-    from demi.trace.codec import stem
+    from demi.core.errors import DemiError
+    from demi.testing import error_text
+    from demi.trace.codec import stem, trace_files
 
     if not mark.args:
         pytest.fail(f"demi: {MARK} wants a folder of traces", pytrace=False)
@@ -209,7 +209,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     mark = pyfuncitem.get_closest_marker(MARK)
     if mark is None:
         return
-    from demi.errors import DemiError
+    from demi.core.errors import DemiError
     from demi.testing import error_text, recorded
 
     path = Path(str(pyfuncitem.callspec.params[_TRACE]))

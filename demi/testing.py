@@ -16,29 +16,31 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from demi.cli import HumanWriter
-from demi.cli.commands.fuzz import prepare
-from demi.cli.context import CommandSession, Wanted, make_subject, not_default
-from demi.cli.hunt import Teller, job_of
-from demi.cli.hunt_result import in_one_line
-from demi.cli.load_target import Loaded, load_recorded, load_target
-from demi.cli.remember import Memory
-from demi.cli.settings import RANDOM
-from demi.cli.shrink import target_words
-from demi.errors import DemiError, NothingTested, UsageError
-from demi.interpose.process_setup import require
-from demi.invariant import Invariant, same_bug
-from demi.render import render
+from demi.console.hunt import HuntReporter, job_of, prepare
+from demi.console.hunt_store import HuntStore
+from demi.console.hunt_summary import in_one_line
+from demi.console.minimize import target_words
+from demi.console.session import CommandSession, ViolationFilter, make_subject, not_default
+from demi.console.writer import HumanWriter
+from demi.core.errors import DemiError, NothingTested, UsageError
+from demi.core.invariant import Invariant, same_bug
+from demi.core.target import Target, as_target, configure, configure_recorded
+from demi.engine.api import replay as again
+from demi.engine.api import tests_nothing
+from demi.engine.loader import LoadedTarget, load_recorded, load_target
+from demi.engine.settings import RANDOM
+from demi.interpose.python.process_setup import require
+from demi.render.lanes import render
 from demi.scheduler.replay import Driver, follow, replay
-from demi.target import Target, as_target, configure, configure_recorded
-from demi.trace import Trace
-from demi.trace.codec import load, save, stem
-from demi.workflow import replay as again
-from demi.workflow import tests_nothing
+from demi.trace.codec import load, save
+from demi.trace.model import Trace
 
 CELLS = 100  # columns of the picture in a report
+
 ROWS_MAX = 60  # a longer picture hides the rest of the report; the last rows matter
+
 SEED = 0  # where nothing says otherwise: the same test does the same runs
+
 EXPECTED = ("passed", "violated")
 
 
@@ -101,7 +103,7 @@ def hunt_for(
     spec: how a command finds a target that was given as an object.  report: gets a line that says what
     happened in the runs of a hunt that found nothing.  Raises DemiError.
     """
-    from demi.fuzzer.run import told  # few tests that are collected hunt
+    from demi.fuzzer.run import drain_events  # few tests that are collected hunt
 
     buffer = io.StringIO()
     session = CommandSession(
@@ -119,12 +121,12 @@ def hunt_for(
             settings = replace(settings, seed=SEED)
         drawn = {k: v for k, v in wish.arguments.items() if k in loaded.target.defaults}
         words = [f"{key}={value}" for key, value in {**wish.set, **drawn}.items()]
-        job = prepare(session, loaded, settings, wish.bug, words, Wanted(wish.expect))
+        job = prepare(session, loaded, settings, wish.bug, words, ViolationFilter(wish.expect))
         with job.subject:
             wanted = replace(job_of(session, job), resumable=False)
-            memory = Memory(session, job, "fuzz")
-            with Teller(session, job, memory) as tell:
-                result = told(tell.stream(wanted, retry=free), tell).checked().result
+            memory = HuntStore(session, job, "fuzz")
+            with HuntReporter(session, job, memory) as tell:
+                result = drain_events(tell.stream(wanted, retry=free), tell).checked().result
         if result.interrupted:
             raise KeyboardInterrupt
         if not result.runs and result.timed_out:
@@ -141,11 +143,11 @@ def hunt_for(
         return _failed(buffer.getvalue(), tell.found[0].trace)
 
 
-def find(session: CommandSession, target: str | Target, spec: str = "") -> Loaded:
+def find(session: CommandSession, target: str | Target, spec: str = "") -> LoadedTarget:
     """A target by name, path or object."""
     made = as_target(target)
     if made is not None:
-        loaded = Loaded(made, spec or made.name, spec)
+        loaded = LoadedTarget(made, spec or made.name, spec)
     else:
         loaded = load_target(str(target), session.configuration)
     require(loaded.target.hash_seed)
@@ -213,25 +215,6 @@ def drive(
         loaded = find(session, target)
         subject = make_subject(loaded.target, configure(loaded.target, bug, sets))
     return HandDriven(Driver(subject, seed), subject.world)
-
-
-# ---- recorded traces
-
-
-def trace_files(place: str, root: Path) -> list[Path]:
-    """The traces in a folder, or of a pattern; a minimized one stands for its original.
-
-    Raises UsageError when there is none: a test without traces cannot fail.
-    """
-    base = root / place
-    pattern = "*.jsonl*" if base.is_dir() else Path(place).name
-    folder = base if base.is_dir() else base.parent
-    found = sorted(p for p in folder.glob(pattern) if p.name.endswith((".jsonl", ".jsonl.gz")))
-    small = {p.name.split(".min")[0] for p in found if ".min" in p.name}
-    kept = [p for p in found if ".min" in p.name or stem(p) not in small]
-    if not kept:
-        raise UsageError("no trace there", where=place, remedy="demi fuzz TARGET --out " + place)
-    return kept
 
 
 def recorded(path: Path, options: PytestOptions, target: str, expect: str) -> FailedTest | None:

@@ -19,8 +19,8 @@ import griffe
 from mkdocs.structure.files import File, Files
 
 import demi
-from demi.export import Source, html
-from demi.export.steps import violated
+from demi.export import html
+from demi.export.steps import Source, violated
 from demi.trace.codec import load
 
 log = logging.getLogger("mkdocs.site_hooks")  # a warning ends a strict build
@@ -28,13 +28,13 @@ ROOT = Path(__file__).parent.parent
 SECTIONS = {
     "Describe a system": (
         "demi.authoring.nodes", "demi.authoring.programs", "demi.authoring.builder",
-        "demi.authoring.inputs", "demi.authoring.events",
+        "demi.authoring.inputs", "demi.authoring.faults",
     ),
     "Say what must hold": (
-        "demi.invariant", "demi.authoring.call_properties", "demi.calls", "demi.history.invariants",
-        "demi.history",
+        "demi.core.invariant", "demi.authoring.call_properties", "demi.core.calls", "demi.history.invariants",
+        "demi.history.models", "demi.history.operations",
     ),
-    "Search and replay": ("demi.workflow", "demi.outcomes", "demi.pytest_plugin", "demi.errors"),
+    "Search and replay": ("demi.engine.api", "demi.engine.results", "demi.pytest_plugin", "demi.core.errors"),
 }  # fmt: skip
 """Heading -> modules; public names of all others are in a last section."""
 LINK = re.compile(r"\]\(\.\./([^)#]+)(#[^)]*)?\)")

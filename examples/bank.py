@@ -8,12 +8,12 @@ demi fuzz examples/bank.py --set locks=right        # nothing to find
 from pathlib import Path
 from typing import NamedTuple
 
-from demi.events import External, Kind
-from demi.interpose.framing import Lines
-from demi.interpose.threads import ThreadsWorld
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
+from demi.interpose.framing.base import Lines
 from demi.interpose.threads.program import Program
-from demi.invariant import Detail, StateInvariant
-from demi.target import Choice, Profile, Target
+from demi.interpose.threads.world import ThreadsWorld
 
 SERVER = Path(__file__).with_name("bank_server.py")
 

@@ -2,11 +2,12 @@
 
 import asyncio
 
-from demi.events import External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.interpose.framing import Lines
-from demi.invariant import Detail, StateInvariant
-from demi.target import Choice, Profile, Target
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.framing.base import Lines
 
 PORT = 9000
 

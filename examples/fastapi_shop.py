@@ -4,10 +4,11 @@ import httpx
 import uvicorn
 from fastapi import FastAPI
 
-from demi.events import External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.invariant import Detail, StateInvariant
-from demi.target import Choice, Profile, Target
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
 
 PORT = 8000
 

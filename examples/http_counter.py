@@ -6,11 +6,11 @@ demi fuzz examples/http_counter.py --set checked=true    # nothing to find
 
 from pathlib import Path
 
-from demi.events import External, Kind
-from demi.interpose.threads import ThreadsWorld
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
 from demi.interpose.threads.program import Program
-from demi.invariant import Detail, StateInvariant
-from demi.target import Choice, Profile, Target
+from demi.interpose.threads.world import ThreadsWorld
 
 PROGRAM = Path(__file__).with_name("http_counter_server.py")
 

@@ -1,10 +1,10 @@
 """A lock server with leases.  A slow client does not notice that its lease ran out."""
 
-from demi.events import External, Kind
-from demi.interpose.actors import Node
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
+from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant
-from demi.target import Choice, Profile, Target
 
 
 class Server(Node):

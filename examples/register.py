@@ -8,12 +8,13 @@ two reads, one after the other, may go back in time while a write is under way.
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from demi.events import External, Kind
-from demi.history import Journal, Register
+from demi.core.events import External, Kind
+from demi.core.target import Bug, Choice, Profile, Target
 from demi.history.invariants import Linearizable
-from demi.interpose.actors import Node
+from demi.history.models import Register
+from demi.history.operations import Journal
+from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
-from demi.target import Bug, Choice, Profile, Target
 
 REPLICAS = ("r1", "r2", "r3")
 CLIENTS = ("writer", "a", "b")

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from store import store
 
 import demi
-from demi.invariant import Detail, StateInvariant
+from demi.core.invariant import Detail, StateInvariant
 
 
 @demi.test(target="examples/lock.py", runs=50, set={"timers": "ordered"})

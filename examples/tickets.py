@@ -2,10 +2,10 @@
 
 import itertools
 
-from demi.events import External, Kind
-from demi.interpose.actors import Node
+from demi.core.events import External, Kind
+from demi.core.target import Choice, Profile, Target
+from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
-from demi.target import Choice, Profile, Target
 
 TICKETS = itertools.count(1)  # belongs into the node, as `self.tickets = 0`
 

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.events import input as put
+from demi.authoring.faults import input as put
 from demi.authoring.programs import Command, processes_in
-from demi.events import Wait
-from demi.target import Bug
+from demi.core.events import Wait
+from demi.core.target import Bug
 from demi.targets.redis import nothing_lost
 
 

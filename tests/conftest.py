@@ -23,7 +23,7 @@ import pytest
 from cpu_times import CpuTimes
 from hypothesis import HealthCheck, settings
 
-from demi.interpose import World
+from demi.core.world import World
 from demi.scheduler.execute import Subject
 
 for number in (signal.SIGINT, signal.SIGHUP):

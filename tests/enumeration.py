@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from demi.core.events import External, Program, number
+from demi.core.target import Profile, Target
+from demi.core.world import World
 from demi.dpor.explore import explore
 from demi.dpor.state_stack import Space
-from demi.events import External, Program, number
-from demi.interpose import World
 from demi.scheduler.execute import Subject
-from demi.target import Profile, Target
 
 
 def final_states(

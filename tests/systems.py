@@ -13,13 +13,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from demi.events import Event, External, Kind, Program, Wait, number
-from demi.interpose import World
-from demi.interpose.actors import Context, Node
+from demi.core.events import Event, External, Kind, Program, Wait, number
+from demi.core.invariant import Detail, Invariant, StateInvariant, View
+from demi.core.target import Choice, Profile, Target
+from demi.core.world import World
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, Invariant, StateInvariant, View
 from demi.scheduler.execute import Subject
-from demi.target import Choice, Profile, Target
 
 TESTS = Path(__file__).parent
 Sends = Sequence[tuple[str, Any]]

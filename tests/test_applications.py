@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.authoring.applications import ClientAnswers
-from demi.authoring.look import come_to_rest
-from demi.cli.load_target import load_target
-from demi.cli.settings import read_configuration
-from demi.errors import TargetError
-from demi.events import External, Kind
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
+from demi.engine.loader import load_target
+from demi.engine.settings import read_configuration
 from demi.fuzzer.plan import generate, make_plan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
+from demi.webapp.inprocess.discovery import run_until_quiescent
+from demi.webapp.inprocess.target import ClientAnswers
 
 pytest.importorskip("fastapi")
 
@@ -337,13 +337,13 @@ def test_a_client_that_waits_for_an_answer_asks_on_another_connection(tmp_path, 
         world = subject.target.make(dict(subject.target.defaults))
         try:
             world.reset(1)
-            come_to_rest(world)
+            run_until_quiescent(world)
             for at in range(3):
                 args = {"part": "at once", "at": at, "request": item}
                 ask = External(Kind.INJECT, ("c1",), "ask", args)
                 step = world.step(world.offer((ask,))[0])
                 assert not step.log
-            come_to_rest(world)
+            run_until_quiescent(world)
             assert ClientAnswers(world.hosts[1]).answers == (200, 200, 200)
         finally:
             world.close()

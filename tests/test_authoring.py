@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import demi
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 
 
 def test_the_function_that_observes_is_not_asked_about_nodes_without_a_state() -> None:

@@ -14,14 +14,14 @@ from checkout import target
 
 import demi
 from demi.authoring.call_properties import Rule
-from demi.calls import ARRIVED, REQUEST, RESPONSE, SENT, CallTree
-from demi.errors import TargetError
-from demi.events import External, Kind, Program
+from demi.core.calls import ARRIVED, REQUEST, RESPONSE, SENT, CallTree
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, Program
+from demi.core.target import configure
 from demi.fuzzer.fault_injection import Tried, inject
 from demi.render.call_tree import CallPicture, RecordedCall, RecordedCalls
 from demi.scheduler.execute import Subject, record
-from demi.target import configure
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 BUY = External(Kind.INJECT, ("buyer",), "buy", {"order": "o1"}, 1)
 

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from work import lines_of
 
-from demi.causality import Causality, members
-from demi.events import External, Kind, delivery_id, parse_id, timer_id
-from demi.trace import Entry, RunHeader, Trace
+from demi.core.events import External, Kind, delivery_id, parse_id, timer_id
+from demi.trace.causality import Causality, members
+from demi.trace.model import Entry, RunHeader, Trace
 
 NODES = ("n1", "n2", "n3")
 

@@ -19,7 +19,7 @@ import pytest
 
 from demi import __version__
 from demi.cluster.command import Remote
-from demi.errors import UsageError
+from demi.core.errors import UsageError
 
 pytestmark = [
     pytest.mark.slow,  # a cluster takes some seconds to start

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 import demi
+from demi.core.target import configure_recorded
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import configure_recorded
-from demi.trace import Entry, RunHeader
-from demi.trace.compare import Comparison, Whole
+from demi.trace.compare import Comparison, ExactComparison
+from demi.trace.model import Entry, RunHeader
 
 BOOT = {"out": [], "armed": ["n!f.sleep#1"], "state": {"n": {"term": 0}, "m": {"term": 0}}}
 HEADER = RunHeader("t", {}, ("n", "m"), boot=BOOT)
@@ -74,7 +74,7 @@ def test_what_is_said_besides_is_no_difference(name: str) -> None:
     assert comparison.entry(recorded, entry(**changes)) is None
     assert comparison.new == new
     if new:  # the same code would have said it at once
-        difference = Whole(HEADER).entry(recorded, entry(**changes))
+        difference = ExactComparison(HEADER).entry(recorded, entry(**changes))
         assert difference is not None or "extra" in changes
 
 

@@ -14,13 +14,13 @@ import pytest
 import demi
 from demi import plugins
 from demi.conformance import check_exporter, check_framing, check_pass, check_strategy, check_target
-from demi.errors import DivergenceError
-from demi.events import Event
-from demi.export import FORMATS
-from demi.interpose import Step
-from demi.interpose.framing import Frame, Header, Lines, length_prefixed
-from demi.minimizer.pipelines import find_pipeline
-from demi.scheduler.strategies import STRATEGIES, make_strategy
+from demi.core.errors import DivergenceError
+from demi.core.events import Event
+from demi.core.world import Step
+from demi.export.registry import FORMATS
+from demi.interpose.framing.base import Frame, Header, Lines, length_prefixed
+from demi.minimizer.pipelines.default import find_pipeline
+from demi.scheduler.strategies.base import STRATEGIES, make_strategy
 from demi.targets.samples.bank import W1
 
 DEFAULT = find_pipeline("default")

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from demi.interpose.refusals import failure_of
-from demi.invariant import same_bug
+from demi.core.invariant import same_bug
+from demi.interpose.python.call_sites import failure_of
 
 PROGRAM = """
 def get(table, key):

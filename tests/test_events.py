@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.errors import TraceError, UsageError
-from demi.events import (
+from demi.core.errors import TraceError, UsageError
+from demi.core.events import (
     EXTERNAL_KINDS,
     External,
     Kind,

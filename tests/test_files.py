@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from demi.files import replacing, write
-from demi.trace import RunHeader, Trace
+from demi.core.atomic_write import replacing, write
 from demi.trace.codec import load, save
+from demi.trace.model import RunHeader, Trace
 
 EMPTY = Trace(RunHeader("t", {}, ("a",), "fifo", False, "free", "random", 1), (), None)
 

@@ -6,11 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import TraceError
-from demi.export import FORMATS, Source
+from demi.core.errors import TraceError
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
 from demi.trace.codec import load
 from demi.trace.foreign import kind_of
-from demi.viewer.trace_file import TraceFile as Opened
+from demi.trace.reader import TraceFile as Opened
 
 ROOT = Path(__file__).parent.parent
 FILES = {

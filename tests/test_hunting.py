@@ -12,12 +12,21 @@ import pytest
 from systems import lock
 
 import demi
-from demi.errors import DivergenceError
-from demi.fuzzer import HuntProgress
+from demi.core.errors import DivergenceError
+from demi.engine.hunt import (
+    HuntFinished,
+    HuntJob,
+    KeptFinding,
+    MinimizedViolation,
+    Retried,
+    Searched,
+    Searching,
+    hunt,
+)
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.run import told
-from demi.hunting import Ended, HuntJob, KeptFinding, Retried, Searched, Searching, Shrunk, hunt
-from demi.trace import Trace
+from demi.fuzzer.results import HuntProgress
+from demi.fuzzer.run import drain_events
+from demi.trace.model import Trace
 
 
 def job(**options: Any) -> HuntJob:
@@ -26,11 +35,11 @@ def job(**options: Any) -> HuntJob:
     return HuntJob(subject, FuzzPlan(profile, "random"), **{"runs": 400, "inline": True, **options})
 
 
-def as_found(path: Path, trace: Trace, wanted: bool) -> Shrunk:
-    return Shrunk((path, trace), path, trace)
+def as_found(path: Path, trace: Trace, wanted: bool) -> MinimizedViolation:
+    return MinimizedViolation((path, trace), path, trace)
 
 
-def happened(job: HuntJob, stop_at: type | None = None) -> tuple[list[type], Ended]:
+def happened(job: HuntJob, stop_at: type | None = None) -> tuple[list[type], HuntFinished]:
     """What a hunt tells, each kind once in a row.  stop_at: Ctrl-C comes while that is shown."""
     seen: list[type] = []
 
@@ -39,7 +48,7 @@ def happened(job: HuntJob, stop_at: type | None = None) -> tuple[list[type], End
         if type(event) is stop_at:
             raise KeyboardInterrupt
 
-    ended = told(hunt(job, as_found), tell)
+    ended = drain_events(hunt(job, as_found), tell)
     return [kind for kind, _ in itertools.groupby(seen)], ended
 
 
@@ -88,11 +97,11 @@ def test_what_failed_before_comes_first() -> None:
     (found,) = happened(job())[1].result.found
     kept: list[Trace] = []
 
-    def keep(path: Path, trace: Trace, wanted: bool) -> Shrunk:
+    def keep(path: Path, trace: Trace, wanted: bool) -> MinimizedViolation:
         kept.append(trace)
         return as_found(path, trace, wanted)
 
-    told(hunt(job(), keep), bool)
+    drain_events(hunt(job(), keep), bool)
     good = next(seed for seed in range(found.seed))  # the first seeds do not fail
     cases: list[tuple[Forgotten, Retried, int]] = [
         (Forgotten([good, found.seed], []), Retried(2, 0, found.seed), 1),
@@ -101,7 +110,7 @@ def test_what_failed_before_comes_first() -> None:
     ]
     for memory, expected, runs in cases:
         seen: list[object] = []
-        ended = told(hunt(job(), as_found, memory=memory, retry=True), seen.append)
+        ended = drain_events(hunt(job(), as_found, memory=memory, retry=True), seen.append)
         assert [one for one in seen if isinstance(one, Retried)] == [expected]
         assert (ended.result.runs, len(ended.result.found)) == (runs, 1)
 

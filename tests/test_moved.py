@@ -7,9 +7,10 @@ from importlib.util import module_from_spec
 from pathlib import Path
 
 import pytest
+from demi.old_names import TODAY, spec_of, today
 
 import demi
-from demi.old_names import TODAY, spec_of, today
+from demi.core.moved import MODULES, NAMES
 from demi.targets.raft import TARGET as RAFT
 from demi.trace.codec import load
 
@@ -18,11 +19,21 @@ TRACE = Path(__file__).parent.parent / "traces" / "raft" / "raft-45.min.jsonl"
 
 @pytest.mark.parametrize("old", sorted(set(TODAY) - {"targets"}))
 def test_an_old_module_has_what_the_new_one_has(old: str) -> None:
-    new = importlib.import_module(TODAY[old])
+    new = importlib.import_module(today(old))
     names = [name for name in vars(new) if not name.startswith("_")]
     assert names
     found = importlib.import_module(old)
     assert all(getattr(found, name) is getattr(new, name) for name in names)
+
+
+def test_every_moved_module_and_definition_resolves_by_its_old_path() -> None:
+    for old, new in MODULES.items():
+        assert importlib.import_module(old).__doc__ == importlib.import_module(new).__doc__
+    for old, definitions in NAMES.items():
+        for name, location in definitions.items():
+            module, _, new_name = location.partition(":")
+            expected = getattr(importlib.import_module(module), new_name)
+            assert getattr(importlib.import_module(old), name) is expected, f"{old}.{name}"
 
 
 def test_what_was_below_an_old_module_is_below_the_new_one() -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from demi.authoring import Owed, Past, starved
-from demi.events import Kind
-from demi.invariant import Duty, Moment
+from demi.authoring.liveness import Owed, Past, starved
+from demi.core.events import Kind
+from demi.core.invariant import Duty, Moment
 
 DUTIES: tuple[Duty, ...] = tuple((int(Kind.DELIVER), node, 0, "m") for node in range(3))
 

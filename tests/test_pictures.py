@@ -16,16 +16,16 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from test_floors import CORE, FLOORS, ROOT, floor_of, imports, is_target, room_of
+from test_layers import LAYER_OF, LAYERS, ROOT, imports, is_target, modules, package_of
 
-from demi.export import FORMATS, Source
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
 from demi.trace.codec import load
 
 DOCS = ROOT / "docs"
 ARCHITECTURE = DOCS / "architecture.md"
 GALLERY = DOCS / "gallery"
 BEGIN, END = "<!-- layers: made by tests/test_pictures.py -->", "<!-- end of layers -->"
-NAMES = ("data", "systems and targets", "runs", "searches", "outputs", "user interfaces")
 AGAIN = "now: python tests/test_pictures.py"
 WIDTH = 96
 PICTURES = {
@@ -37,53 +37,37 @@ PICTURES = {
 }
 
 
-def room_name(room: str, floor: int) -> str:
-    """The package of a module; what the core calls trace_codec and trace_check is `trace`."""
-    return "trace" if floor == CORE and room.startswith("trace") else room or "demi"
-
-
-def rooms() -> dict[str, set[str]]:
-    """package -> the packages whose code it imports, by reading every module."""
+def package_imports() -> dict[str, set[str]]:
+    """Return, for each package, the other packages that its modules import."""
     found: dict[str, set[str]] = defaultdict(set)
-    for file in sorted((ROOT / "demi").rglob("*.py")):
-        parts = file.relative_to(ROOT).with_suffix("").parts
-        here = "" if parts == ("demi", "__init__") else parts[1]
-        floor = floor_of(here)
-        assert floor is not None, f"{file}: no floor"
-        name = room_name(here, floor)
-        found[name] |= set()
-        for _, imported, _, _ in imports(file.read_text("utf-8"), list(parts[:-1])):
-            if imported.split(".")[0] != "demi" or is_target(imported):
-                continue
-            there = room_of(imported)
-            known = floor_of(there)
-            other = room_name(there if known is not None else "", known or CORE)
-            if other != name:
-                found[name].add(other)
+    for name, file in modules(ROOT / "demi").items():
+        package = package_of(name)
+        parent = list(file.relative_to(ROOT).parts[:-1])
+        found[package] |= {
+            package_of(imported)
+            for _, imported, _, _ in imports(file.read_text("utf-8"), parent)
+            if imported.startswith("demi.") and not is_target(imported)
+        } - {package, "demi", "core"}
     return dict(found)
 
 
-def drawn() -> str:
-    """The layers from the top, each package with what it imports; the core is not repeated."""
-    found = rooms()
-    floor = {name: FLOORS.get("" if name == "demi" else name, CORE) for name in found}
-    core = {name for name in found if floor[name] == CORE}
+def draw_layers() -> str:
+    """Draw the layers from the top, each package with what it imports apart from `core`."""
+    found = package_imports()
     lines = ["```text"]
-    for level in range(len(NAMES) - 1, -1, -1):
-        here = sorted(name for name in found if floor[name] == level)
-        lines.append(f"{level} {NAMES[level]}".ljust(WIDTH, "─").replace("─", " ─", 1))
-        for name in here:
-            below = sorted(found[name] - core, key=lambda other: (-floor[other], other))
-            text = f"    {name:<14} {' '.join(below)}".rstrip()
-            lines.append(text if level > CORE else f"    {name}")
+    for layer, (title, names) in reversed(list(enumerate(LAYERS))):
+        lines.append(f"{layer} {title} ".ljust(WIDTH, "─"))
+        for name in sorted(set(names.split()) & set(found)):
+            below = sorted(found[name], key=lambda other: (-LAYER_OF[other], other))
+            lines.append(f"    {name:<14} {' '.join(below)}".rstrip())
     return "\n".join([*lines, "```"])
 
 
-def with_floors(text: str) -> str:
+def with_layers(text: str) -> str:
     """The document with its drawing made again."""
     head, _, rest = text.partition(BEGIN)
     _, _, tail = rest.partition(END)
-    return f"{head}{BEGIN}\n\n{drawn()}\n\n{END}{tail}"
+    return f"{head}{BEGIN}\n\n{draw_layers()}\n\n{END}{tail}"
 
 
 def picture(name: str) -> str:
@@ -91,9 +75,9 @@ def picture(name: str) -> str:
     return FORMATS[form].write(Source(load(ROOT / "traces" / trace), Path(trace).name))
 
 
-def test_the_floors_are_those_of_the_real_imports() -> None:
+def test_the_layers_are_those_of_the_real_imports() -> None:
     text = ARCHITECTURE.read_text("utf-8")
-    assert text == with_floors(text), AGAIN
+    assert text == with_layers(text), AGAIN
 
 
 @pytest.mark.parametrize("name", PICTURES)
@@ -109,7 +93,7 @@ def test_each_picture_is_shown_somewhere() -> None:
 
 
 if __name__ == "__main__":
-    ARCHITECTURE.write_text(with_floors(ARCHITECTURE.read_text("utf-8")), "utf-8")
+    ARCHITECTURE.write_text(with_layers(ARCHITECTURE.read_text("utf-8")), "utf-8")
     GALLERY.mkdir(exist_ok=True)
     for one in PICTURES:
         (GALLERY / one).write_text(picture(one), "utf-8")

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from demi.authoring.commands import served_application
-from demi.authoring.databases import installed
-from demi.authoring.stacks import Stack
-from demi.authoring.surroundings import surroundings
-from demi.errors import TargetError
-from demi.interpose.processes import Server
+from demi.core.errors import TargetError
+from demi.interpose.processes.program import Server
+from demi.servers.databases import installed
+from demi.webapp.multiprocess.command import served_application
+from demi.webapp.multiprocess.deployment import Deployment
+from demi.webapp.multiprocess.environment import detect_environment
 
 CODE = "from fastapi import FastAPI\nimport asyncpg, os\nURL = os.environ['DATABASE_URL']\n"
 
@@ -56,10 +56,10 @@ def test_addresses_are_found(
         (tmp_path / name).write_text(text, "utf-8")
     if addresses is None:
         with pytest.raises(TargetError, match="no address of a database") as raised:
-            surroundings(tmp_path, wanted)
+            detect_environment(tmp_path, wanted)
         assert "--with postgres" in raised.value.remedy
     else:
-        assert surroundings(tmp_path, wanted).addresses == addresses
+        assert detect_environment(tmp_path, wanted).addresses == addresses
 
 
 def test_only_variables_that_the_project_names_are_passed_on(
@@ -68,7 +68,7 @@ def test_only_variables_that_the_project_names_are_passed_on(
     (tmp_path / "a.py").write_text(CODE, "utf-8")
     monkeypatch.setenv("DATABASE_URL", "postgres://real.example.com/shop")
     monkeypatch.setenv("SECRET_TOKEN", "x")
-    found = surroundings(tmp_path)
+    found = detect_environment(tmp_path)
     assert found.variables == {"DATABASE_URL": "postgres://real.example.com/shop"}
     assert found.addresses == ["postgres://real.example.com/shop"]
 
@@ -116,4 +116,4 @@ def test_an_application_with_a_server_is_started_as_by_hand(
 def test_where_an_application_in_python_is_follows_from_its_command(
     command: str, place: str
 ) -> None:
-    assert Stack({"api": Server(command)}, "api", {}).place == place
+    assert Deployment({"api": Server(command)}, "api", {}).place == place

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import TargetError, TraceError
-from demi.text_files import BYTES_MAX, decoded, lines_of, read_loosely, read_text
-from demi.yaml_files import read_yaml
+from demi.core.errors import TargetError, TraceError
+from demi.core.text_files import BYTES_MAX, decoded, lines_of, read_loosely, read_text
+from demi.core.yaml_files import read_yaml
 
 TEXT = "Zürich 東京\n\u2028 and \x0b stay\n"
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from demi.errors import TraceError
-from demi.events import External, Kind
-from demi.invariant import Detail, Verdict, Violation
-from demi.trace import Entry, Footer, RunHeader, Trace
+from demi.core.errors import TraceError
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, Verdict, Violation
+from demi.trace.model import Entry, Footer, RunHeader, Trace
 
 VIOLATION = Violation("OneLeader", Detail(("n1", "n2"), "both lead"), 3)
 TRACE = Trace(

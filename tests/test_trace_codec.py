@@ -12,11 +12,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.errors import TraceError
-from demi.events import delivery_id, parse_id, timer_id
-from demi.invariant import Detail, Verdict, Violation
-from demi.trace import ENTRY_KEYS, FOOTER_KEYS, HEADER_KEYS, Entry, Footer, RunHeader, Trace
+from demi.core.errors import TraceError
+from demi.core.events import delivery_id, parse_id, timer_id
+from demi.core.invariant import Detail, Verdict, Violation
 from demi.trace.codec import TraceWriter, digest, encode, entry_line, load, loads, save
+from demi.trace.model import ENTRY_KEYS, FOOTER_KEYS, HEADER_KEYS, Entry, Footer, RunHeader, Trace
 
 FORMAT = Path(__file__).parent.parent / "docs" / "trace-format.md"
 RESERVED = {"demi", "version", "verdict", *HEADER_KEYS, *ENTRY_KEYS, *FOOTER_KEYS}

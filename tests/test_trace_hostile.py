@@ -12,9 +12,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from demi.errors import ExitCode, TraceError
-from demi.trace import NODES_MAX, VERSION
+from demi.core.errors import ExitCode, TraceError
 from demi.trace.codec import GZIP_FREE_BYTES, LINE_BYTES_MAX, load, loads
+from demi.trace.model import NODES_MAX, VERSION
 
 HEADER: dict[str, Any] = {
     "demi": "trace", "version": VERSION, "target": "raft", "config": {}, "nodes": ["n1", "n2"],

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from demi.core.target import configure
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import configure
 from demi.targets.raft import TARGET as RAFT
 from demi.trace.codec import digest, load
 

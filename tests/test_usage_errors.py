@@ -26,10 +26,10 @@ import pytest
 from typer.main import get_command
 
 import demi
-from demi.cli.commands import make_app
+from demi.cli.app import make_app
 from demi.cli.main import perform
-from demi.errors import DemiError, ExitCode
-from demi.interpose.escapes import allowed
+from demi.core.errors import DemiError, ExitCode
+from demi.interpose.python.sandbox import allowed
 
 SYSTEMS = {
     "actors": """

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import demi
-from demi.invariant import View
+from demi.core.invariant import View
 
 Says = Callable[[Any], str | None]
 

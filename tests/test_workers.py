@@ -21,17 +21,17 @@ import psutil
 import pytest
 from systems import subject_of
 
+from demi.core.errors import TargetError
+from demi.core.events import Program
+from demi.core.target import Profile
 from demi.dpor.explore import explore_processes
-from demi.errors import TargetError
-from demi.events import Program
 from demi.fuzzer import run as making
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt_parallel
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
-from demi.target import Profile
-from demi.workers import Killed, RemoteError, Workers, forking
+from demi.scheduler.workers import Killed, RemoteError, Workers, forking
 
 PARENT = os.getpid()
 MOMENTS = (1, 17, 90)  # messages that a process has handled

@@ -17,12 +17,12 @@ import argparse
 from importlib import import_module
 from pathlib import Path
 
+from demi.core.target import Target, as_target, configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt_parallel
-from demi.minimizer import minimize
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
-from demi.target import Target, as_target, configure
 from demi.trace.codec import save
 
 HERE = Path(__file__).parent

@@ -6,7 +6,7 @@ of sizes and replays compares pass orders and nothing else.
 `import baselines` adds them to the registry of the minimizer, as a plug-in's entry points would.
 """
 
-from demi.minimizer.pipelines import PIPELINES
+from demi.minimizer.pipelines.default import PIPELINES
 
 BASELINES = {
     "demi-tfb": "baselines.demi_tfb:DEMI_TFB",

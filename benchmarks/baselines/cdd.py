@@ -20,7 +20,7 @@ from typing import TypeVar
 from baselines.ddmin import InternalTrial, Trial
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.passes.inputs import atoms
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem, by_content
 
 Atom = TypeVar("Atom")

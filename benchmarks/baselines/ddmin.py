@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from demi.minimizer.engine import ddmin
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.passes.inputs import Positions, external_ddmin
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem, by_content
 
 

@@ -17,7 +17,7 @@ from baselines.ddmin import Trial
 from baselines.provenance import provenance
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.passes.inputs import Positions, atoms
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem, by_content
 from demi.scheduler.candidate import RequestedEvent
 

@@ -22,10 +22,11 @@ from typing import Any
 from baselines.demi_sts import channel_tails, halved, halves
 from baselines.other_matches import search_matches
 from baselines.provenance import provenance
-from demi.events import External
+from demi.core.events import External
+from demi.minimizer.engine import Pass
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.passes.inputs import Positions, atoms
-from demi.minimizer.pipelines import Pass, Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem, by_content
 from demi.scheduler.candidate import Match, RequestedEvent
 

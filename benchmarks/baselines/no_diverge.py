@@ -12,10 +12,10 @@ from weakref import WeakKeyDictionary
 
 from baselines.demi_sts import channel_tails, halves
 from baselines.provenance import provenance
-from demi.events import FIRST_EXTERNAL, Event, Kind
-from demi.interpose import Step, World
+from demi.core.events import FIRST_EXTERNAL, Event, Kind
+from demi.core.world import Step, World
 from demi.minimizer.model import Candidate
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import execute
 from demi.scheduler.lenient import Lenient

@@ -15,7 +15,7 @@ import heapq
 from collections.abc import Sequence
 from dataclasses import replace
 
-from demi.events import Event
+from demi.core.events import Event
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import Match, RequestedEvent

@@ -5,10 +5,10 @@ An event concurrent with everything that the violating nodes last did cannot hav
 
 from __future__ import annotations
 
-from demi.causality import Causality, members
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import record
+from demi.trace.causality import Causality, members
 
 
 def provenance(problem: Problem, run: ShorterRun) -> ShorterRun:

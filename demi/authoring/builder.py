@@ -13,27 +13,24 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from typing import Any, Protocol, TypeVar, overload
 
-from demi.authoring import (
+from demi.authoring.faults import ON_LINKS, OTHER_NAMES, Make, fitting, impossible
+from demi.authoring.inputs import NOTHING, Draw, Input, bind, declared, domain_of, name_of, place_of
+from demi.authoring.liveness import Obligation
+from demi.authoring.options import TargetOptions, checked, faults_of, weight_of
+from demi.authoring.properties import (
     CallProperty,
-    Obligation,
     ObservedHistory,
     Property,
     Quiescence,
-    TargetOptions,
     Transition,
-    checked,
-    faults_of,
     state_invariant,
-    weight_of,
 )
-from demi.authoring.events import ON_LINKS, OTHER_NAMES, Make, fitting, impossible
-from demi.authoring.inputs import NOTHING, Draw, Input, bind, declared, domain_of, name_of, place_of
-from demi.errors import TargetError, nearest, user_frame, user_line
-from demi.events import External
-from demi.interpose import World
+from demi.core.errors import TargetError, nearest, user_frame, user_line
+from demi.core.events import External
+from demi.core.invariant import Invariant, View
+from demi.core.target import Choice, Config, Conjecture, Profile, State, Target
+from demi.core.world import World
 from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, without_models
-from demi.invariant import Invariant, View
-from demi.target import Choice, Config, Conjecture, Profile, State, Target
 
 F = TypeVar("F", bound=Callable[..., Any])
 Drawn = Callable[[Draw], Sequence[External]]

@@ -8,7 +8,7 @@ An *effect* is a change of what the server shows (`observe`) at a step that serv
 does not tell it: a repeated request that changes nothing is answered like the first one.
 
 Some are judged *at rest*, when no message can arrive and no timer can fire.  Not here: questions about calls
-(`demi/calls.py`), properties that a target's author writes (`@target.calls`).
+(`demi/core/calls.py`), properties that a target's author writes (`@target.calls`).
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from demi.calls import SERVER_ERROR, Call, Calls, CallTree, root
-from demi.errors import TargetError, user_line
+from demi.core.calls import SERVER_ERROR, Call, Calls, CallTree, root
+from demi.core.errors import TargetError, user_line
+from demi.core.invariant import Detail, Memory, View
 from demi.interpose.payload import Freezer
-from demi.invariant import Detail, Memory, View
 
 KEY_HEADER = "Idempotency-Key"
 

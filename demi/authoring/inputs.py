@@ -19,10 +19,10 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import Any, TypeVar
 
-from demi.errors import TargetError, UsageError, line_of, nearest, user_line
-from demi.events import External, Kind
+from demi.core.errors import TargetError, UsageError, line_of, nearest, user_line
+from demi.core.events import External, Kind
+from demi.core.target import Config
 from demi.interpose.payload import to_json
-from demi.target import Config
 
 _BY_POSITION = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _BY_NAME = (inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)

@@ -20,26 +20,20 @@ from enum import Enum
 from functools import partial
 from typing import Any, Unpack
 
-from demi.authoring import TargetOptions
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.events import ALL_WORLDS, MESSAGES, SERVICES, Make
+from demi.authoring.faults import ALL_WORLDS, MESSAGES, SERVICES, Make
 from demi.authoring.inputs import Input, InputCall, bind, name_of, place_of
-from demi.errors import TargetError, user_line
-from demi.interpose.actors import Node
+from demi.authoring.options import TargetOptions
+from demi.core.errors import TargetError, user_line
+from demi.core.target import Config
+from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
-from demi.interpose.asyncio import (
-    LIFE_SECONDS,
-    RUN_SECONDS,
-    STEP_SECONDS,
-    AsyncioWorld,
-    Host,
-    Service,
-)
-from demi.interpose.framing import MakeDecoder
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import LIFE_SECONDS, RUN_SECONDS, STEP_SECONDS, AsyncioWorld
+from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import Codec, check_formats
 from demi.interpose.payload import VALUES
 from demi.interpose.service_model import MODELED, ServiceModel, chosen
-from demi.target import Config
 
 Factory = Callable[..., Node]
 

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Generic, TypeVar
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.interpose.payload import to_json
 
 C = TypeVar("C")

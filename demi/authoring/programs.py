@@ -19,21 +19,21 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Unpack
 
-from demi.authoring import TargetOptions
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.events import ALL_WORLDS, PROCESSES, PROGRAMS, Make
+from demi.authoring.faults import ALL_WORLDS, PROCESSES, PROGRAMS, Make
 from demi.authoring.inputs import Input, InputCall, bind, place_of
 from demi.authoring.nodes import names_of
-from demi.errors import TargetError, nearest, user_frame, user_line
-from demi.interpose.framing import MakeDecoder
+from demi.authoring.options import TargetOptions
+from demi.core.errors import TargetError, nearest, user_frame, user_line
+from demi.core.target import Config
+from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
-from demi.interpose.processes import ProcessWorld
 from demi.interpose.processes.launch import missing
-from demi.interpose.processes.program import Server, Speech, unknown_names, words_of
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.processes.program import NodeOutput, Server, split_command, unknown_names
+from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
 from demi.interpose.threads.watchdog import WALL_SECONDS
-from demi.target import Config
+from demi.interpose.threads.world import ThreadsWorld
 
 Main = str | Program | Callable[..., str | Program]
 Modules = Mapping[str, Any]
@@ -298,7 +298,7 @@ class _Processes:
         why = "" if chosen else missing()[0]
         make = ProcessWorld
         if chosen or why:
-            from demi.interpose.black_box import BlackBoxWorld  # few need it
+            from demi.interpose.black_box.world import BlackBoxWorld  # few need it
 
             make = BlackBoxWorld
         world = make(
@@ -317,7 +317,7 @@ class _Processes:
             world.notices.add(f"{why}; so programs run as black boxes, in real time")
         return world
 
-    def _look(self, node: str, speech: Speech) -> Any:
+    def _look(self, node: str, speech: NodeOutput) -> Any:
         call = self._observers.get(node)
         if call is None:
             return speech.shown()
@@ -359,7 +359,7 @@ class _Processes:
                 remedy="return a command, a line of text, or an operation as a dict",
             )  # fmt: skip
         drawn = str(args)
-        for wrong in unknown_names(words_of(given), self.names) if command else ():
+        for wrong in unknown_names(split_command(given), self.names) if command else ():
             if f"{{{wrong}}}" not in drawn:
                 a_value = wrong in one.domains or wrong in one.settings
                 raise TargetError(

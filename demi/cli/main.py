@@ -19,11 +19,10 @@ import traceback
 from dataclasses import dataclass
 
 from demi import __version__
-from demi.cli import Told
-from demi.cli.context import CommandSession
-from demi.cli.messages import command, failure
-from demi.cli.settings import renamed_option
-from demi.errors import (
+from demi.console.messages import command, failure
+from demi.console.session import CommandSession
+from demi.console.writer import Message
+from demi.core.errors import (
     MISSING,
     ContractError,
     DemiError,
@@ -41,6 +40,7 @@ from demi.errors import (
     line_of,
     meant_keyword,
 )
+from demi.engine.settings import renamed_option
 
 _FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
 _DEMI = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -50,7 +50,7 @@ _OURS = ("typer", "rich", "msgspec", "psutil", "textual", "greenlet", "networkx"
 REPORT = "report it with that file, what you ran and what you expected"
 
 
-def explain(error: BaseException, session: CommandSession) -> tuple[Told, int]:
+def explain(error: BaseException, session: CommandSession) -> tuple[Message, int]:
     """The block for an error and the exit code."""
     if isinstance(error, DemiError):
         code = int(error.exit_code)
@@ -81,7 +81,7 @@ def is_usage(error: BaseException) -> bool:
     return hasattr(error, "format_message") and hasattr(error, "exit_code")
 
 
-def _usage(error: BaseException, session: CommandSession) -> tuple[Told, int]:
+def _usage(error: BaseException, session: CommandSession) -> tuple[Message, int]:
     what = str(error.format_message()) if hasattr(error, "format_message") else str(error)
     context = getattr(error, "ctx", None)
     words = str(getattr(context, "command_path", "") or "demi").split()[1:]
@@ -91,7 +91,7 @@ def _usage(error: BaseException, session: CommandSession) -> tuple[Told, int]:
     return block, int(ExitCode.USAGE)
 
 
-def _internal(error: BaseException, text: str, session: CommandSession) -> tuple[Told, int]:
+def _internal(error: BaseException, text: str, session: CommandSession) -> tuple[Message, int]:
     code = int(ExitCode.INTERNAL)
     what = f"internal error in demi: {': '.join(named(error))}"[:400]
     return failure(what, report(text), REPORT, code, ["demi --version"]), code
@@ -189,7 +189,7 @@ def _installs(error: DemiError, target: str) -> list[str]:
     """The command that installs what a target lacks, where that is what is wrong."""
     if error.remedy != MISSING:
         return []
-    from demi.cli.load_target import missing_packages
+    from demi.engine.loader import missing_packages
 
     packages = missing_packages(target)
     return [f"pip install {' '.join(packages)}"] if packages else []
@@ -221,8 +221,8 @@ def perform(words: list[str], own_process: bool = False) -> int:
     """
     from typer.main import get_command
 
-    from demi.cli.commands import general_first, make_app
-    from demi.cli.context import plain_session
+    from demi.cli.app import general_first, make_app
+    from demi.console.session import plain_session
 
     session = plain_session()
     session.pins = own_process

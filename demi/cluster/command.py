@@ -27,20 +27,21 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from demi import __version__
-from demi.cli import Line, Told, plural
-from demi.cli.commands.fuzz import prepare
-from demi.cli.context import ANY, CommandSession, make_subject, worker_count
-from demi.cli.load_target import COMPOSE, Loaded, load_code
-from demi.cli.messages import command, summary
-from demi.errors import ExitCode, UsageError, nearest
-from demi.interpose.process_setup import require
-from demi.target import Profile
+from demi.console.hunt import prepare
+from demi.console.messages import command, summary
+from demi.console.session import ANY, CommandSession, make_subject, worker_count
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError, nearest
+from demi.core.formatting import plural
+from demi.core.target import Profile
+from demi.engine.loader import COMPOSE, LoadedTarget, load_code
+from demi.interpose.python.process_setup import require
 
 if TYPE_CHECKING:
     from demi.cluster.engine import Begin, Cluster
     from demi.dpor.parallel import Part, Partition, SubtreeTask
-    from demi.fuzzer import Block
     from demi.fuzzer.plan import FuzzPlan
+    from demi.fuzzer.results import Block
     from demi.fuzzer.run import RunSpan
     from demi.scheduler.execute import Subject
 
@@ -125,7 +126,7 @@ def _start(session: CommandSession, workers: int, port: int) -> int:
             else Line("page", "none; with pip install bokeh, Dask shows its workers in a browser"),
             Line("next", command("fuzz", "raft", "--on", address), wrap=False),
         )
-        session.writer.emit(Told("cluster", {"address": address, "workers": workers}, lines))
+        session.writer.emit(Message("cluster", {"address": address, "workers": workers}, lines))
         sys.stdout.flush()
         with contextlib.suppress(KeyboardInterrupt):
             started.sync(started.scheduler.finished)
@@ -273,7 +274,7 @@ class RemoteExploration:
 
 
 def hunt_on(
-    address: str, loaded: Loaded, config: dict[str, Any], plan: FuzzPlan, keep: int
+    address: str, loaded: LoadedTarget, config: dict[str, Any], plan: FuzzPlan, keep: int
 ) -> Cluster[RunSpan, Block]:
     sent = RemoteHunt(
         remote(address, loaded, config), replace(plan, profile=Profile(weights={})), keep
@@ -282,14 +283,14 @@ def hunt_on(
 
 
 def explore_on(
-    address: str, loaded: Loaded, config: dict[str, Any], partition: Partition
+    address: str, loaded: LoadedTarget, config: dict[str, Any], partition: Partition
 ) -> Cluster[SubtreeTask, Part]:
     return _cluster(
         address, RemoteExploration(remote(address, loaded, config), partition).begin, loaded
     )
 
 
-def remote(address: str, loaded: Loaded, config: dict[str, Any]) -> Remote:
+def remote(address: str, loaded: LoadedTarget, config: dict[str, Any]) -> Remote:
     target = loaded.target
     place, colon, attribute = loaded.source.rpartition(":")
     code = loaded.source
@@ -303,7 +304,7 @@ def _is_file(code: str) -> bool:
     return code.endswith((".py", ".toml", *COMPOSE))
 
 
-def files_of(loaded: Loaded) -> dict[str, bytes]:
+def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
     """The files of a target that is not installed, by their names relative to where it is found.
 
     They are its sources, and the programs and folders that these name and that lie beside it.
@@ -358,7 +359,7 @@ def _versions(target: Any) -> dict[str, str]:
     return {"demi": __version__, **versions_of(target)}
 
 
-def _cluster(address: str, begin: Begin, loaded: Loaded) -> Cluster[Any, Any]:
+def _cluster(address: str, begin: Begin, loaded: LoadedTarget) -> Cluster[Any, Any]:
     need_dask()
     from demi.cluster.engine import Cluster
 

@@ -1,4 +1,4 @@
-"""The tasks of a search on other machines: an `Engine` (`demi/workers.py`) over a cluster of Dask.
+"""The tasks of a search on other machines: an `Engine` (`demi/scheduler/workers.py`) over a cluster of Dask.
 
 A worker of the cluster gives each task to a process of its own, by the same `Workers` as on
 one machine, so a run that ends its process is known at once and the worker lives on; and a task that is lost
@@ -28,9 +28,16 @@ from distributed.core import rpc
 from distributed.security import Security
 
 from demi import __version__
-from demi.errors import DemiError, EngineGone, UsageError
-from demi.interpose.process_setup import VARIABLE
-from demi.workers import TASK_SECONDS, Killed, RemoteError, Workers, forking, may_have_children
+from demi.core.errors import DemiError, EngineGone, UsageError
+from demi.interpose.python.process_setup import VARIABLE
+from demi.scheduler.workers import (
+    TASK_SECONDS,
+    Killed,
+    RemoteError,
+    Workers,
+    forking,
+    may_have_children,
+)
 
 Task = TypeVar("Task")
 Answer = TypeVar("Answer")

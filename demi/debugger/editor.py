@@ -14,14 +14,14 @@ from importlib import import_module
 from types import FrameType
 from typing import Any
 
+from demi.core.errors import UsageError
 from demi.debugger.program import ProgramFiles
 from demi.debugger.tracing import Tracing
-from demi.errors import UsageError
-from demi.interpose.escapes import watch_this_thread
-from demi.interpose.inside import Inside, asleep
+from demi.interpose.python.inspection import Inside, asleep
+from demi.interpose.python.sandbox import watch_this_thread
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Replayed, replay
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 LOOPBACK = "127.0.0.1"
 _SETTINGS = {

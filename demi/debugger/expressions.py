@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
+from demi.core.errors import UsageError, nearest
 from demi.debugger.tracing import LineTracing
-from demi.errors import UsageError, nearest
-from demi.interpose.inside import Inside, asleep
+from demi.interpose.python.inspection import Inside, asleep
 from demi.render.cells import brief
+from demi.render.timeline import story_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Replayed, replay
-from demi.story import story_of
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 VALUE_MAX = 60  # characters of a value
 FIELD_MAX = 40

@@ -18,17 +18,17 @@ from typing import Any
 
 import msgspec
 
-from demi.authoring.events import PROCESSES, SERVICES
-from demi.errors import DivergenceError
-from demi.events import FIRST_EXTERNAL, Event, External, Kind, Program, Wait
-from demi.interpose import Step, World
-from demi.invariant import same_bug
+from demi.authoring.faults import PROCESSES, SERVICES
+from demi.core.errors import DivergenceError
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program, Wait
+from demi.core.invariant import same_bug
+from demi.core.world import Step, World
 from demi.minimizer.oracles import Rate
 from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.replay import replay
 from demi.scheduler.session import Session, SessionMark
-from demi.scheduler.strategies import Strategy, make_strategy
-from demi.trace import DECIDES, Trace
+from demi.scheduler.strategies.base import Strategy, make_strategy
+from demi.trace.model import DECIDES, Trace
 
 FIRST, AGAIN = 24, 72  # futures of a place; those that confirm a jump, on each of its sides
 SLOW_FIRST, SLOW_AGAIN = 4, 8  # where one takes seconds; there, only places around faults are asked

@@ -19,7 +19,7 @@ from xml.sax.saxutils import escape, quoteattr
 
 from demi.debugger.breakpoints import TracedProgram, watched_parts
 from demi.debugger.gdb_packets import INTERRUPT, PACKET_MAX, PacketSocket, escaped
-from demi.debugger.program_visit import Earlier, Order, Stopped, VisitOver
+from demi.debugger.program_visit import Earlier, ResumeCommand, Stopped, VisitOver
 from demi.debugger.registers import description, packed, registers_of
 from demi.debugger.thread_locals import address_of
 from demi.interpose.processes.process import Thread, mapped
@@ -65,7 +65,7 @@ class GdbServer:
         self._shown: Earlier | None = None  # is shown in place of it
         self._left = ""  # a packet that could not be answered where the thread is
 
-    def tell(self, stopped: Stopped, text: str = "") -> Order:
+    def tell(self, stopped: Stopped, text: str = "") -> ResumeCommand:
         """Tell gdb of a stop, and answer it until the run goes on.  text: is printed before.
 
         Raises VisitOver when it leaves.
@@ -88,14 +88,14 @@ class GdbServer:
             else:
                 earlier = self._earlier(said) if self._past or self._shown else None
                 found = self._answer(said) if earlier is None else earlier
-                if isinstance(found, Order):
+                if isinstance(found, ResumeCommand):
                     return found
                 self._wire.send(found)
                 if said[:1] == "D" or said.startswith("vKill"):
                     raise VisitOver
             said = ""
 
-    def _earlier(self, said: str) -> str | Order | None:
+    def _earlier(self, said: str) -> str | ResumeCommand | None:
         """Instructions back, without making the run again as long as nobody asks for more than is known.
 
         None: the answer is the same as where the thread is.
@@ -119,7 +119,7 @@ class GdbServer:
             if self._is_constant(at, size):
                 return None
         self._left = said
-        return Order(there=shown.behind)
+        return ResumeCommand(there=shown.behind)
 
     def _is_constant(self, at: int, size: int) -> bool:
         """Can the program not write there?"""
@@ -142,7 +142,7 @@ class GdbServer:
         number = _NUMBERS.get(number, number)
         return f"T{number:02x}{why}thread:{thread.number:x};"
 
-    def _answer(self, said: str) -> str | bytes | Order:
+    def _answer(self, said: str) -> str | bytes | ResumeCommand:
         word, rest = said[:1], said[1:]
         if word in "vcsbDk" and word:
             return self._order(said)
@@ -246,11 +246,11 @@ class GdbServer:
             return _OK
         return _OK if self._program.watch(parts) else _ERROR
 
-    def _order(self, said: str) -> str | Order:
+    def _order(self, said: str) -> str | ResumeCommand:
         if said == "vCont?":
             return "vCont;c;C;s;S;r"
         if said in ("bc", "bs"):
-            return Order(back=True, instruction=said == "bs")
+            return ResumeCommand(back=True, instruction=said == "bs")
         if said == "k":
             raise VisitOver
         if said[0] == "D" or said.startswith("vKill"):
@@ -266,7 +266,7 @@ class GdbServer:
                 stepped = self._threads.get(_number(whom), thread) if whom else thread
                 if how[0] == "r":
                     span = range(*(int(one, 16) for one in how[1:].split(",")))
-        return Order(stepped=stepped, span=span, passes=passes)
+        return ResumeCommand(stepped=stepped, span=span, passes=passes)
 
 
 def _number(text: str) -> int:

@@ -21,23 +21,23 @@ from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from typing import IO, Any
 
+from demi.core.errors import TargetError, UsageError
 from demi.debugger.breakpoints import watched_parts
 from demi.debugger.gdb_packets import PacketSocket
 from demi.debugger.gdb_server import GdbServer
 from demi.debugger.program_visit import (
     InStep,
-    Order,
     ProgramMoment,
     ProgramVisit,
+    ResumeCommand,
     Stopped,
     VisitOver,
 )
 from demi.debugger.visits import Visit, title
-from demi.errors import TargetError, UsageError
-from demi.interpose.processes import processes
 from demi.interpose.processes.process import Thread, stack_of
+from demi.interpose.processes.world import processes
 from demi.scheduler.execute import Subject
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 _WAIT = 0.2  # seconds between two looks whether gdb is still there
 _SETTINGS = (
@@ -129,7 +129,7 @@ class GdbVisit:
                 self._process.wait()
             shutil.rmtree(self._folder, ignore_errors=True)
 
-    def _tell(self, stopped: Stopped, text: str) -> Order:
+    def _tell(self, stopped: Stopped, text: str) -> ResumeCommand:
         if self._process is None:  # gdb cannot print it yet
             program = self._world.found_outside(self.visit.program.path)
             if not has_symbols(program):
@@ -279,7 +279,7 @@ def last_stack(subject: Subject, trace: Trace, node: str) -> tuple[str, ...]:
             return found
     stacks: list[str] = []
 
-    def look(stopped: Stopped, text: str) -> Order:
+    def look(stopped: Stopped, text: str) -> ResumeCommand:
         stacks.extend(stack_of(stopped.thread).split(" < "))
         raise VisitOver
 

@@ -1,6 +1,6 @@
 """Which code is the program under test, for debuggers: the user's own files, or packages that a target names.
 
-Not here: whether it is a node that runs it (`demi/interpose/inside.py`).
+Not here: whether it is a node that runs it (`demi/interpose/python/inspection.py`).
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType
 
-from demi.errors import UsageError, is_users, nearest
-from demi.interpose.inside import Inside
+from demi.core.errors import UsageError, is_users, nearest
+from demi.core.target import Target
+from demi.interpose.python.inspection import Inside
 from demi.scheduler.sources import is_installed, sources_of
-from demi.target import Target
 
 
 class ProgramFiles:

@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
+from demi.core.errors import DivergenceError, TargetError
 from demi.debugger.breakpoints import Cause, TracedProgram
 from demi.debugger.registers import (
     extended,
@@ -29,14 +30,13 @@ from demi.debugger.registers import (
     registers_of,
 )
 from demi.debugger.visits import title
-from demi.errors import DivergenceError, TargetError
-from demi.interpose.processes import processes
-from demi.interpose.processes.native import NAMES, NR, RAX, RIP, RSP, SKIPPED
 from demi.interpose.processes.process import Process, Thread
+from demi.interpose.processes.ptrace import NAMES, NR, RAX, RIP, RSP, SKIPPED
 from demi.interpose.processes.signals import is_fatal
+from demi.interpose.processes.world import processes
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Replayed, replay
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 _FAULTS = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGABRT})
 """Told also where the program handles them."""
@@ -53,7 +53,7 @@ _STEPPED = signal.SIGTRAP << 8 | 0x7F  # the status of a thread behind one instr
 _BEGIN, _END = "replaylog:begin;", "replaylog:end;"
 
 
-class Order(NamedTuple):
+class ResumeCommand(NamedTuple):
     """How the run goes on.  back: to the stop before this one; instruction: only by one instruction.
     there: to the place of `Earlier` with this number, whose memory is asked for.
 
@@ -167,7 +167,7 @@ class ProgramVisit:
         subject: Subject,
         trace: Trace,
         node: str,
-        tell: Callable[[Stopped, str], Order],
+        tell: Callable[[Stopped, str], ResumeCommand],
         interrupted: Callable[[], bool] = lambda: False,
         lenient: bool = False,
     ) -> None:
@@ -194,7 +194,7 @@ class ProgramVisit:
         self._aside: Thread | None = None  # runs a function between two steps
         self._counting: Thread | None = None  # goes on instruction by instruction
         self._called: list[_Called] = []
-        self._order = Order()
+        self._order = ResumeCommand()
 
     def run(self, goal: Goal | None) -> None:
         """Begin there, and go on as told, until `tell` raises VisitOver.  None: the end of the run.

@@ -19,9 +19,9 @@ from contextlib import AbstractContextManager, nullcontext
 from types import FrameType, FunctionType
 from typing import Any, NamedTuple
 
+from demi.core.errors import nearest
 from demi.debugger.program import ProgramFiles
-from demi.errors import nearest
-from demi.interpose.inside import Inside, Resting, asleep
+from demi.interpose.python.inspection import Inside, Resting, asleep
 
 
 class LinePlace(NamedTuple):

@@ -14,20 +14,20 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol, runtime_checkable
 
+from demi.core.errors import DivergenceError, TargetError, UsageError, nearest
+from demi.core.events import FIRST_EXTERNAL, External, Kind
+from demi.core.invariant import Failure
+from demi.core.world import Step, World
 from demi.debugger.breakpoints import program_of
 from demi.debugger.core_file import write_core
 from demi.debugger.http_question import HttpQuestion
-from demi.errors import DivergenceError, TargetError, UsageError, nearest
-from demi.events import FIRST_EXTERNAL, External, Kind
-from demi.interpose import Step, World
-from demi.interpose.processes import ProcessWorld, processes
-from demi.interpose.processes.program import unknown_names, words_of
-from demi.invariant import Failure
+from demi.interpose.processes.program import split_command, unknown_names
+from demi.interpose.processes.world import ProcessWorld, processes
 from demi.machine.disk import Disk
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.deviate import OrdinaryOrder
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 _TIMER = int(Kind.TIMER)
 _QUESTION = "asked"  # the label of a request as an input
@@ -153,7 +153,7 @@ class StoppedSystem:
         """
         if isinstance(self._subject.world, WithInputs):
             return self._request(self._subject.world, node, HttpQuestion(question), told)
-        world, words = self.world, words_of(question)
+        world, words = self.world, split_command(question)
         names = unknown_names(words, world.names)
         if names:
             remedy = nearest(names[0], world.names)

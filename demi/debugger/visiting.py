@@ -19,16 +19,16 @@ from typing import NoReturn
 
 import msgspec
 
+from demi.core.errors import DemiError, TargetError
 from demi.debugger.program import ProgramFiles
 from demi.debugger.prompt import LinePlace, StepDebugger
 from demi.debugger.tracing import Tracing
 from demi.debugger.visits import title
-from demi.errors import DemiError, TargetError
-from demi.interpose.inside import Inside
+from demi.interpose.python.inspection import Inside
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Divergence, replay
-from demi.trace import Trace
-from demi.workers import RemoteError
+from demi.scheduler.workers import RemoteError
+from demi.trace.model import Trace
 
 _exit, _write = os._exit, os.write  # the real ones: the substitutes are for programs
 DESCRIPTOR = 200  # of our pipe: what a program opens has the same numbers as in the recorded run

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from demi.errors import UsageError, nearest
-from demi.quoting import spoken
+from demi.core.errors import UsageError, nearest
+from demi.core.quoting import spoken
 from demi.render.cells import brief
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 TEXT_MAX = 60  # cells of a message in the title of a step
 

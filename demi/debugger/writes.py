@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from demi.core.errors import UsageError
 from demi.debugger.native import (
     ASKED_STEP,
     ASKED_WRITES,
@@ -22,9 +23,8 @@ from demi.debugger.native import (
     frames_of,
 )
 from demi.debugger.visits import Visit
-from demi.errors import UsageError
 from demi.scheduler.execute import Subject
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 FRAMES = 6
 _BY_ADDRESS = re.compile(r"0x([0-9a-fA-F]+):([1248])")

@@ -31,17 +31,17 @@ from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
 
-from demi.authoring import Obligation
-from demi.dpor import Execution
+from demi.authoring.liveness import Obligation
+from demi.core.errors import UsageError
+from demi.core.events import Event
+from demi.core.invariant import Violation
+from demi.core.world import World, reads_clock
 from demi.dpor.depth_first import First, SearchFrame, Walk, lowest
+from demi.dpor.execution import Execution
 from demi.dpor.properties import StateTransitions, Violations, livelocks
 from demi.dpor.state_identity import ActorKey, key_of
 from demi.dpor.state_stack import Mark, Space, diverged, schedule
 from demi.dpor.tally import ExecutionTally, Report, SearchEnd, SearchProgress
-from demi.errors import UsageError
-from demi.events import Event
-from demi.interpose import World, reads_clock
-from demi.invariant import Violation
 from demi.scheduler.record import Taken
 
 

@@ -17,11 +17,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from demi.events import FIRST_EXTERNAL, Event, External, Kind
-from demi.interpose import Step, World
-from demi.interpose.actors import is_delay
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
+from demi.core.world import Step, World
+from demi.interpose.actors.faults import is_delay
 from demi.interpose.actors.world import actors
-from demi.interpose.network.model import goes_on
+from demi.interpose.network.model import is_continuation
 
 DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)
 CRASH, DROP, DUPLICATE = int(Kind.CRASH), int(Kind.DROP), int(Kind.DUPLICATE)
@@ -34,7 +34,7 @@ Hook = Callable[[str, Any, str, Any], bool]
 
 def kind_of(event: Event) -> int:
     """The kind that counts for a bound: that a node goes on with its turns is no timer."""
-    return GOES_ON if goes_on(event) else event[0]
+    return GOES_ON if is_continuation(event) else event[0]
 
 
 class NeedWider(Exception):

@@ -14,12 +14,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 
-from demi.dpor import Execution
+from demi.core.events import Event
+from demi.core.world import Step
 from demi.dpor.dependence import Footprint
+from demi.dpor.execution import Execution
 from demi.dpor.state_stack import Mark, Space
 from demi.dpor.tally import ExecutionTally, HookCheck, share_of
-from demi.events import Event
-from demi.interpose import Step
 
 
 class SearchFrame:

@@ -23,8 +23,9 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from demi.authoring import Obligation
-from demi.dpor import Bounds, shares
+from demi.authoring.liveness import Obligation
+from demi.core.errors import UsageError
+from demi.core.events import External, Program
 from demi.dpor.algorithms import (
     ClockRead,
     DelayWalk,
@@ -35,6 +36,7 @@ from demi.dpor.algorithms import (
     walk_naive,
     walk_source,
 )
+from demi.dpor.bounds import Bounds, shares
 from demi.dpor.dependence import NeedWider
 from demi.dpor.depth_first import First, lowest
 from demi.dpor.optimal import NeedSource, OptimalWalk
@@ -56,12 +58,10 @@ from demi.dpor.resume import (
 )
 from demi.dpor.state_stack import Setup, Space
 from demi.dpor.tally import OVER, ExecutionTally, Leaf, Report, SearchEnd, Stop
-from demi.errors import UsageError
-from demi.events import External, Program
 from demi.interpose.actors.world import actors, plain_actors
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
-from demi.workers import TaskEngine
+from demi.scheduler.workers import TaskEngine
 
 BLOCKED_SHARE_MAX = 0.5  # above it, optimal's dearer race analysis pays
 TRY_RUNS, TRY_STATES = 3_000, 30_000  # a second or two each

@@ -14,12 +14,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from demi.dpor import Execution
+from demi.core.events import Event
 from demi.dpor.dependence import Footprint
 from demi.dpor.depth_first import NO_EVENT, NO_FOOTPRINT, First, lowest
+from demi.dpor.execution import Execution
 from demi.dpor.state_stack import Mark, Space, probe
 from demi.dpor.tally import ExecutionTally, HookCheck, share_of
-from demi.events import Event
 
 
 class NeedSource(Exception):

@@ -18,17 +18,17 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
+from demi.core.errors import DemiError, EngineGone, TargetError
+from demi.core.events import Event
+from demi.core.invariant import Violation
 from demi.dpor.algorithms import walk_source
 from demi.dpor.dependence import Footprint, NeedWider
 from demi.dpor.depth_first import Node, SearchFrame, Walk
 from demi.dpor.state_stack import Setup, Space
 from demi.dpor.tally import OVER, ExecutionTally, SearchEnd, Stop
-from demi.errors import DemiError, EngineGone, TargetError
-from demi.events import Event
-from demi.invariant import Violation
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
-from demi.workers import Killed, TaskEngine, Workers
+from demi.scheduler.workers import Killed, TaskEngine, Workers
 
 RUNS_FIRST, RUNS_MAX = 16, 4096  # of one task
 GROWTH = 4  # each task that it leaves may make so many times as many: opening nodes wastes runs

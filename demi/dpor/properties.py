@@ -14,7 +14,7 @@ induction: either the system can be in that state, and has a bug, or it cannot, 
 state is a property that has to be added.  States are what the target's author enumerates, so the answer is
 about this domain, never about all systems.
 
-Not here: the search that makes the graph (`algorithms.py`), obligations (`demi/authoring/__init__.py`).
+Not here: the search that makes the graph (`algorithms.py`), obligations (`demi/authoring/properties.py`).
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, islice
 
-from demi.authoring import starved
+from demi.authoring.liveness import starved
+from demi.core.errors import TargetError, nearest
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
+from demi.core.invariant import Duty, Violation, memories
+from demi.core.target import Choice, Conjecture, Message, State, offer
+from demi.core.world import Step, World
 from demi.dpor.state_stack import Setup, Space, diverged, schedule
-from demi.errors import TargetError, nearest
-from demi.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.history.cycles import components
-from demi.interpose import Step, World
-from demi.interpose.actors import Node
+from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld, actors
-from demi.invariant import Duty, Violation, memories
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 from demi.scheduler.session import Session
-from demi.target import Choice, Conjecture, Message, State, offer
 
 Edge = tuple[Duty, int]
 """What was taken, and the state that it led to."""

@@ -13,14 +13,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from demi.authoring import Obligation
+from demi.authoring.liveness import Obligation
+from demi.core.invariant import Local, Verdict, Violation
+from demi.core.world import LOOP, World, has_workers
 from demi.dpor.state_stack import Space
 from demi.dpor.tally import ExecutionTally, SearchEnd
-from demi.interpose import LOOP, World, has_workers
 from demi.interpose.actors.world import actors
-from demi.interpose.network import network_of
+from demi.interpose.network.delivery import network_of
 from demi.interpose.network.faults import PAUSE
-from demi.invariant import Local, Verdict, Violation
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 

@@ -14,6 +14,9 @@ from dataclasses import fields
 from functools import partial
 from typing import Any
 
+from demi.core.errors import UsageError
+from demi.core.events import Event, External, Program
+from demi.core.invariant import Verdict, Violation, violation_from_json, violation_to_json
 from demi.dpor.algorithms import DelayWalk, StateSearch
 from demi.dpor.dependence import Footprint
 from demi.dpor.depth_first import Node, Walk
@@ -23,10 +26,7 @@ from demi.dpor.parallel import Left, Part, SubtreeTask
 from demi.dpor.result import Result, Saved
 from demi.dpor.state_stack import Space
 from demi.dpor.tally import SearchEnd
-from demi.errors import UsageError
-from demi.events import Event, External, Program
 from demi.interpose.payload import to_json
-from demi.invariant import Verdict, Violation, violation_from_json, violation_to_json
 from demi.scheduler.record import Taken
 
 VERSION = 2

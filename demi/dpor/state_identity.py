@@ -18,13 +18,13 @@ from hashlib import blake2b
 from itertools import permutations, product
 from typing import Any
 
+from demi.core.errors import ContractError
+from demi.core.invariant import Symmetric
 from demi.dpor.state_stack import Space
-from demi.errors import ContractError
 from demi.interpose.actors.state import Anatomy
 from demi.interpose.actors.world import ActorWorld, plain_actors
 from demi.interpose.canonical import canonical, renamed
 from demi.interpose.payload import Serialized
-from demi.invariant import Symmetric
 
 KEPT_MAX = 200_000  # parts remembered by identity; cleared when full
 

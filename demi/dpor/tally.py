@@ -24,11 +24,11 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from demi.core.errors import ContractError
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
+from demi.core.invariant import Violation
 from demi.dpor.dependence import DELIVER, GOES_ON, INJECT, kind_of
 from demi.dpor.state_stack import Mark, Space, verify
-from demi.errors import ContractError
-from demi.events import FIRST_EXTERNAL, Event, External, Kind
-from demi.invariant import Violation
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.record import Taken
 

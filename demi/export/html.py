@@ -17,7 +17,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from demi import __version__
-from demi.events import Kind
+from demi.core.events import Kind
+from demi.core.quoting import markup
 from demi.export.page_data import DIFFERS, Data, lines, one_run, reversed_races, two_runs
 from demi.export.steps import (
     ExportedStep,
@@ -30,9 +31,8 @@ from demi.export.steps import (
     violated,
 )
 from demi.minimizer.certificate import minimality
-from demi.quoting import markup
 from demi.render.cells import brief, safe
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 PICTURE_MAX = 400  # events of the drawing for readers without scripts
 RACES_MAX = 20  # between two runs; the first ones lead to the others

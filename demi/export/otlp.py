@@ -4,7 +4,7 @@ The two ends of a call see it differently, which is what most errors between ser
 about.  So each end has a span of its own, as services that trace themselves write them: the caller's says
 which answer it got, the server's which one it gave.
 
-The steps have what `demi/imports/json_formats.py` needs to read the same run again.  Not here: the tree of
+The steps have what `demi/importers/json_formats.py` needs to read the same run again.  Not here: the tree of
 calls (`render/call_tree.py`).
 """
 
@@ -18,12 +18,12 @@ from typing import Any
 import msgspec
 
 from demi import __version__
-from demi.calls import RESPONSE, SENT, SERVER_ERROR, Call, Note
+from demi.core.calls import RESPONSE, SENT, SERVER_ERROR, Call, Note
 from demi.export.steps import ExportedStep, Source, lanes, steps, title, violated
 from demi.render.call_tree import RecordedCalls, call_of
 from demi.render.cells import safe
-from demi.trace import Entry, Trace
 from demi.trace.codec import digest
+from demi.trace.model import Entry, Trace
 
 STEP_NS = 1_000_000  # one step is one logical millisecond
 SLICE_NS = 900_000

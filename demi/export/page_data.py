@@ -13,17 +13,17 @@ from typing import Any
 
 import msgspec
 
-from demi.authoring.events import PROCESSES, SERVICES
-from demi.events import Kind
+from demi.authoring.faults import PROCESSES, SERVICES
+from demi.core.events import Kind
+from demi.core.quoting import spoken
 from demi.export.steps import ExportedStep, lanes, violated
-from demi.quoting import spoken
 from demi.render.call_tree import CallPicture
 from demi.render.cells import Abbreviated, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
 from demi.render.outline import outline
 from demi.render.summary import drawing
-from demi.story import Fold, story_of
-from demi.trace import Trace
+from demi.render.timeline import Fold, story_of
+from demi.trace.model import Trace
 
 EXACT = 2**53  # larger whole numbers change in JavaScript, so they are written as text
 _KINDS = {

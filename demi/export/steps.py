@@ -16,17 +16,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from demi.causality import Causality
-from demi.errors import TraceError
-from demi.events import EventName, Kind
+from demi.core.errors import TraceError
+from demi.core.events import EventName, Kind
+from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
-from demi.quoting import spoken
-from demi.render import render
 from demi.render.cells import UNICODE, brief, safe
 from demi.render.differences import phrases
-from demi.story import StepDiff, losses, story_of, why_lost
-from demi.trace import Entry, Trace
+from demi.render.lanes import render
+from demi.render.timeline import StepDiff, losses, story_of, why_lost
+from demi.trace.causality import Causality
 from demi.trace.codec import digest, load, stem
+from demi.trace.model import Entry, Trace
 
 PAYLOAD_MAX = 400  # characters of a payload that an export shows
 OUTSIDE = "outside"  # where an event that names no node is drawn

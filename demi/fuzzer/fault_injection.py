@@ -23,13 +23,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from demi.calls import REQUEST, RESPONSE, CallTree
-from demi.errors import TargetError
-from demi.events import Event, External, Kind, Program
-from demi.fuzzer.activity import Activity, ActivityWatch
-from demi.interpose import LOOP, Step, World, calling, calls_of, due_of
+from demi.core.calls import REQUEST, RESPONSE, CallTree
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind, Program
+from demi.core.invariant import Violation
+from demi.core.world import LOOP, Step, World, calling, calls_of, due_of
+from demi.fuzzer.diagnostics import ActivityWatch, RunStats
 from demi.interpose.payload import to_json
-from demi.invariant import Violation
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.record import Taken
 from demi.scheduler.strategies.deviate import OrdinaryOrder
@@ -242,10 +242,10 @@ def _next(run: Tried) -> Iterator[Fault]:
             yield Fault(call, word)
 
 
-def ordinary(subject: Subject, program: Program, seed: int) -> Activity:
+def ordinary(subject: Subject, program: Program, seed: int) -> RunStats:
     """What happens in one run without faults, in the ordinary order; nothing in a world without calls."""
     if calls_of(subject.world) is None:
-        return Activity()
+        return RunStats()
     watch = ActivityWatch(subject, program)
     execute(subject, _Injecting(()), seed, program=program, steps=STEPS, observer=watch)
     return watch.ended()

@@ -15,16 +15,13 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from demi.events import External, Item, Kind, Program, Wait, number
+from demi.core.events import External, Item, Kind, Program, Wait, number
+from demi.core.invariant import Violation
+from demi.core.target import Choice, Config, Profile, Target, offer, varied
 from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
-from demi.invariant import Violation
-from demi.scheduler import Outcome
-from demi.scheduler.execute import Subject, under
-from demi.scheduler.strategies import (
-    Draws,
-    make_strategy,
-)
-from demi.target import Choice, Config, Profile, Target, offer, varied
+from demi.scheduler.execute import Subject, with_config
+from demi.scheduler.outcome import Outcome
+from demi.scheduler.strategies.base import Draws, make_strategy
 
 PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
 
@@ -123,7 +120,7 @@ def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subje
     for name, values in plan.vary.items():
         config[name] = values[draws.below(len(values))]
     profile = replace(subject.target.profile(config), steps=plan.steps)
-    with under(subject, config) as own:
+    with with_config(subject, config) as own:
         yield own, replace(plan, profile=profile, vary={})
 
 

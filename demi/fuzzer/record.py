@@ -13,22 +13,20 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from multiprocessing.connection import Connection
 
-from demi.errors import (
-    DivergenceError,
-)
-from demi.events import Event, Kind, Program, parse_id
-from demi.fuzzer import FoundRun
+from demi.core.errors import DivergenceError
+from demi.core.events import Event, Kind, Program, parse_id
+from demi.core.invariant import CRASH, Detail, Verdict, Violation
+from demi.core.world import Step, World
 from demi.fuzzer.plan import FuzzPlan, drawn, program_of
+from demi.fuzzer.results import FoundRun
 from demi.fuzzer.run import KEY, ends_process, one_run
-from demi.interpose import Step, World
-from demi.interpose.process_setup import begin_worker
-from demi.invariant import CRASH, Detail, Verdict, Violation
-from demi.scheduler import ExitReason, Outcome
+from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes
+from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.replay import replay, unrepeatable
 from demi.scheduler.strategies.swarm import weights_in
-from demi.trace import WEIGHTS, Footer, Trace
 from demi.trace.codec import decode, entry_line, header_line
+from demi.trace.model import WEIGHTS, Footer, Trace
 
 TRIES = 5  # runs until one shows it again, where runs do not repeat exactly
 

@@ -22,27 +22,27 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
-from demi.errors import (
-    ContractError,
-    DemiError,
-    EngineGone,
-    TargetError,
-)
-from demi.events import Event, External, Item, Program, Wait
-from demi.fuzzer import NOTHING, REFUSED_MAX, Block, BlockTally, FoundRun, HuntProgress, HuntResult
-from demi.fuzzer.activity import ActivityWatch, Coverage, in_sample
+from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
+from demi.core.events import Event, External, Item, Program, Wait
+from demi.core.invariant import CRASH, Detail, Violation
+from demi.core.world import Step, cut_off
+from demi.fuzzer.coverage import Coverage
+from demi.fuzzer.diagnostics import ActivityWatch, in_sample
 from demi.fuzzer.plan import FuzzPlan, drawn, matches, program_of
-from demi.interpose import Step, cut_off, take_notices
-from demi.invariant import CRASH, Detail, Violation
-from demi.scheduler import ExitReason, Observer, Observers, Outcome
-from demi.scheduler.execute import Subject, execute
-from demi.scheduler.strategies import (
-    Beginning,
-    make_strategy,
-    with_interruptions,
-    with_pauses,
+from demi.fuzzer.results import (
+    NOTHING,
+    REFUSED_MAX,
+    Block,
+    BlockTally,
+    FoundRun,
+    HuntProgress,
+    HuntResult,
 )
-from demi.workers import Killed, TaskEngine, Workers
+from demi.interpose.notices import take_notices
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
+from demi.scheduler.strategies.base import Beginning, make_strategy, with_interruptions, with_pauses
+from demi.scheduler.workers import Killed, TaskEngine, Workers
 
 BLOCK_RUNS = 50  # of the first blocks; later ones are as long as the engine wants its tasks
 GROWTH = 4  # a block has at most so many times the runs of the one before it
@@ -64,7 +64,7 @@ class RunSpan(NamedTuple):
     longest: float = math.inf
 
 
-def told(stream: Generator[Said, None, Answer], tell: Callable[[Said], object]) -> Answer:
+def drain_events(stream: Generator[Said, None, Answer], tell: Callable[[Said], object]) -> Answer:
     """Pass on what a stream yields; returns what it returns.  Ctrl-C meanwhile is raised in the stream."""
     try:
         now = next(stream)
@@ -90,7 +90,7 @@ def hunt_parallel(
     **options: Any,
 ) -> HuntResult:
     """`search` to its end.  progress: is told how far it is."""
-    return told(search(make, plan, **options), progress)
+    return drain_events(search(make, plan, **options), progress)
 
 
 def search(

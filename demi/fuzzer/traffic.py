@@ -16,9 +16,9 @@ from functools import lru_cache
 from itertools import combinations, permutations
 from typing import TypeGuard
 
-from demi.errors import DemiError
-from demi.events import STALE_DNS, Event, External, Item, Kind, Program
-from demi.interpose import Step
+from demi.core.errors import DemiError
+from demi.core.events import STALE_DNS, Event, External, Item, Kind, Program
+from demi.core.world import Step
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.deviate import Deviate

@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 from heapq import heapify, heappop, heappush
 from typing import Any, Generic, TypeVar
 
-from demi.history import Operation, brief
+from demi.history.operations import Operation, brief
 from demi.history.transactions import Anomaly, in_time
 
 E = TypeVar("E")

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from demi.errors import TraceError
-from demi.history import hashable
+from demi.core.errors import TraceError
+from demi.history.operations import hashable
 
 DEPTH_MAX = 100  # histories nest four levels; endless nesting is an attack
 _TOKEN = re.compile(

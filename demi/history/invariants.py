@@ -22,14 +22,15 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from demi.errors import TargetError, UsageError
-from demi.history import FAIL, INVOKE, OK, ClientEvent, Journal, Model, Operation, pair
+from demi.core.errors import TargetError, UsageError
+from demi.core.invariant import Detail, View
 from demi.history.cycles import LEVELS, STRICT, cycles, in_order
 from demi.history.just_in_time import PendingOperation, Sweep, beginning
 from demi.history.linearizability import Judgement, PartFinding, check_linearizable, why, worst
+from demi.history.models import Model
+from demi.history.operations import FAIL, INVOKE, OK, ClientEvent, Journal, Operation, pair
 from demi.history.transactions import APPEND, READ, WRITE, Anomaly, steps_of, was_told
 from demi.history.workloads import LISTS, REGISTERS, ListAppend, RwRegister
-from demi.invariant import Detail, View
 
 LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
 WORKLOADS = (LIST_APPEND, RW_REGISTER)

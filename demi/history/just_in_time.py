@@ -22,7 +22,7 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from demi.history import Model, Refused
+from demi.history.models import Model, Refused
 
 FIELD = 24  # bits per kind; the highest stays free for the comparison
 MASK = (1 << FIELD - 1) - 1

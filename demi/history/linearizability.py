@@ -23,8 +23,9 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any
 
-from demi.history import FAIL, OK, KeyValue, Model, Operation, Refused, Register, brief
 from demi.history.just_in_time import PendingOperation, Sweep, Visited, beginning, one_of, used_of
+from demi.history.models import KeyValue, Model, Refused, Register
+from demi.history.operations import FAIL, OK, Operation, brief
 
 _NEVER = 1 << 62  # later than every position
 

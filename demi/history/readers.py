@@ -22,11 +22,11 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from demi.errors import TraceError, UsageError, nearest
-from demi.history import CLIENT_EVENT, INVOKE, READS, TYPES, ClientEvent, hashable
+from demi.core.errors import TraceError, UsageError, nearest
+from demi.core.text_files import lines_of
 from demi.history.edn import read_forms
-from demi.text_files import lines_of
-from demi.trace import Trace
+from demi.history.operations import CLIENT_EVENT, INVOKE, READS, TYPES, ClientEvent, hashable
+from demi.trace.model import Trace
 
 _TOLD = (
     r"(?P<process>:?[\w.\-]+)\s+:(?P<type>invoke|ok|fail|info)\s+:(?P<f>[^\s,;]+)\s*(?P<rest>.*)"

@@ -5,7 +5,7 @@ The recording is cut where no request was under way.  Of each part, the requests
 orders of the earlier ones are tried, as what they left behind may differ.  Requests that only read change
 nothing for later ones, so their places among the others are not told apart.
 
-Not here: reading recordings (`demi/imports/http_archive.py`), who runs the service (a `SerialRun`).
+Not here: reading recordings (`demi/importers/har.py`), who runs the service (a `SerialRun`).
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from demi.history.serial import (
     AT_ONCE_MAX,
     PLAIN,
     REFUSALS,
-    RequestProgram,
-    SerialJudge,
+    HttpResult,
+    Scenario,
+    SerialChecker,
     SerialRun,
-    ServiceAnswer,
+    SerialViolation,
     ServiceRequest,
     ServiceRun,
-    Unexplained,
     possible_orders,
 )
 
@@ -37,7 +37,7 @@ class AnsweredRequest:
     """A recorded request, which has its number among all under `at`, and its answer."""
 
     request: ServiceRequest
-    answer: ServiceAnswer
+    answer: HttpResult
 
 
 Requests = tuple[AnsweredRequest, ...]
@@ -92,7 +92,7 @@ class HistoryFault:
     """
 
     part: int
-    why: Unexplained
+    why: SerialViolation
     unheard: AnsweredRequest | None = None
 
 
@@ -104,19 +104,19 @@ class _Repeating:
 
     def __init__(self, run: SerialRun, requests_max: int) -> None:
         self._run, self._left = run, requests_max
-        self._known: dict[tuple[tuple[int, ...], int], tuple[ServiceAnswer, ...]] = {}
+        self._known: dict[tuple[tuple[int, ...], int], tuple[HttpResult, ...]] = {}
 
-    def __call__(self, program: RequestProgram, order: tuple[int, ...], how: int) -> ServiceRun:
+    def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
         asked = (*program.first, *(program.at_once[at] for at in order), *program.then)
         key = tuple(one["at"] for one in asked), how
         if key not in self._known:
             self._left -= len(asked)
             if self._left < 0:
                 raise HistoryLimit
-            self._known[key] = self._run(RequestProgram(asked, ()), (), how).first
+            self._known[key] = self._run(Scenario(asked, ()), (), how).first
         answers = self._known[key]
         first, last = len(program.first), len(program.first) + len(order)
-        at_once: list[ServiceAnswer | None] = [None] * len(program.at_once)
+        at_once: list[HttpResult | None] = [None] * len(program.at_once)
         for at, answer in zip(order, answers[first:last], strict=True):
             at_once[at] = answer
         return ServiceRun(answers[:first], tuple(at_once), answers[last:])
@@ -130,7 +130,7 @@ class HistoryJudge:
 
     def __init__(self, run: SerialRun, requests_max: int) -> None:
         self._run = _Repeating(run, requests_max)
-        self._judge = SerialJudge(self._run)
+        self._judge = SerialChecker(self._run)
 
     def explain(self, parts: Sequence[HistoryPart]) -> HistoryFault | None:
         """None where some order of all requests gives the recorded answers; else where none does.
@@ -139,7 +139,7 @@ class HistoryJudge:
         `AT_ONCE_MAX` requests at once.
         """
         assert all(len(part.at_once) <= AT_ONCE_MAX for part in parts)
-        worst: tuple[int, Requests, Unexplained] | None = None
+        worst: tuple[int, Requests, SerialViolation] | None = None
         ways: list[Iterator[Requests]] = [iter([()])]  # for each part, orders of all before it
         while ways:
             at, before = len(ways) - 1, next(ways[-1], None)
@@ -195,17 +195,17 @@ class HistoryJudge:
             None,
         )
 
-    def _asked(self, first: Requests, at_once: Requests, then: Requests) -> Unexplained | None:
+    def _asked(self, first: Requests, at_once: Requests, then: Requests) -> SerialViolation | None:
         why = self._judge.explain(*_program(first, at_once, then))
         if why is None and self._judge.unsteady:
             raise UnsteadyService
         return why
 
 
-def _program(*parts: Requests) -> tuple[RequestProgram, ServiceRun]:
+def _program(*parts: Requests) -> tuple[Scenario, ServiceRun]:
     first, at_once, then = (tuple(one.request for one in part) for part in parts)
     told = [tuple(one.answer for one in part) for part in parts]
-    return RequestProgram(first, at_once, then), ServiceRun(told[0], told[1], told[2])
+    return Scenario(first, at_once, then), ServiceRun(told[0], told[1], told[2])
 
 
 def _orders(at_once: Requests) -> Iterator[Requests]:

@@ -27,12 +27,12 @@ from dataclasses import dataclass, replace
 from itertools import combinations, permutations
 from typing import Any, ClassVar, NamedTuple
 
-from demi.invariant import Detail, View, as_columns
+from demi.core.invariant import Detail, View, as_columns
 
 ServiceRequest = Mapping[str, Any]
 """`operation` (`POST /items/{id}/buy`), `method`, `path`, and where it has them `body`, `form`, `auth`."""
 
-PLAIN, HURRIED = 0, -1
+PLAIN, BACK_TO_BACK = 0, -1
 """How a serial run is made; numbers from 1 on: as the plain one, with another seed and some days later.
 
 Hurried: each request is sent as soon as the one before is answered, and not when the service is at rest."""
@@ -46,7 +46,7 @@ _LINK = re.compile(r"(https?://[^/\s]+)?(/[\w.~%-]*)+(\?\S*)?")
 
 
 @dataclass(frozen=True, slots=True)
-class RequestProgram:
+class Scenario:
     """What clients ask.  first: one after the other.  at_once: each by a client of its own.  then: reads."""
 
     first: tuple[ServiceRequest, ...]
@@ -58,13 +58,13 @@ class RequestProgram:
         return {name: [dict(one) for one in getattr(self, name)] for name in self.__slots__}
 
     @classmethod
-    def of(cls, data: Mapping[str, Any]) -> RequestProgram:
+    def of(cls, data: Mapping[str, Any]) -> Scenario:
         """The inverse of `as_data`."""
         return cls(*(tuple(data.get(name, ())) for name in cls.__slots__))
 
 
 @dataclass(frozen=True, slots=True)
-class ServiceAnswer:
+class HttpResult:
     """What one request was answered, or what a table has (status 200, the rows as body).
 
     operation: of the request, or `table NAME`.  body: JSON, or a text.  sent, answered: moments of any
@@ -87,9 +87,9 @@ class ServiceRun:
     what the tables have; of a run that has none of either, only the answers are judged.
     """
 
-    first: tuple[ServiceAnswer, ...]
-    at_once: tuple[ServiceAnswer | None, ...]
-    then: tuple[ServiceAnswer, ...]
+    first: tuple[HttpResult, ...]
+    at_once: tuple[HttpResult | None, ...]
+    then: tuple[HttpResult, ...]
 
     def as_data(self) -> list[Any]:
         """For JSON."""
@@ -98,15 +98,15 @@ class ServiceRun:
     @classmethod
     def of(cls, data: Sequence[Any]) -> ServiceRun:
         """The inverse of `as_data`."""
-        first, at_once, then = ([one and ServiceAnswer(*one) for one in part] for part in data)
+        first, at_once, then = ([one and HttpResult(*one) for one in part] for part in data)
         return cls(tuple(first), tuple(at_once), tuple(then))
 
 
-def _fields(answer: ServiceAnswer | None) -> list[Any] | None:
+def _fields(answer: HttpResult | None) -> list[Any] | None:
     return None if answer is None else [getattr(answer, name) for name in answer.__slots__]
 
 
-SerialRun = Callable[[RequestProgram, tuple[int, ...], int], ServiceRun]
+SerialRun = Callable[[Scenario, tuple[int, ...], int], ServiceRun]
 """run(program, order, how): the first requests, those at once at these positions one after the other, and the
 reads, of a service that begins anew.  how: see `PLAIN`."""
 
@@ -119,8 +119,8 @@ class OrderMismatch(NamedTuple):
     """
 
     order: tuple[int, ...]
-    seen: ServiceAnswer | None
-    serial: ServiceAnswer | None
+    seen: HttpResult | None
+    serial: HttpResult | None
     in_state: bool
     depth: int
 
@@ -129,10 +129,10 @@ STATE, ERROR, ANSWERS = "wrong state", "error", "answers"
 
 
 @dataclass(frozen=True, slots=True)
-class Unexplained:
+class SerialViolation:
     """No order gives what was seen.  why: the first difference of each order, the nearest miss first."""
 
-    program: RequestProgram
+    program: Scenario
     seen: ServiceRun
     why: tuple[OrderMismatch, ...]
     kind: str
@@ -188,20 +188,20 @@ TEXT_MAX = 500  # characters of a request or an answer that a trace tells of
 ORDERS_SHOWN = 2  # two requests have no more
 
 
-def _badness(answer: ServiceAnswer) -> int:
+def _badness(answer: HttpResult) -> int:
     return answer.status or 1000
 
 
-def _is_error(answer: ServiceAnswer | None) -> bool:
+def _is_error(answer: HttpResult | None) -> bool:
     return answer is not None and not 0 < answer.status < 500
 
 
-def _told(answer: ServiceAnswer) -> tuple[str, str]:
+def _told(answer: HttpResult) -> tuple[str, str]:
     """The request and its answer, for people."""
     return answer.asked or answer.operation, _said(answer, None)
 
 
-def _said(answer: ServiceAnswer, other: ServiceAnswer | None) -> str:
+def _said(answer: HttpResult, other: HttpResult | None) -> str:
     """An answer, without the parts that another one has as well."""
     body = answer.body
     if other is not None and other.status == answer.status:
@@ -238,7 +238,7 @@ TABLE = "table "
 """How the operation of what a table has begins."""
 
 
-class SerialJudge:
+class SerialChecker:
     """Asks serial runs of a service what a run may give.
 
     run: makes them; each is made once.  known: what `evidence` of an earlier judge said, which then needs no
@@ -255,11 +255,11 @@ class SerialJudge:
         self.runs = 0
         self.unsteady: set[str] = set()
 
-    def knows_nothing(self, program: RequestProgram) -> bool:
+    def knows_nothing(self, program: Scenario) -> bool:
         """Is it one about which nothing can be said?"""
         return program_key(program) in self.unsteady
 
-    def explain(self, program: RequestProgram, seen: ServiceRun) -> Unexplained | None:
+    def explain(self, program: Scenario, seen: ServiceRun) -> SerialViolation | None:
         """None where some order gives what was seen, or nothing can be said; else why none does."""
         key = program_key(program)
         if key in self.unsteady or len(program.at_once) > AT_ONCE_MAX:
@@ -276,9 +276,9 @@ class SerialJudge:
         if why is None or self._hurried(program, seen) or self._refused(program, seen):
             return None
         why.sort(key=lambda one: -one.depth)
-        return Unexplained(program, seen, tuple(why), self._kind(program, seen, why))
+        return SerialViolation(program, seen, tuple(why), self._kind(program, seen, why))
 
-    def _kind(self, program: RequestProgram, seen: ServiceRun, why: Sequence[OrderMismatch]) -> str:
+    def _kind(self, program: Scenario, seen: ServiceRun, why: Sequence[OrderMismatch]) -> str:
         """What is worst: an error that no order gives, a wrong state, or answers that exclude each other."""
         serial = [self.serial(program, one.order, PLAIN) for one in why]
         for at, one in enumerate(seen.at_once):
@@ -286,14 +286,14 @@ class SerialJudge:
                 return ERROR
         return STATE if any(one.in_state for one in why) else ANSWERS
 
-    def evidence(self, program: RequestProgram) -> dict[str, Any]:
+    def evidence(self, program: Scenario) -> dict[str, Any]:
         """The serial runs of a program so far, for JSON; a judge that knows them needs no more."""
         key = program_key(program)
         return {key: {how: one.as_data() for how, one in self._known.get(key, {}).items()}}
 
     # ---- serial runs
 
-    def serial(self, program: RequestProgram, order: tuple[int, ...], how: int) -> ServiceRun:
+    def serial(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
         """The serial run of a program in that order, which is made once."""
         runs = self._known.setdefault(program_key(program), {})
         name = f"{','.join(map(str, order))}/{how}"
@@ -304,7 +304,7 @@ class SerialJudge:
             self.runs += 1
         return runs[name]
 
-    def _learn(self, program: RequestProgram, orders: Iterable[tuple[int, ...]]) -> bool | None:
+    def _learn(self, program: Scenario, orders: Iterable[tuple[int, ...]]) -> bool | None:
         """Look for generated values in these orders: were there more?  None: statuses differ as well."""
         places = self._generated.setdefault(program_key(program), set())
         before = len(places)
@@ -321,7 +321,7 @@ class SerialJudge:
     # ---- orders
 
     def _search(
-        self, program: RequestProgram, seen: ServiceRun, out: Sequence[int], how: int = PLAIN
+        self, program: Scenario, seen: ServiceRun, out: Sequence[int], how: int = PLAIN
     ) -> list[OrderMismatch] | None:
         """None if an order without the requests `out` explains the run; else why each does not."""
         generated = self._generated.setdefault(program_key(program), set())
@@ -346,11 +346,11 @@ class SerialJudge:
                 return None
         return why
 
-    def _hurried(self, program: RequestProgram, seen: ServiceRun) -> bool:
+    def _hurried(self, program: Scenario, seen: ServiceRun) -> bool:
         """Does it fit where work that goes on behind an answer is overtaken by the next request?"""
-        return self._search(program, seen, (), HURRIED) is None
+        return self._search(program, seen, (), BACK_TO_BACK) is None
 
-    def _refused(self, program: RequestProgram, seen: ServiceRun) -> bool:
+    def _refused(self, program: Scenario, seen: ServiceRun) -> bool:
         """Does it fit if requests that were refused have done nothing?"""
         refused = [i for i, one in enumerate(seen.at_once) if one and one.status in REFUSALS]
         return any(
@@ -360,7 +360,7 @@ class SerialJudge:
         )
 
 
-def program_key(program: RequestProgram) -> str:
+def program_key(program: Scenario) -> str:
     """What tells one from all others."""
     return json.dumps(program.as_data(), sort_keys=True)
 
@@ -383,7 +383,7 @@ def possible_orders(seen: ServiceRun, out: Sequence[int]) -> Iterator[tuple[int,
 
 def _pairs(
     one: ServiceRun, other: ServiceRun, order: Sequence[int]
-) -> Iterator[tuple[ServiceAnswer | None, ServiceAnswer | None]]:
+) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
     """The answers of two runs beside each other: what came first, in this order, what was found then."""
     yield from _beside(one.first, other.first)
     yield from ((one.at_once[at], other.at_once[at]) for at in order)
@@ -402,8 +402,8 @@ def _pairs(
 
 
 def _beside(
-    some: Sequence[ServiceAnswer], others: Sequence[ServiceAnswer]
-) -> Iterator[tuple[ServiceAnswer | None, ServiceAnswer | None]]:
+    some: Sequence[HttpResult], others: Sequence[HttpResult]
+) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
     for at in range(max(len(some), len(others))):
         yield some[at] if at < len(some) else None, others[at] if at < len(others) else None
 
@@ -446,7 +446,7 @@ class _Match:
         self._bound: list[tuple[tuple[str, Any], tuple[str, Any]]] = []
         self._tries = 0
 
-    def also(self, seen: ServiceAnswer, serial: ServiceAnswer) -> bool:
+    def also(self, seen: HttpResult, serial: HttpResult) -> bool:
         """Does this fit as well?  True also where it would take too long to find out."""
         if _says_gone(seen) and (_says_gone(serial) or serial.status == UNKNOWN):
             return True
@@ -602,7 +602,7 @@ REFUSED = 400  # the least status that says so
 UNKNOWN = 401  # what who has deleted himself is answered
 
 
-def _says_gone(answer: ServiceAnswer) -> bool:
+def _says_gone(answer: HttpResult) -> bool:
     """Two that delete the same thing may both be told that they did."""
     return answer.operation.startswith("DELETE ") and (
         200 <= answer.status < 300 or answer.status in (404, 410)
@@ -628,7 +628,7 @@ def _thing(place: str, field: str) -> str:
     return TABLE + (word or table).lower().rstrip("s")
 
 
-Told = Callable[[View], "tuple[RequestProgram, ServiceRun] | None"]
+Told = Callable[[View], "tuple[Scenario, ServiceRun] | None"]
 """What was asked in a run so far, and what was answered; None before there is anything to judge."""
 
 
@@ -640,7 +640,7 @@ class Serial:
     says what is right.  judge, told: who makes the serial runs, and what was seen in a run.
     """
 
-    judge: SerialJudge | None = None
+    judge: SerialChecker | None = None
     told: Told = lambda view: None
     name: str = "Serial"
     doc: str = (

@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from demi.errors import UsageError
-from demi.history import FAIL, OK, Operation, brief
+from demi.core.errors import UsageError
+from demi.history.operations import FAIL, OK, Operation, brief
 
 APPEND, WRITE, READ = "append", "w", "r"
 Step = tuple[str, Any, Any]

@@ -24,8 +24,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from demi.errors import UsageError
-from demi.history import FAIL, OK, Operation, brief
+from demi.core.errors import UsageError
 from demi.history.cycles import (
     COMMITTED,
     RT,
@@ -39,6 +38,7 @@ from demi.history.cycles import (
     add_real_time,
     missed_all,
 )
+from demi.history.operations import FAIL, OK, Operation, brief
 from demi.history.transactions import (
     APPEND,
     WRITE,

@@ -23,7 +23,7 @@ from operator import is_
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, cast
 
-from demi.errors import ContractError
+from demi.core.errors import ContractError
 from demi.interpose.payload import ATOMS, VALUES, Freezer, Opaque, slots_of
 
 Memo = dict[int, Any]

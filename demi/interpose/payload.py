@@ -20,7 +20,7 @@ from decimal import Decimal
 from enum import Enum
 from typing import Any
 
-from demi.errors import ContractError
+from demi.core.errors import ContractError
 
 ATOMS = frozenset({int, str, bytes, bool, float, complex, type(None)})
 VALUES = (range, Decimal, date, time, timedelta)  # immutable, without fields to look into

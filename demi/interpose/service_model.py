@@ -31,10 +31,10 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from demi.calls import ARRIVED, RESPONSE, SENT, Call, Calls, CallTree
-from demi.errors import DemiError, TargetError, line_of, nearest, user_line
+from demi.core.calls import ARRIVED, RESPONSE, SENT, Call, Calls, CallTree
+from demi.core.errors import DemiError, TargetError, line_of, nearest, user_line
+from demi.core.invariant import Detail, Memory, View
 from demi.interpose.payload import to_json
-from demi.invariant import Detail, Memory, View
 
 CONFIGURATIONS_MAX = 2_000  # in which a model may be at once; beyond, nothing more is claimed
 Handler = Callable[[Any, Call], Any]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +49,7 @@ class Rules:
 
 
 NEWEST = Rules()
+
 _RULES = {
     1: Rules(
         1,
@@ -76,3 +77,13 @@ def rules_of(machine: int) -> Rules:
             remedy="use the demi that recorded it, or a later one",
         )
     return found
+
+
+def use_machine(world: object, machine: int) -> None:
+    """From its next reset on, a world that has a machine keeps the rules of that version.
+
+    Raises TargetError for one that is not known yet.
+    """
+    follow = getattr(world, "follow", None)
+    if follow is not None:
+        follow(rules_of(machine))

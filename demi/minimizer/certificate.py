@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from demi.scheduler.candidate import Match
-from demi.trace import Entry, Trace
+from demi.trace.model import Entry, Trace
 
 if TYPE_CHECKING:  # who only reads a certificate needs no scheduler
     from demi.minimizer.engine import Questioning, Way
@@ -46,7 +46,7 @@ DIFFERENCES_MAX = 3  # fields named in a line
 
 
 @dataclass(frozen=True, slots=True)
-class Why:
+class RemovalResult:
     """What happens without one event.
 
     result: one of the four words above; `not judged` where the target could not run what is left.
@@ -62,7 +62,7 @@ class Why:
     ends: Mapping[str, Mapping[str, tuple[Any, Any]]] = field(default_factory=dict)
 
 
-def certify(problem: Problem) -> Questioning[tuple[Why, ...]]:
+def certify(problem: Problem) -> Questioning[tuple[RemovalResult, ...]]:
     """One Why for each event of the best run, which may become smaller on the way."""
     while True:
         whys = yield from _attempt(problem, problem.best)
@@ -70,7 +70,7 @@ def certify(problem: Problem) -> Questioning[tuple[Why, ...]]:
             return whys
 
 
-def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[Why, ...] | None]:
+def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[RemovalResult, ...] | None]:
     """The certificate of a run, or None where a smaller one fails too."""
     from demi.minimizer.engine import by_cause, exact, newest
 
@@ -136,19 +136,21 @@ def without(run: ShorterRun, at: int) -> tuple[int, ...]:
     return tuple(kept)
 
 
-def why_of(trial: Trial, kept: Sequence[int], by_type: bool, end: States, seen: States) -> Why:
+def why_of(
+    trial: Trial, kept: Sequence[int], by_type: bool, end: States, seen: States
+) -> RemovalResult:
     """What a replay without something ended in.
 
     kept: for each event that was asked for its position in the whole run.  end, seen: the final states of
     that run and of this one.
     """
     if trial.refusal:
-        return Why(NOT_JUDGED, by_type=by_type)
+        return RemovalResult(NOT_JUDGED, by_type=by_type)
     absent = tuple(kept[i] for i in trial.absent)
     ends = differences(end, seen)
     if trial.violation is not None:
-        return Why(ANOTHER, trial.violation.fingerprint, absent, by_type, ends)
-    return Why(NOT_ENABLED if absent else NO_VIOLATION, "", absent, by_type, ends)
+        return RemovalResult(ANOTHER, trial.violation.fingerprint, absent, by_type, ends)
+    return RemovalResult(NOT_ENABLED if absent else NO_VIOLATION, "", absent, by_type, ends)
 
 
 def differences(end: States, seen: States) -> dict[str, dict[str, tuple[Any, Any]]]:
@@ -173,7 +175,9 @@ def _short(value: Any) -> bool:
 # ---- in the trace
 
 
-def annotated(trace: Trace, whys: Sequence[Why | None], bound: Bound | None = None) -> Trace:
+def annotated(
+    trace: Trace, whys: Sequence[RemovalResult | None], bound: Bound | None = None
+) -> Trace:
     """The trace with its certificate; without one, `not established`.
 
     None stands for an event that was not tried, as it comes in the ordinary order.
@@ -203,7 +207,7 @@ def annotated(trace: Trace, whys: Sequence[Why | None], bound: Bound | None = No
     return replace(trace, entries=entries, footer=footer)
 
 
-def _json(why: Why, entries: Sequence[Entry]) -> dict[str, Any]:
+def _json(why: RemovalResult, entries: Sequence[Entry]) -> dict[str, Any]:
     data: dict[str, Any] = {"result": why.result}
     if why.fingerprint:
         data["fingerprint"] = why.fingerprint

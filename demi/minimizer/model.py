@@ -18,10 +18,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from demi.errors import ContractError, DemiError, TargetError, raised_by_user
-from demi.events import TIME_PASSES, Event, External
-from demi.interpose import Step
-from demi.invariant import Violation
+from demi.core.errors import ContractError, DemiError, TargetError, raised_by_user
+from demi.core.events import TIME_PASSES, Event, External
+from demi.core.invariant import Violation
+from demi.core.world import Step
 from demi.scheduler.candidate import Match, RequestedEvent
 
 Candidate = tuple[RequestedEvent, ...]

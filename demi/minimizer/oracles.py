@@ -17,22 +17,22 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from demi.errors import DivergenceError, UsageError
-from demi.events import Event, External, Program
-from demi.interpose import Step
-from demi.invariant import same_bug
-from demi.minimizer import Keep, Report, descended, timed
+from demi.core.errors import DivergenceError, UsageError
+from demi.core.events import Event, External, Program
+from demi.core.invariant import same_bug
+from demi.core.world import Step
+from demi.minimizer.driver import Keep, Report, descended, timed
 from demi.minimizer.engine import Engine
 from demi.minimizer.model import Budget, BudgetSpent, Candidate, ShorterRun, Stage, Trial
 from demi.minimizer.passes.forward_search import rerun
-from demi.minimizer.pipelines import find_pipeline
+from demi.minimizer.pipelines.default import find_pipeline
 from demi.minimizer.problem import Problem, Progress
-from demi.scheduler import Observers
 from demi.scheduler.candidate import DELIVER, CandidateRecorder, RequestedEvent, trace_to_candidate
 from demi.scheduler.execute import Choices, Recording, Subject, execute
 from demi.scheduler.lenient import NOBODY, FollowRecorded, Lenient
+from demi.scheduler.outcome import Observers
 from demi.scheduler.record import Taken
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 PEEK = 10  # messages let through while one is waited for, as in DEMi
 EXECUTIONS = 20  # of a search around one candidate

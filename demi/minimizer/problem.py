@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
-from demi.interpose import World
+from demi.core.world import World
 from demi.minimizer.model import (
     Bound,
     Budget,
@@ -41,7 +41,7 @@ from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.prefix_cache import Prefixes
 from demi.scheduler.record import changes
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 REFUSALS_MAX = 20  # candidates in a row that the target could not run, before the best is run again
 CACHED_MAX = 1_000  # events; longer candidates are rarely met twice, and their runs are large
@@ -56,7 +56,7 @@ Keep = Callable[[ShorterRun], None]
 """Gets every better run as soon as it is known, so that a killed process leaves it."""
 
 
-class Elsewhere(Protocol):
+class ReplayPool(Protocol):
     """Who may have made a replay already: the processes of the engine."""
 
     def answer(self, strategy: Lenient) -> ReplayAnswer | None:
@@ -111,7 +111,7 @@ class Problem:
         self.keep: Keep | None = None
         self.levels: Sequence[OracleLevel[Problem]] = ()
         self.accepted: dict[str, int] = {}
-        self.elsewhere: Elsewhere | None = None
+        self.elsewhere: ReplayPool | None = None
         self._states: States | None = (
             None  # at the end of the last replay, if another process made it
         )

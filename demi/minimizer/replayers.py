@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterator
 from pickle import PickleError
 from typing import Any, NamedTuple
 
-from demi.errors import DemiError
+from demi.core.errors import DemiError
 from demi.minimizer.model import ReplayAnswer, reason, rejects
 from demi.minimizer.problem import Problem, failing_run, shown_by
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.prefix_cache import Prefixes
-from demi.workers import Killed, RemoteError, Workers
+from demi.scheduler.workers import Killed, RemoteError, Workers
 
 SLOW_SECONDS = 0.05  # of a replay; others are not worth the hand-over
 TICK_SECONDS = 0.05

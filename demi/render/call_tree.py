@@ -6,7 +6,7 @@ one among its siblings whose number is missing.
 
 The id of a call says its place (`web/1/2` is the second request that serving `web/1` sent); trees stand in
 the order in which they began.  The call that breaks an invariant says so, and those that led
-to it have its colour.  Not here: lanes (`__init__.py`), questions about calls (`demi/calls.py`)."""
+to it have its colour.  Not here: lanes (`__init__.py`), questions about calls (`demi/core/calls.py`)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from demi.calls import (
+from demi.core.calls import (
     ARRIVED,
     LOST,
     REQUEST,
@@ -25,10 +25,10 @@ from demi.calls import (
     is_answer,
     named_calls,
 )
-from demi.errors import TraceError
-from demi.events import EventName, Kind, parse_id
+from demi.core.errors import TraceError
+from demi.core.events import EventName, Kind, parse_id
 from demi.render.cells import ASCII, UNICODE, Row, Strip, clip, safe, width
-from demi.trace import Entry, Trace
+from demi.trace.model import Entry, Trace
 
 _ID = re.compile(r"([^/]+)((?:/\d{1,9})+)")
 _REQUEST = re.compile(r"[A-Z]{3,12} /|[A-Z]\w*/[A-Z]\w*$")  # of HTTP, of gRPC

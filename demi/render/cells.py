@@ -4,7 +4,7 @@ After `safe`, every character is visible and has a width, so cells can be counte
 painting into cells instead of joining strings makes it impossible to exceed the width or to shift what
 stands to the right, whatever the text is.
 
-What is visible, `demi/quoting.py` says.  Square brackets stay: rows are text and never parsed as markup.
+What is visible, `demi/core/quoting.py` says.  Square brackets stay: rows are text and never parsed as markup.
 Styles are names; colours are chosen here for plain terminals (`ansi`) and by the viewer for itself.
 
 Every mark is one cell wide, so Unicode and ASCII draw the same picture.  Lanes get the gap that their labels
@@ -25,8 +25,8 @@ from rich.color import ColorSystem
 from rich.style import Style
 from rich.text import Text
 
-from demi.history import CLIENT_EVENT, sentence
-from demi.quoting import visible
+from demi.core.quoting import visible
+from demi.history.operations import CLIENT_EVENT, sentence
 
 
 @dataclass(frozen=True, slots=True)

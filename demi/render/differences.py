@@ -13,10 +13,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from demi.events import EventName
+from demi.core.events import EventName
 from demi.render.cells import Glyphs, brief, safe
-from demi.story import UNKNOWN, VALUE_MAX, Change
-from demi.trace import Entry, Trace
+from demi.render.timeline import UNKNOWN, VALUE_MAX, Change
+from demi.trace.model import Entry, Trace
 
 
 def phrases(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]:

@@ -9,7 +9,7 @@ with all that came of an input where that is little.
 *Repeated*: timers that fire again and again, or threads that start, with nothing else in between, without a
 change and without a message that arrives; two servers that poll in turn are one line, too.
 
-Not here: the trace, which keeps every step; how a line looks (`demi/render/__init__.py`).
+Not here: the trace, which keeps every step; how a line looks (`demi/render/lanes.py`).
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import groupby
 from typing import NamedTuple
 
-from demi.events import NEXT_TURN, Kind, parse_id
+from demi.core.events import NEXT_TURN, Kind, parse_id
 from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cells import safe
-from demi.story import STREAM_ENDS, ends_stream, losses
-from demi.trace import Entry, Trace
+from demi.render.timeline import STREAM_ENDS, ends_stream, losses
+from demi.trace.model import Entry, Trace
 
 SHOWN_MAX = 40  # steps: a screen
 WHOLE_MAX = 2 * SHOWN_MAX  # steps: a second screen is better than a guess at what matters

@@ -9,8 +9,8 @@ a word), so the steps that set those fields are the ones to read first.
 *The drawing* that a target made of its system at the violation is part of the trace, since only the target
 can draw it and only while it runs.  It is a stranger's text.
 
-Not here: lanes (`demi/render/__init__.py`), which steps they show (`outline.py`), calls (`call_tree.py`),
-why an event is needed (the certificate), a ticket (`demi/report.py`).
+Not here: lanes (`demi/render/lanes.py`), which steps they show (`outline.py`), calls (`call_tree.py`),
+why an event is needed (the certificate), a ticket (`demi/export/report.py`).
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from demi.events import EventName, Kind
-from demi.invariant import Violation, as_columns
+from demi.core.events import EventName, Kind
+from demi.core.invariant import Violation, as_columns
 from demi.render.cells import Glyphs, Row, brief, clip, safe, styled, width
-from demi.story import Observed, StepDiff, story_of
-from demi.trace import RECORDING, Entry, Trace, original_text
+from demi.render.timeline import Observed, StepDiff, story_of
+from demi.trace.model import RECORDING, Entry, Trace, original_text
 
 DRAWING = "drawing"  # in the footer
 LINES_MAX = 40

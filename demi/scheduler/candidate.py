@@ -18,11 +18,11 @@ from enum import Enum
 from functools import lru_cache
 from typing import Any
 
-from demi.events import FIRST_EXTERNAL, Event, External, Kind, parse_id
-from demi.interpose import Step, World
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, parse_id
+from demi.core.world import Step, World
 from demi.interpose.network.model import timer_slot
 from demi.scheduler.record import Taken
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 _NUMBER = re.compile(r"\.\d+(?=:|$)")
 DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)

@@ -6,7 +6,7 @@ real service decides it; where the two part says what is wrong with the model.
 
 The schedule keeps its order.  What a model did at once takes the service some messages, which come as soon as
 they can; an outcome that was chosen later arrives where it was chosen.  Not here: models
-(`demi/interpose/service_model.py`), saying it (`demi/cli/hunt.py`).
+(`demi/interpose/service_model.py`), saying it (`demi/console/hunt.py`).
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from demi.calls import Call, CallTree
-from demi.events import Event, Kind
-from demi.interpose import Step, World
-from demi.invariant import same_bug
+from demi.core.calls import Call, CallTree
+from demi.core.events import Event, Kind
+from demi.core.invariant import same_bug
+from demi.core.world import Step, World
 from demi.scheduler.execute import Choices, Scripted, Subject, execute
 from demi.scheduler.record import Namer, Taken
 from demi.scheduler.replay import replay
-from demi.trace import Entry, Trace
+from demi.trace.model import Entry, Trace
 
 CONFIRMED, SPURIOUS, UNDECIDED = "confirmed", "spurious", "undecided"
 DELIVER = int(Kind.DELIVER)

@@ -7,14 +7,14 @@ timers wait for messages as usual, and the first timer that may not fire there i
 
 from __future__ import annotations
 
-from demi.events import Event, External, Kind
-from demi.interpose import World, due_of, now_of
+from demi.core.events import Event, External, Kind
+from demi.core.world import World, due_of, now_of
 from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.replay import replay
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 
-def condition(subject: Subject, trace: Trace, usual: Subject) -> str:
+def describe_timer_assumption(subject: Subject, trace: Trace, usual: Subject) -> str:
     """`client.timeout of client (1 s) ends before server > client yes arrives`; "" where the run needs none.
 
     subject: with the timers of the trace.  usual: with those of the target.

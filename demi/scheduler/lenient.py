@@ -26,8 +26,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, ClassVar
 
-from demi.events import Event, External, Kind
-from demi.interpose import Step, World
+from demi.core.events import Event, External, Kind
+from demi.core.world import Step, World
 from demi.scheduler.candidate import (
     NOWHERE,
     Match,

@@ -14,10 +14,10 @@ import itertools
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from demi.events import FIRST_EXTERNAL, Drawn, Event, External, delivery_id, timer_id
-from demi.interpose import Facts, Step, World, deferring
+from demi.core.events import FIRST_EXTERNAL, Drawn, Event, External, delivery_id, timer_id
+from demi.core.world import Facts, Step, World, deferring
 from demi.interpose.payload import to_json
-from demi.trace import ALSO, DRAWN, Entry
+from demi.trace.model import ALSO, DRAWN, Entry
 
 Taken = Event | External
 """One element of a schedule: an internal event, or an external to offer and take at once."""

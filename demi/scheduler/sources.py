@@ -23,8 +23,8 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
-from demi.errors import is_users
-from demi.target import Target
+from demi.core.errors import is_users
+from demi.core.target import Target
 
 FILES_MAX = 300  # of one target; a larger one is known by its first files
 DEPTH_MAX = 8  # of the objects between a target and its author's functions

@@ -23,11 +23,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from demi.errors import StoreError, UsageError
-from demi.events import DELAY, INTERRUPT, TIME_PASSES, Kind
-from demi.store import SEEDS_MAX, Purpose, Store
-from demi.trace import Trace
+from demi.core.errors import StoreError, UsageError
+from demi.core.events import DELAY, INTERRUPT, TIME_PASSES, Kind
+from demi.store.database import SEEDS_MAX, Purpose, Store
 from demi.trace.codec import digest, load, save
+from demi.trace.model import Trace
 
 _NUMBER = re.compile(r"\d+")
 TRACES = "traces"  # in the folder of the database

@@ -27,10 +27,11 @@ from typing import IO, Any
 
 import msgspec
 
-from demi.errors import TraceError
-from demi.files import finish, parts_of
-from demi.invariant import violation_to_json
-from demi.trace import (
+from demi.core.atomic_write import finish, parts_of
+from demi.core.errors import TraceError, UsageError
+from demi.core.invariant import violation_to_json
+from demi.trace.foreign import HEAD_BYTES, refusal
+from demi.trace.model import (
     DECIDES,
     HEADER_KEYS,
     VERSION,
@@ -44,17 +45,25 @@ from demi.trace import (
     read_object,
     said,
 )
-from demi.trace.foreign import HEAD_BYTES, refusal
 
 LINE_BYTES_MAX = 8 << 20  # longer lines are an attack or an accident; ours stay under 100 kB
+
 TOTAL_BYTES_MAX = 4 << 30  # decompressed; a million events are 300 MB
+
 GZIP_FREE_BYTES = 64 << 20  # below this no ratio is suspicious
+
 GZIP_RATIO_MAX = 200  # beyond it a gzip bomb ends; traces compress 5 to 40 times
+
 UTF8_MARK = b"\xef\xbb\xbf"
+
 GZIP_MAGIC = b"\x1f\x8b"
+
 BATCH = 64  # events that a writer encodes together, which takes half as long as one by one
+
 _encoder = msgspec.json.Encoder()
+
 _encode = _encoder.encode
+
 _extra = attrgetter("extra")
 
 
@@ -370,3 +379,22 @@ def decode(lines: Iterable[bytes], name: str) -> Trace:
     if header is None:
         raise TraceError("empty file, not a trace", where=name)
     return Trace(header, tuple(entries), footer)
+
+
+# ---- recorded traces
+
+
+def trace_files(place: str, root: Path) -> list[Path]:
+    """The traces in a folder, or of a pattern; a minimized one stands for its original.
+
+    Raises UsageError when there is none: a test without traces cannot fail.
+    """
+    base = root / place
+    pattern = "*.jsonl*" if base.is_dir() else Path(place).name
+    folder = base if base.is_dir() else base.parent
+    found = sorted(p for p in folder.glob(pattern) if p.name.endswith((".jsonl", ".jsonl.gz")))
+    small = {p.name.split(".min")[0] for p in found if ".min" in p.name}
+    kept = [p for p in found if ".min" in p.name or stem(p) not in small]
+    if not kept:
+        raise UsageError("no trace there", where=place, remedy="demi fuzz TARGET --out " + place)
+    return kept

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
-from demi.trace import ALSO, Entry, RunHeader
+from demi.trace.model import ALSO, Entry, RunHeader
 
 PARTS = {
     "msg": "the message", "out": "the list of sent messages", "armed": "the list of armed timers",
@@ -47,7 +47,7 @@ def first_difference(want: Entry, got: Entry) -> Difference | None:
     return None
 
 
-class Whole:
+class ExactComparison:
     """One replay of a trace that the same code has just written: any difference counts."""
 
     new: tuple[str, ...] = ()

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from demi.errors import TraceError
+from demi.core.errors import TraceError
 
 HEAD_BYTES = 4096  # enough to see what a file is
 HISTORY, IMPORT = "check-history", "import"

@@ -24,9 +24,9 @@ from textual.command import CommandPalette
 from textual.containers import Container
 from textual.screen import Screen
 
-from demi.errors import DemiError
-from demi.viewer import ACTS, KEYS, hints
+from demi.core.errors import DemiError
 from demi.viewer.comparison import WhatIf
+from demi.viewer.keys import ACTS, KEYS, hints
 from demi.viewer.model import ViewerModel
 from demi.viewer.screens import MenuChoice, Page, Rows, detail_rows, help_rows
 from demi.viewer.widgets import (

@@ -7,7 +7,7 @@ follows from the figures that have come so far, so it is tested without a termin
     python -m demi.viewer.campaign FD TITLE [--ascii]
 
 FD: an inherited file descriptor with one `Figures` per line, as JSON, and an empty line at the end.
-Not here: sending them (`demi/cli/progress.py`).
+Not here: sending them (`demi/console/progress.py`).
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ import msgspec
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 
-from demi.cli import count
-from demi.cli.progress import Figures, clock, pace
+from demi.core.formatting import clock, count, pace
+from demi.engine.status import ProgressStats
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, clip, safe, styled
 from demi.viewer.widgets import Hints, Sheet, Themed, gone, guard
 
@@ -42,15 +42,15 @@ class Curves:
     """title: what runs.  past: the figures so far, the newest last."""
 
     title: str
-    past: list[Figures] = field(default_factory=list)
+    past: list[ProgressStats] = field(default_factory=list)
 
-    def take(self, figures: Figures) -> None:
+    def take(self, figures: ProgressStats) -> None:
         """Newer figures; every second one of the older ones goes when there are too many."""
         if len(self.past) >= KEPT_MAX:
             del self.past[1::2]
         self.past.append(figures)
 
-    def before(self, seconds: float) -> Figures:
+    def before(self, seconds: float) -> ProgressStats:
         """The figures of so many seconds ago, or the oldest."""
         now = self.past[-1].seconds
         older = [one for one in reversed(self.past[:-1]) if now - one.seconds >= seconds]
@@ -95,7 +95,7 @@ def _fitted(lines: Sequence[Row], cells: int, height: int, glyphs: Glyphs) -> li
     return fitted
 
 
-def _time(now: Figures) -> str:
+def _time(now: ProgressStats) -> str:
     left = f", at most {clock(now.left)} left" if now.left >= 0 else ""
     return f"running for {clock(now.seconds)}{left}"
 
@@ -199,9 +199,9 @@ class CampaignScreen(Themed[None]):
             self.exit()
             return
         for line in lines:
-            self.take(msgspec.json.decode(line, type=Figures))
+            self.take(msgspec.json.decode(line, type=ProgressStats))
 
-    def take(self, figures: Figures) -> None:
+    def take(self, figures: ProgressStats) -> None:
         """Show newer figures."""
         self.history.take(figures)
         for sheet in self.query(Sheet):  # none yet, if the figures were there before the screen

@@ -17,17 +17,17 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from demi.errors import TraceError, UsageError
-from demi.events import EventName
+from demi.core.errors import TraceError, UsageError
+from demi.core.events import EventName
 from demi.export.steps import Reversal, original_of, reversals
 from demi.render.differences import Pair, Race, align_ids, differences, races
-from demi.story import Story
-from demi.trace import RunHeader, Trace
+from demi.render.timeline import Story
 from demi.trace.codec import beside
+from demi.trace.model import RunHeader, Trace
+from demi.trace.reader import TraceFile
 from demi.viewer.model import ViewerModel
 from demi.viewer.search import CHANGED, SAME, RowRef
 from demi.viewer.target_process import KnownBefore, Live, OtherRun
-from demi.viewer.trace_file import TraceFile
 
 STEPS_MAX = 400_000  # of both traces together: a few seconds and 100 MB; beyond, minimize first
 REMOVED, ADDED, MOVED, REVERSED = "-", "+", "<>", "!"  # with SAME and CHANGED all marks

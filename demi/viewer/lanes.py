@@ -17,10 +17,10 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import islice
 
-from demi.render import Painter, idle
 from demi.render.call_tree import CallPicture, call_of
 from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled, width
-from demi.trace import Trace
+from demi.render.lanes import Painter, idle
+from demi.trace.model import Trace
 from demi.viewer.comparison import WORDS, nodes_of
 from demi.viewer.model import ViewerModel
 from demi.viewer.search import SAME, RowRef, Rows

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from demi.errors import TraceError, UsageError
-from demi.events import EventName, Kind
+from demi.core.errors import TraceError, UsageError
+from demi.core.events import EventName, Kind
 from demi.render.outline import Outline, outline
-from demi.story import Story
-from demi.trace import CHOSEN, Entry, Trace
+from demi.render.timeline import Story
+from demi.trace.model import CHOSEN, Entry, Trace
+from demi.trace.reader import TraceFile
 from demi.viewer import search
 from demi.viewer.search import (
     SLICE,
@@ -31,7 +32,6 @@ from demi.viewer.search import (
     looked,
 )
 from demi.viewer.target_process import KnownBefore, Live, NoTarget
-from demi.viewer.trace_file import TraceFile
 
 TRAIL_MAX = 1000  # jumps that can be taken back
 

@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from demi.events import Kind
+from demi.core.events import Kind
+from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
-from demi.quoting import spoken
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
 from demi.render.summary import story
-from demi.story import UNKNOWN, losses
-from demi.trace import Entry, Trace, original_text
+from demi.render.timeline import UNKNOWN, losses
+from demi.trace.model import Entry, Trace, original_text
 from demi.viewer.comparison import MOVED, REVERSED, WORDS
 from demi.viewer.model import ViewerModel
 from demi.viewer.search import CHANGED

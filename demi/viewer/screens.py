@@ -17,10 +17,10 @@ from textual.screen import ModalScreen
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from demi.quoting import spoken
+from demi.core.quoting import spoken
 from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled, width
-from demi.viewer import GROUPS
 from demi.viewer.comparison import WORDS
+from demi.viewer.keys import GROUPS
 from demi.viewer.lanes import LEGEND, MARKS, MARKS_ASCII
 from demi.viewer.model import ViewerModel
 from demi.viewer.panels import folded, sections

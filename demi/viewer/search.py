@@ -23,9 +23,9 @@ from typing import Any, Protocol
 
 import msgspec
 
-from demi.errors import UsageError, nearest
-from demi.events import EventName, Kind
-from demi.trace import Entry
+from demi.core.errors import UsageError, nearest
+from demi.core.events import EventName, Kind
+from demi.trace.model import Entry
 
 Test = Callable[[Entry, EventName], bool]
 KEYS = ("kind", "node", "from", "label", "id")

@@ -19,14 +19,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from demi.causality import Causality
-from demi.errors import DemiError, DivergenceError, UsageError
+from demi.core.errors import DemiError, DivergenceError, UsageError
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Divergence, Driver
-from demi.trace import Entry, Trace
+from demi.trace.causality import Causality
 from demi.trace.codec import load, save
 from demi.trace.compare import Comparison
-from demi.viewer.trace_file import TraceFile
+from demi.trace.model import Entry, Trace
+from demi.trace.reader import TraceFile
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection

@@ -34,7 +34,7 @@ from textual.widget import Widget
 from textual.widgets import Input, Static
 
 from demi.render.cells import Row, safe
-from demi.viewer import KEYS
+from demi.viewer.keys import KEYS
 from demi.viewer.lanes import Highlight, Picture, title
 from demi.viewer.model import ViewerModel
 from demi.viewer.panels import arrange, sections

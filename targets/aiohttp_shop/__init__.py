@@ -12,16 +12,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from demi.calls import Call
-from demi.errors import TargetError, nearest
-from demi.events import External, Kind
-from demi.interpose import World
+from demi.core.calls import Call
+from demi.core.errors import TargetError, nearest
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, Invariant, StateInvariant, View
+from demi.core.target import Bug, Choice, Config, Profile, Target
+from demi.core.world import World
 from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, chosen, without_models
-from demi.invariant import Detail, Invariant, StateInvariant, View
-from demi.target import Bug, Choice, Config, Profile, Target
 
 if TYPE_CHECKING:
-    from demi.interpose.asyncio import Host
+    from demi.interpose.asyncio.host import Host
 
 VARIANTS = ("oversell", "double-charge", "fixed")
 Draw = Callable[[int], int]
@@ -71,7 +71,8 @@ def make(config: Config) -> World:
         import aiohttp
     except ImportError as error:
         raise TargetError("aiohttp is not installed", remedy="pip install aiohttp") from error
-    from demi.interpose.asyncio import AsyncioWorld, Service
+    from demi.interpose.asyncio.host import Service
+    from demi.interpose.asyncio.world import AsyncioWorld
     from demi.targets.aiohttp_shop import services
 
     async def shop(host: Host) -> None:

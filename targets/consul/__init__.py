@@ -7,11 +7,11 @@ A read with `?stale` is answered by one server alone, which may not have the las
 from __future__ import annotations
 
 from demi.authoring.programs import processes
-from demi.events import Wait
-from demi.history import Register
+from demi.core.events import Wait
+from demi.core.target import Bug
 from demi.history.invariants import Linearizable
-from demi.interpose.processes import Server
-from demi.target import Bug
+from demi.history.models import Register
+from demi.interpose.processes.program import Server
 
 SERVERS = ("n1", "n2", "n3")
 _JOIN = " ".join(f"-retry-join={{{name}}}" for name in SERVERS)

@@ -16,16 +16,16 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from demi.authoring.events import cut
-from demi.authoring.events import input as put
+from demi.authoring.faults import cut
+from demi.authoring.faults import input as put
 from demi.authoring.inputs import Draw
 from demi.authoring.programs import processes
-from demi.events import External, Wait
-from demi.history import Register
+from demi.core.events import External, Wait
+from demi.core.invariant import View
+from demi.core.target import Bug
 from demi.history.invariants import Linearizable
-from demi.interpose.processes import Server
-from demi.invariant import View
-from demi.target import Bug
+from demi.history.models import Register
+from demi.interpose.processes.program import Server
 from demi.targets.etcd.peers import Peers
 
 SERVERS = ("n1", "n2", "n3")

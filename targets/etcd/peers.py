@@ -13,7 +13,8 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
-from demi.interpose.framing import Frame, FramedMessage, Pair, WireProtocol, http1
+from demi.interpose.framing import http1
+from demi.interpose.framing.base import Frame, FramedMessage, Pair, WireProtocol
 from demi.interpose.framing.http2 import read_protobuf
 
 _STREAM = "part of 200 GET /raft/stream/"

@@ -18,15 +18,15 @@ from pathlib import Path
 from typing import Any
 
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.events import input as put
+from demi.authoring.faults import input as put
 from demi.authoring.programs import processes
-from demi.errors import TargetError, nearest
-from demi.events import Wait
-from demi.history import OK, Operation, Register
+from demi.core.errors import TargetError, nearest
+from demi.core.events import Wait
+from demi.core.target import Bug, Config
 from demi.history.invariants import Linearizable
-from demi.interpose.processes import Server
-from demi.interpose.processes.program import words_of
-from demi.target import Bug, Config
+from demi.history.models import Register
+from demi.history.operations import OK, Operation
+from demi.interpose.processes.program import Server, split_command
 
 OURS = "node.py"
 NODES, CLIENTS = ("n1", "n2", "n3"), ("c1", "c2", "c3")
@@ -38,7 +38,7 @@ def node(command: str, topology: bool) -> Server:
     topology: it is told its neighbours.
     """
     given = f"{sys.executable} -S {Path(__file__).with_name(OURS)}"
-    words = words_of(command.replace(OURS, given, 1) if command.startswith(OURS) else command)
+    words = split_command(command.replace(OURS, given, 1) if command.startswith(OURS) else command)
     found = [str(Path(word).resolve()) if Path(word).is_file() else word for word in words]
     return Server(found, maelstrom="topology" if topology else True)
 

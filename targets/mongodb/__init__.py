@@ -14,10 +14,10 @@ import json
 import sys
 from typing import Any
 
-from demi.authoring.events import cut
+from demi.authoring.faults import cut
 from demi.authoring.inputs import Draw
-from demi.events import External, Wait
-from demi.interpose.processes import Server
+from demi.core.events import External, Wait
+from demi.interpose.processes.program import Server
 from demi.targets.acknowledged import acknowledged
 
 _SHOWS = {"ready": "Waiting for connections"}

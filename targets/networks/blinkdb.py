@@ -21,11 +21,11 @@ from functools import lru_cache
 from math import comb
 from typing import Any, NamedTuple
 
-from demi.authoring.events import input as put
+from demi.authoring.faults import input as put
 from demi.authoring.nodes import actors
-from demi.interpose.actors import Context, Node
-from demi.invariant import View
-from demi.target import Bug
+from demi.core.invariant import View
+from demi.core.target import Bug
+from demi.interpose.actors.node import Context, Node
 
 MACHINES = ("m1", "m2")
 STRATA = {"rare": (40, 10), "common": (160, 80)}

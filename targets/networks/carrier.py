@@ -17,11 +17,11 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from demi.authoring.events import input as put
+from demi.authoring.faults import input as put
 from demi.authoring.nodes import actors
-from demi.interpose.actors import Context, Node
-from demi.invariant import View
-from demi.target import Bug
+from demi.core.invariant import View
+from demi.core.target import Bug
+from demi.interpose.actors.node import Context, Node
 
 PARTIES = ("ann", "bob", "cat")
 ADDRESSES = ("x", "y", "z")

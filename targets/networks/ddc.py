@@ -19,10 +19,10 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from demi.authoring.nodes import actors
-from demi.errors import TargetError, nearest
-from demi.interpose.actors import Context, Node
-from demi.invariant import View
-from demi.target import Bug
+from demi.core.errors import TargetError, nearest
+from demi.core.invariant import View
+from demi.core.target import Bug
+from demi.interpose.actors.node import Context, Node
 
 GRAPHS = {
     "triangle": "01 02 12", "ring4": "01 12 23 03", "ring5": "01 12 23 34 04",

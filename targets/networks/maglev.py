@@ -18,9 +18,9 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from demi.authoring.nodes import actors
-from demi.interpose.actors import Context, Node
-from demi.invariant import View
-from demi.target import Bug
+from demi.core.invariant import View
+from demi.core.target import Bug
+from demi.interpose.actors.node import Context, Node
 
 BALANCERS, SERVERS = ("lb1", "lb2"), ("web1", "web2", "web3")
 SPARE = "web3"  # joins later

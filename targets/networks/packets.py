@@ -12,8 +12,8 @@ from __future__ import annotations
 from typing import Any
 
 from demi.authoring.nodes import actors
-from demi.interpose.actors import Context, Node
-from demi.target import Bug
+from demi.core.target import Bug
+from demi.interpose.actors.node import Context, Node
 
 
 class Count(Node):

@@ -25,9 +25,9 @@ from itertools import product
 from typing import Any, NamedTuple
 
 from demi.authoring.nodes import actors
-from demi.interpose.actors import Context, Node
-from demi.invariant import View
-from demi.target import Bug
+from demi.core.invariant import View
+from demi.core.target import Bug
+from demi.interpose.actors.node import Context, Node
 
 NETWORKS, PARTIES = ("a", "b"), ("left", "right")
 ZERO = "0"

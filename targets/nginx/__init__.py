@@ -13,9 +13,9 @@ from typing import Any
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.programs import Command, processes_in
-from demi.interpose.processes import Server
-from demi.invariant import View
-from demi.target import Bug
+from demi.core.invariant import View
+from demi.core.target import Bug
+from demi.interpose.processes.program import Server
 
 _CONF = """daemon off;
 worker_processes 2;

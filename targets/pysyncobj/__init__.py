@@ -13,11 +13,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from importlib import metadata
 
-from demi.errors import TargetError
-from demi.events import External, Kind
-from demi.interpose import World
-from demi.invariant import Invariant
-from demi.target import Bug, Choice, Config, Profile, Target
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
+from demi.core.invariant import Invariant
+from demi.core.target import Bug, Choice, Config, Profile, Target
+from demi.core.world import World
 
 Draw = Callable[[int], int]
 _WEIGHTS = {"!tick": 0.6, "!election": 0.06, "crash": 0.2, "cut": 0.2, "restart": 0.3, "heal": 0.3}

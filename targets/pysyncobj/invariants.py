@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from demi.invariant import Detail, Invariant, View
+from demi.core.invariant import Detail, Invariant, View
 from demi.targets.pysyncobj.observe import Seen
 from demi.targets.raft.invariants import raft_invariants
 

@@ -25,7 +25,7 @@ import pysyncobj.journal
 import pysyncobj.monotonic
 import pysyncobj.poller
 
-from demi.errors import ContractError
+from demi.core.errors import ContractError
 
 socket.inet_ntop = (
     _socket.inet_ntop

@@ -12,8 +12,8 @@ from __future__ import annotations
 from bisect import insort
 from typing import Any
 
-from demi.events import Event, remove_sorted
-from demi.interpose import Step
+from demi.core.events import Event, remove_sorted
+from demi.core.world import Step
 from demi.interpose.network.model import Fifo
 from demi.targets.pysyncobj.machine import Packet, pack
 

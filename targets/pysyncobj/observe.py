@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from demi.invariant import View
+from demi.core.invariant import View
 from demi.targets.raft.invariants import CANDIDATE, FOLLOWER, LEADER
 
 _fields = itemgetter(

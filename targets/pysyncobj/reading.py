@@ -12,7 +12,7 @@ import hashlib
 from collections.abc import Sequence
 from typing import Any
 
-from demi.events import Event, External, Kind
+from demi.core.events import Event, External, Kind
 from demi.interpose.network.faults import Faults
 from demi.interpose.network.model import Fifo, timer_slot
 from demi.interpose.payload import to_json

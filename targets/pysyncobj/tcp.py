@@ -17,13 +17,13 @@ from functools import lru_cache
 from operator import attrgetter
 from typing import Any
 
-from demi.errors import TargetError
-from demi.interpose import World
-from demi.interpose.framing import length_prefixed
-from demi.interpose.threads import ThreadsWorld
+from demi.core.errors import TargetError
+from demi.core.target import Config, Profile, Target
+from demi.core.world import World
+from demi.interpose.framing.base import length_prefixed
 from demi.interpose.threads.host import here, monotonic
 from demi.interpose.threads.program import Program
-from demi.target import Config, Profile, Target
+from demi.interpose.threads.world import ThreadsWorld
 from demi.targets.pysyncobj import TARGET as TRANSPORT
 
 _NODE = "demi.targets.pysyncobj.tcp_node"

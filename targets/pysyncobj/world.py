@@ -17,13 +17,13 @@ from bisect import bisect_left, insort
 from collections.abc import Sequence
 from typing import Any
 
-from demi.errors import DemiError, TargetError
-from demi.events import Event, External, Kind, remove_sorted
-from demi.interpose import Capabilities, Step
-from demi.interpose.actors import Stream, stream_seed
+from demi.core.errors import DemiError, TargetError
+from demi.core.events import Event, External, Kind, remove_sorted
+from demi.core.world import Capabilities, Step
 from demi.interpose.network.faults import Faults
 from demi.interpose.network.model import timer_slot
-from demi.interpose.refusals import failure_of
+from demi.interpose.python.call_sites import failure_of
+from demi.interpose.random_stream import Stream, stream_seed
 from demi.targets.pysyncobj.library import HOST, Files, hold, release
 from demi.targets.pysyncobj.links import CONNECTED, DISCONNECTED, Connections
 from demi.targets.pysyncobj.machine import Door, Packet, Peer, build

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from os.path import dirname
 
-from demi.authoring.databases import place_of_program
-from demi.events import Wait
-from demi.interpose.processes import Server
+from demi.core.events import Wait
+from demi.interpose.processes.program import Server
+from demi.servers.databases import place_of_program
 from demi.targets.acknowledged import acknowledged
 
 

@@ -15,12 +15,12 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from demi.errors import TargetError, nearest
-from demi.events import Event, Kind
-from demi.interpose import World
+from demi.core.errors import TargetError, nearest
+from demi.core.events import Event, Kind
+from demi.core.invariant import Invariant, View
+from demi.core.target import Bug, Config, Portrait, Target
+from demi.core.world import World
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Invariant, View
-from demi.target import Bug, Config, Portrait, Target
 from demi.targets.raft.invariants import LEADER, Seen, raft_invariants
 from demi.targets.raft.messages import ChangeConfiguration, ClientMessage, term_of, without_terms
 from demi.targets.raft.node import RaftNode

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from demi.invariant import Detail, Invariant, View
+from demi.core.invariant import Detail, Invariant, View
 
 INIT, FOLLOWER, CANDIDATE, LEADER = "init", "follower", "candidate", "leader"
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, ClassVar, TypeVar
 
-from demi.interpose.actors import Context
+from demi.interpose.actors.node import Context
 from demi.targets.raft.invariants import CANDIDATE, FOLLOWER, INIT, LEADER
 from demi.targets.raft.messages import (
     AppendEntries,

@@ -9,7 +9,7 @@ the log holds.
 
 from __future__ import annotations
 
-from demi.interpose.actors import Context
+from demi.interpose.actors.node import Context
 from demi.targets.raft.messages import AppendEntries, AppendRejected, AppendSuccessful
 from demi.targets.raft.node import RaftNode, with_rows
 from demi.targets.raft.replica import one_term

@@ -17,8 +17,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from demi.events import External, Item, Kind, Nudge, Wait
-from demi.target import Choice, Config, Profile
+from demi.core.events import External, Item, Kind, Nudge, Wait
+from demi.core.target import Choice, Config, Profile
 from demi.targets.raft.smaller import names_of
 
 TIMERS = {"!election": 0.3, "!heartbeat": 0.1}

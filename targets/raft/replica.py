@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.targets.raft.invariants import FOLLOWER, INIT
 from demi.targets.raft.messages import (
     AppendEntries,

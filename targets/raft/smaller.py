@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from demi.errors import TargetError
-from demi.interpose import World
-from demi.target import Config, Parts
+from demi.core.errors import TargetError
+from demi.core.target import Config, Parts
+from demi.core.world import World
 
 
 def names_of(config: Config) -> list[str]:

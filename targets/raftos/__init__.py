@@ -14,14 +14,14 @@ from collections.abc import Callable, Sequence
 from importlib import metadata
 from typing import TYPE_CHECKING, Any
 
-from demi.errors import TargetError
-from demi.events import External, Kind
-from demi.interpose import World
-from demi.invariant import Invariant
-from demi.target import Bug, Choice, Config, Profile, Target
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
+from demi.core.invariant import Invariant
+from demi.core.target import Bug, Choice, Config, Profile, Target
+from demi.core.world import World
 
 if TYPE_CHECKING:
-    from demi.interpose.asyncio import Host
+    from demi.interpose.asyncio.host import Host
 
 Draw = Callable[[int], int]
 NODES_MAX = 9
@@ -37,7 +37,8 @@ def make(config: Config) -> World:
         raise TargetError(
             "raftos is not installed", remedy="pip install --no-deps raftos"
         ) from error
-    from demi.interpose.asyncio import AsyncioWorld, Service
+    from demi.interpose.asyncio.host import Service
+    from demi.interpose.asyncio.world import AsyncioWorld
     from demi.targets.raftos import compat, observe
 
     names = [f"n{i + 1}" for i in range(config["nodes"])]

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from demi.interpose.asyncio import Host
+    from demi.interpose.asyncio.host import Host
 
 PORT = 8000
 LOG_PATH = "/raftos/"

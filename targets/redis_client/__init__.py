@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from demi.errors import TargetError
-from demi.events import External, Kind
-from demi.interpose import World
-from demi.invariant import Detail, Invariant, StateInvariant, View
-from demi.target import Bug, Choice, Config, Profile, Target
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, Invariant, StateInvariant, View
+from demi.core.target import Bug, Choice, Config, Profile, Target
+from demi.core.world import World
 
 if TYPE_CHECKING:
-    from demi.interpose.asyncio import Host
+    from demi.interpose.asyncio.host import Host
 
 Draw = Callable[[int], int]
 CLIENTS_MAX = 20
@@ -61,7 +61,8 @@ def make(config: Config) -> World:
         from redis.asyncio import Redis
     except ImportError as error:
         raise TargetError("redis is not installed", remedy="pip install redis") from error
-    from demi.interpose.asyncio import AsyncioWorld, Service
+    from demi.interpose.asyncio.host import Service
+    from demi.interpose.asyncio.world import AsyncioWorld
     from demi.targets.redis_client import server
 
     async def redis(host: Host) -> None:

@@ -14,11 +14,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from demi.interpose import World
-from demi.interpose.actors import Context, Node
+from demi.core.invariant import Detail, Invariant, StateInvariant, View
+from demi.core.target import Config, Profile, Target
+from demi.core.world import World
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, Invariant, StateInvariant, View
-from demi.target import Config, Profile, Target
 
 SERVER = "server"
 OPENING = 100

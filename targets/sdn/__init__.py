@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from demi.errors import TargetError
-from demi.events import External
-from demi.interpose import World
-from demi.invariant import Invariant, Violation
-from demi.target import MANY, Config, Parts, Profile, Target
+from demi.core.errors import TargetError
+from demi.core.events import External
+from demi.core.invariant import Invariant, Violation
+from demi.core.target import MANY, Config, Parts, Profile, Target
+from demi.core.world import World
 from demi.targets.sdn.bugs import BUGS
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.store import Store

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from demi.target import Bug
+from demi.core.target import Bug
 
 NO_TRAFFIC = '{"reach": []}'
 _FORGETFUL = {"app": "learning", "variant": "forgetful"}

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from demi.invariant import Failure
+from demi.core.invariant import Failure
 from demi.targets.sdn.check.fates import islands
 from demi.targets.sdn.clock import CLOCK, Clock
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks, Trouble

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from bisect import insort
 
-from demi.events import Event, Kind, remove_sorted
-from demi.interpose import Step
+from demi.core.events import Event, Kind, remove_sorted
+from demi.core.world import Step
 from demi.interpose.network.model import (
     TIMER,
     Armed,

@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import cast
 
-from demi.interpose import World
-from demi.invariant import Violation
-from demi.target import Config
+from demi.core.invariant import Violation
+from demi.core.target import Config
+from demi.core.world import World
 from demi.targets.sdn.check.fates import Fates, Pair
 from demi.targets.sdn.check.invariants import QUESTIONS
 from demi.targets.sdn.check.policy import find_policy

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any
 
-from demi.events import remove_sorted
+from demi.core.events import remove_sorted
 from demi.targets.sdn.flight import control_link
 from demi.targets.sdn.network.wiring import pair
 from demi.targets.sdn.packets import ARP_REQUEST, arp_frame, udp_frame

@@ -12,8 +12,8 @@ from bisect import bisect_left, insort
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from demi.events import Event, Kind, remove_sorted
-from demi.interpose import Step
+from demi.core.events import Event, Kind, remove_sorted
+from demi.core.world import Step
 from demi.interpose.network.model import Fifo
 from demi.targets.sdn.controllers.interface import Between
 from demi.targets.sdn.packets import Packet

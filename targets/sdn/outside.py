@@ -26,8 +26,8 @@ from collections.abc import Callable, Mapping, Sequence
 from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any
 
-from demi.errors import TargetError, nearest
-from demi.events import Event, External, remove_sorted
+from demi.core.errors import TargetError, nearest
+from demi.core.events import Event, External, remove_sorted
 from demi.targets.sdn.effects import DO, Args, Nodes, links
 from demi.targets.sdn.network.wiring import pair
 from demi.targets.sdn.scl.agent import Agent

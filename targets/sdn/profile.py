@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from demi.errors import TargetError, nearest
-from demi.events import External, Kind
-from demi.target import MANY, Choice, Config, Profile
+from demi.core.errors import TargetError, nearest
+from demi.core.events import External, Kind
+from demi.core.target import MANY, Choice, Config, Profile
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.outside import is_address
 

@@ -12,8 +12,8 @@ import hashlib
 from collections.abc import Sequence
 from typing import Any
 
-from demi.errors import TargetError
-from demi.events import Event, External
+from demi.core.errors import TargetError
+from demi.core.events import Event, External
 from demi.interpose.network.model import TIMER
 from demi.targets.sdn.clock import NAMES, Clock
 from demi.targets.sdn.controllers.interface import Between

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import cast
 
-from demi.events import External
-from demi.interpose import World
-from demi.target import Config, Parts
+from demi.core.events import External
+from demi.core.target import Config, Parts
+from demi.core.world import World
 from demi.targets.sdn.check.policy import Policy, find_policy
 from demi.targets.sdn.network.topology import find_topology, without
 from demi.targets.sdn.profile import drawn_inputs, known_inputs

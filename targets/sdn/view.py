@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from demi.events import Event
-from demi.invariant import View, is_quiescent
+from demi.core.events import Event
+from demi.core.invariant import View, is_quiescent
 from demi.targets.sdn.network.switch import Switch
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.oxm import Match

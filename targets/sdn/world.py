@@ -13,10 +13,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from demi.errors import TargetError
-from demi.events import Event, External, Kind
-from demi.interpose import Capabilities, Notices, Step
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind
+from demi.core.world import Capabilities, Step
 from demi.interpose.network.model import TIMER, Fifo, parse_policy, timer_slot
+from demi.interpose.notices import Notices
 from demi.targets.sdn.channels import Channels
 from demi.targets.sdn.clock import EXPIRE, Clock
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks

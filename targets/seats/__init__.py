@@ -17,13 +17,13 @@ import tempfile
 from hashlib import sha256
 from pathlib import Path
 
-from demi.authoring.events import input as put
+from demi.authoring.faults import input as put
 from demi.authoring.programs import processes
-from demi.errors import TargetError
-from demi.interpose.framing import Lines
-from demi.interpose.processes import Server
-from demi.invariant import View
-from demi.target import Bug
+from demi.core.errors import TargetError
+from demi.core.invariant import View
+from demi.core.target import Bug
+from demi.interpose.framing.base import Lines
+from demi.interpose.processes.program import Server
 
 HERE = Path(__file__).parent
 PORT = 700

@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from demi.authoring.events import delay
+from demi.authoring.faults import delay
 from demi.authoring.inputs import Draw
 from demi.authoring.nodes import services
-from demi.events import External
-from demi.invariant import Detail, View
-from demi.target import Bug
+from demi.core.events import External
+from demi.core.invariant import Detail, View
+from demi.core.target import Bug
 from demi.targets.shop import front, goods, orders
 from demi.targets.shop.buyers import Buyer
 

@@ -17,12 +17,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from demi.errors import TargetError
-from demi.events import External, Item, Kind
-from demi.interpose import World
+from demi.core.errors import TargetError
+from demi.core.events import External, Item, Kind
+from demi.core.invariant import Detail, Invariant, StateInvariant, View
+from demi.core.target import Bug, Choice, Config, Profile, Target
+from demi.core.world import World
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, Invariant, StateInvariant, View
-from demi.target import Bug, Choice, Config, Profile, Target
 from demi.targets.spark.application import Application, Decision
 from demi.targets.spark.master import Master
 from demi.targets.spark.messages import CreateWorker, RunJob, SubmitDriver

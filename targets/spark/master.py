@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.targets.spark.application import IllegalStateException
 from demi.targets.spark.messages import (
     DriverRunning,

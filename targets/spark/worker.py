@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.targets.spark.messages import (
     CreateWorker,
     DriverRunning,

@@ -26,11 +26,11 @@ from pathlib import Path
 from typing import Any
 
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.databases import MYSQL, Data, DatabaseKind, database_kind
 from demi.authoring.programs import processes_in
-from demi.errors import TargetError
-from demi.events import Wait
-from demi.interpose.processes import Server
+from demi.core.errors import TargetError
+from demi.core.events import Wait
+from demi.interpose.processes.program import Server
+from demi.servers.databases import MYSQL, Data, DatabaseKind, database_kind
 
 _ARGUMENT = re.compile(r"\{(\w+)\}")
 LEVELS = "serializable", "repeatable read", "read committed"

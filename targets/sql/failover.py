@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from demi.authoring.events import crash, cut
-from demi.authoring.events import input as put
+from demi.authoring.faults import crash, cut
+from demi.authoring.faults import input as put
 from demi.authoring.inputs import Draw
 from demi.authoring.programs import processes_in
-from demi.events import External, Wait
-from demi.history import Operation
-from demi.interpose.processes import Server
-from demi.target import Bug
+from demi.core.events import External, Wait
+from demi.core.target import Bug
+from demi.history.operations import Operation
+from demi.interpose.processes.program import Server
 from demi.targets import redis
 from demi.targets.sql import HERE, postgres
 

@@ -15,9 +15,9 @@ from typing import Any
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import Draw
+from demi.core.target import Bug
 from demi.history.invariants import Transactional
 from demi.history.transactions import READ, WRITE
-from demi.target import Bug
 from demi.targets.sql import SqlServer, mariadb, mysql, postgres
 
 SESSIONS = ("c1", "c2", "c3")

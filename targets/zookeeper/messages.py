@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 from typing import Any
 
-from demi.interpose.framing import Pair, Readable, WireProtocol, length_prefixed, value_of
+from demi.interpose.framing.base import Pair, Readable, WireProtocol, length_prefixed, value_of
 
 _TYPES = {
     1: "create", 2: "delete", 3: "exists", 4: "getData", 5: "setData", 6: "getACL", 7: "setACL",

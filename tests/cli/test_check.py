@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from marks import mostly_slow
 
-from demi.cli.determinism import Schedule, run_elsewhere, settings
-from demi.errors import TargetError
+from demi.console.determinism import Schedule, run_elsewhere, settings
+from demi.core.errors import TargetError
 
 from .conftest import Demi
 from .test_targets import HEAD

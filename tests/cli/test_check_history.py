@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 from demi.cli.commands.check_history import check_history
-from demi.cli.context import plain_session
-from demi.errors import DemiError
+from demi.console.session import plain_session
+from demi.core.errors import DemiError
 
 from .conftest import ROOT, Demi
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from demi.cli.load_target import load_target
-from demi.cli.settings import read_configuration
+from demi.core.target import configure
 from demi.debugger import visiting
-from demi.interpose.inside import inside
+from demi.engine.loader import load_target
+from demi.engine.settings import read_configuration
+from demi.interpose.python.inspection import inside
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver, follow, replay
-from demi.target import configure
 from demi.trace.codec import load, save
 
 ROOT = Path(__file__).parents[2]

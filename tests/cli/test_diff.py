@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from demi.render.differences import align, increasing
-from demi.trace import Entry, RunHeader, Trace
 from demi.trace.codec import load
+from demi.trace.model import Entry, RunHeader, Trace
 
 from .conftest import ROOT, Demi
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.export import FORMATS
+from demi.export.registry import FORMATS
 
 from .conftest import ROOT, Demi
 

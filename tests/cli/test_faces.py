@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from demi.cli.commands import COMMANDS, make_app
-from demi.cli.settings import KEYS
-from demi.errors import Verdicts, outcome_of
+from demi.cli.app import COMMANDS, make_app
+from demi.core.errors import Verdicts, outcome_of
+from demi.engine.settings import KEYS
 from demi.trace.codec import load
 
 from .conftest import ENVIRONMENT, ROOT, Demi

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.cli.commands.findings import Reproduction, _judged
+from demi.engine.recheck import Reproduction, _judged
 from demi.store.findings import STILL
 
 from .conftest import Demi, in_folder

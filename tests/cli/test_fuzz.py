@@ -15,14 +15,16 @@ import psutil
 import pytest
 from marks import one_in
 
-from demi.cli.hunt_result import activity_lines, title, verdict_of
-from demi.cli.progress import pace
-from demi.errors import ExitCode
-from demi.fuzzer import NOTHING, from_data, to_data
-from demi.fuzzer.activity import Activity
+from demi.console.hunt_summary import activity_lines, title, verdict_of
+from demi.core.errors import ExitCode
+from demi.core.formatting import pace
+from demi.core.target import LATE, Profile
+from demi.core.world import Reply
+from demi.fuzzer.checkpoint import from_data, to_data
+from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.plan import FuzzPlan
-from demi.interpose import Reply, process_setup
-from demi.target import LATE, Profile
+from demi.fuzzer.results import NOTHING
+from demi.interpose.python import process_setup
 from demi.trace.codec import load
 
 from .conftest import ENVIRONMENT, TIMEOUT, Demi
@@ -88,7 +90,7 @@ def test_a_time_that_is_up_within_the_first_run_is_no_budget_for_none() -> None:
 
 def test_an_input_that_never_ended_well_is_named() -> None:
     answers = {"an error or no answer to add": 3, "200 read": 1, "an error or no answer to read": 2}
-    lines = activity_lines(replace(NOTHING, activity=Activity(1, answers=answers)))
+    lines = activity_lines(replace(NOTHING, activity=RunStats(1, answers=answers)))
     asked = [line.text for line in lines if line.head == "asked"]
     assert asked == ["add: 3 x an error or no answer, so it was not tested"]
 
@@ -107,7 +109,7 @@ def test_an_operation_that_was_always_refused(
     cause: str, refused: int, well: int, code: int
 ) -> None:
     replies = {Reply("book", True): 3, Reply("close", False, "no", cause): refused}
-    seen = Activity(1, replies=replies | ({Reply("close", True): well} if well else {}))
+    seen = RunStats(1, replies=replies | ({Reply("close", True): well} if well else {}))
     result = from_data(to_data(replace(NOTHING, runs=1, activity=seen)))
     assert result.activity == seen
     _, got, lines = verdict_of(FuzzPlan(Profile(), "random"), replace(result, blind=seen.blind))
@@ -480,7 +482,7 @@ def test_complaints_of_the_program_come_before_what_it_says_all_the_time() -> No
         "ConnectionError: lost": 3,
         "WARNING shop: retry": 5,
     }
-    seen = Activity(runs=10, logged=lines)
+    seen = RunStats(runs=10, logged=lines)
     told = [line.text for line in activity_lines(replace(NOTHING, activity=seen, runs=10))]
     assert told[-3:] == [
         "5 times in 10 runs: WARNING shop: retry",
@@ -524,7 +526,7 @@ def done(view):
 def test_a_weight_for_what_never_came_up_is_named() -> None:
     """Else a timer that was written without its `!` goes on crowding out the messages."""
     plan = FuzzPlan(Profile(weights={"retry": 0.3, "Vote": 0.5, **LATE}), "random")
-    seen = Activity(2, possible={("timer", "retry"): 3, ("message", "Vote"): 1})
+    seen = RunStats(2, possible={("timer", "retry"): 3, ("message", "Vote"): 1})
     _, _, lines = verdict_of(plan, replace(NOTHING, runs=2, activity=seen))
     (said,) = [line.text for line in lines if line.head == "weights"]
     assert said == "name 'retry', which never came up; did you mean '!retry'? known: !retry, Vote"

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from demi.errors import UsageError
-from demi.interpose.process_setup import pin, require
+from demi.core.errors import UsageError
+from demi.interpose.python.process_setup import pin, require
 
 from .conftest import Demi
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-from demi.trace import Trace
 from demi.trace.codec import load
+from demi.trace.model import Trace
 
 from .conftest import Demi
 from .test_killed import DEADLY, MOMENTS, signalled

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from demi.cli import shrink
+from demi.console import minimize as shrink
 from demi.trace.codec import load
 
 from .conftest import Demi

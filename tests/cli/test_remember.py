@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.store import Purpose, begin, open_store
+from demi.store.database import Purpose, begin, open_store
 from demi.store.findings import event_classes, record
-from demi.trace import Entry
 from demi.trace.codec import load
+from demi.trace.model import Entry
 
 from .conftest import ENVIRONMENT, ROOT, TIMEOUT, Demi
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from marks import one_in
 
-from demi.cli.load_target import load_code
 from demi.cluster.command import files_of
-from demi.target import Profile
+from demi.core.target import Profile
+from demi.engine.loader import load_code
 
 from .conftest import ROOT, Demi
 

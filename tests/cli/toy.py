@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from demi.events import External, Kind
-from demi.interpose.actors import Context, Node
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.core.target import Bug, Choice, Config, Profile, Target
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant, View
-from demi.target import Bug, Choice, Config, Profile, Target
 
 SERVER = "server"
 

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Any
 
-from demi.events import External, Kind
-from demi.interpose.actors import Context, Node
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, Invariant, StateInvariant
+from demi.core.target import Profile, Target
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, Invariant, StateInvariant
-from demi.target import Profile, Target
 
 _TICKS = count()
 

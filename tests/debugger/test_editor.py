@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from adapter_client import AdapterClient
 
+from demi.core.errors import UsageError
 from demi.debugger.editor import attached
-from demi.errors import UsageError
 
 ROOT = Path(__file__).parents[2]
 SERVER = str(ROOT / "examples/bank_server.py")

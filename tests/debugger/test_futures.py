@@ -11,14 +11,15 @@ from pathlib import Path
 import pytest
 from starter import run_demi
 
-from demi.cli.load_target import load_target
-from demi.cli.settings import read_configuration
+from demi.core.target import configure
 from demi.debugger import futures
-from demi.export import FORMATS, Source
+from demi.engine.loader import load_target
+from demi.engine.settings import read_configuration
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
 from demi.minimizer.oracles import Rate
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import follow
-from demi.target import configure
 from demi.trace.codec import digest, load, save
 
 ROOT = Path(__file__).parents[2]

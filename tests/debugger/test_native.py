@@ -16,17 +16,17 @@ from msgspec import structs
 from starter import run_demi
 
 import demi
+from demi.core.errors import DivergenceError, UsageError
+from demi.core.target import as_target
 from demi.debugger import native, writes
 from demi.debugger.breakpoints import Cause, TracedProgram
 from demi.debugger.visits import Visit
-from demi.errors import DivergenceError, UsageError
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
 from demi.scheduler.execute import Subject, record
 from demi.scheduler.replay import Driver, replay
-from demi.target import as_target
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 HERE = Path(__file__).parent
 LINES = ("g 1", "g 2", "f 7", "s", "g 3")  # each is a step

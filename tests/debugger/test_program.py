@@ -9,7 +9,7 @@ import msgspec
 import psutil
 import pytest
 
-import demi.events
+import demi.core.events
 from demi.debugger.program import ProgramFiles
 from demi.targets.raft import TARGET, node
 
@@ -27,6 +27,8 @@ from demi.targets.raft import TARGET, node
 def test_a_debugger_stops_in_the_program(packages, code, wide, own) -> None:
     nodes = SimpleNamespace(packages=lambda: packages, files=list)
     files = ProgramFiles(replace(TARGET, code=code), nodes, wide)
-    known = {one for one in (node, msgspec, psutil, demi.events, pytest) if files.has(one.__file__)}
+    known = {
+        one for one in (node, msgspec, psutil, demi.core.events, pytest) if files.has(one.__file__)
+    }
     assert known - {pytest} == own
     assert (pytest in known) is wide

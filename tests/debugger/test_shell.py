@@ -17,19 +17,19 @@ import pytest
 from starter import run_demi
 
 import demi
-from demi.cli.load_target import load_target
-from demi.cli.settings import read_configuration
+from demi.core.errors import TargetError, UsageError
+from demi.core.target import as_target
 from demi.debugger.http_question import HttpQuestion
 from demi.debugger.stopped_system import StoppedSystem
-from demi.errors import TargetError, UsageError
-from demi.interpose.processes import Server
+from demi.engine.loader import load_target
+from demi.engine.settings import read_configuration
 from demi.interpose.processes.launch import missing
+from demi.interpose.processes.program import Server
 from demi.interpose.threads.program import Program
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver, replay
-from demi.target import as_target
-from demi.trace import Trace
 from demi.trace.codec import save
+from demi.trace.model import Trace
 
 SERVER = """import http.server, threading, sys
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from systems import lock
 
+from demi.core.errors import UsageError
+from demi.core.events import Program, Wait, parse_external
 from demi.debugger.visits import title, visit_of
-from demi.errors import UsageError
-from demi.events import Program, Wait, parse_external
 from demi.scheduler.execute import Choices, execute, record
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.published import RandomWalk

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from demi.dpor import Bounds
-from demi.dpor.explore import Result, explore
+from demi.dpor.bounds import Bounds
+from demi.dpor.explore import explore
+from demi.dpor.result import Result
 from demi.dpor.state_stack import Space
 from demi.interpose.actors.world import ActorWorld
 

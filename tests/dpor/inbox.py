@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from demi.events import Event, Kind
-from demi.interpose import Step
+from demi.core.events import Event, Kind
+from demi.core.world import Step
 from demi.interpose.actors.world import ActorWorld
 
 TIMER, DELIVER = int(Kind.TIMER), int(Kind.DELIVER)

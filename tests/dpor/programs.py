@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from demi.events import External, Kind, Program, number
-from demi.interpose.actors import Context, Node
+from demi.core.events import External, Kind, Program, number
+from demi.core.target import Profile, Target
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
-from demi.target import Profile, Target
 
 Nodes = dict[str, Callable[[], Node]]
 Made = tuple[Nodes, Sequence[External], Callable[..., bool] | None]

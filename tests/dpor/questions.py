@@ -22,11 +22,11 @@ from multiprocessing import Pool
 from typing import Any, NamedTuple
 
 import demi
-from demi.dpor import Bounds
+from demi.core.events import External, Kind, Program, number
+from demi.core.invariant import Detail, Memory, View
+from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
 from demi.dpor.result import Result
-from demi.events import External, Kind, Program, number
-from demi.invariant import Detail, Memory, View
 from demi.scheduler.execute import Subject, record
 
 from .truth import (

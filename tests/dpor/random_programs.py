@@ -6,8 +6,8 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from demi.events import External, Kind
-from demi.interpose.actors import Context, Node
+from demi.core.events import External, Kind
+from demi.interpose.actors.node import Context, Node
 
 from .programs import Made, Nodes
 

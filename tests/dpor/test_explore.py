@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 
 import demi
-from demi.dpor import Bounds
+from demi.core.errors import ContractError, DivergenceError, UsageError
+from demi.core.events import External, Kind, Nudge, Program, Wait, number
+from demi.core.invariant import Detail, StateInvariant, Verdict
+from demi.core.world import Capabilities
+from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
 from demi.dpor.result import DRAWN
 from demi.dpor.tally import SearchEnd
-from demi.errors import ContractError, DivergenceError, UsageError
-from demi.events import External, Kind, Nudge, Program, Wait, number
-from demi.interpose import Capabilities
-from demi.interpose.actors import Context, Node
-from demi.invariant import Detail, StateInvariant, Verdict
+from demi.interpose.actors.node import Context, Node
 from demi.scheduler.execute import Subject, record
 
 from .helpers import agree, run

@@ -10,13 +10,13 @@ import pytest
 
 import demi
 from demi.authoring.builder import TargetBuilder
+from demi.core.errors import TargetError
+from demi.core.target import State, Target, judging
 from demi.dpor.properties import Induction, Reached, from_outside, induct
-from demi.errors import TargetError
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
-from demi.target import State, Target, judging
 
 sys.path.append(str(Path(__file__).parent.parent.parent / "examples"))
 from ring import ring

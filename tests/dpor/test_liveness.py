@@ -12,10 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import demi
-from demi.authoring import starved
+from demi.authoring.liveness import starved
 from demi.dpor.properties import StateTransitions
-from demi.fuzzer import NOTHING, from_data, to_data
-from demi.fuzzer.activity import Activity
+from demi.fuzzer.checkpoint import from_data, to_data
+from demi.fuzzer.diagnostics import RunStats
+from demi.fuzzer.results import NOTHING
 
 EXAMPLES = Path(__file__).parent.parent.parent / "examples"
 GADGETS = {  # states, and whether the routes settle; the same where news of other routes comes late
@@ -272,5 +273,5 @@ def test_what_is_still_owed_at_the_end_of_runs_is_said() -> None:
     assert not hunt
     assert hunt.activity.owed["answered"] == 10
     assert hunt.activity.owed.get("asked", 0) < 5
-    whole = replace(NOTHING, activity=Activity(owed={"answered": 2}))
+    whole = replace(NOTHING, activity=RunStats(owed={"answered": 2}))
     assert from_data(to_data(whole)).activity.owed == {"answered": 2}  # of a hunt that is resumed

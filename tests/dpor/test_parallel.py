@@ -6,13 +6,13 @@ import json
 
 import pytest
 
-from demi.dpor import Bounds
+from demi.core.errors import UsageError
+from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore, explore_processes
 from demi.dpor.parallel import explore_parallel
 from demi.dpor.result import Result, Saved
 from demi.dpor.state_stack import Setup
 from demi.dpor.tally import SearchEnd
-from demi.errors import UsageError
 
 from .helpers import Seen
 from .programs import Made, lastzero, nsend_any, nsend_two, paxos, raft, readers, subject

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from demi.dpor import Bounds
+from demi.dpor.bounds import Bounds
 
 from .helpers import REDUCED, run
 from .programs import Made, lastzero, nsend_two, paxos, program1, raft, readers, ring, tpc

@@ -6,13 +6,13 @@ from itertools import permutations
 
 import pytest
 
+from demi.core.events import External, Kind, Program, number
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Profile, Target
 from demi.dpor.explore import explore
-from demi.events import External, Kind, Program, number
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant
 from demi.scheduler.execute import Subject
-from demi.target import Profile, Target
 
 from .helpers import REDUCED, agree, count, run
 from .programs import Made, Table, inject, lastzero, paxos, raft, readers, source

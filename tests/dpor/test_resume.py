@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from demi.dpor import Bounds
-from demi.dpor.explore import Result, explore
-from demi.dpor.result import Saved
+from demi.core.errors import UsageError
+from demi.core.invariant import Verdict
+from demi.dpor.bounds import Bounds
+from demi.dpor.explore import explore
+from demi.dpor.result import Result, Saved
 from demi.dpor.tally import SearchEnd
-from demi.errors import UsageError
-from demi.invariant import Verdict
 
 from .helpers import Seen
 from .programs import Made, lastzero, nsend_any, paxos, raft, readers, subject

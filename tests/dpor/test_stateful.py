@@ -8,17 +8,17 @@ from typing import Any
 
 import pytest
 
-from demi.dpor import Bounds
+from demi.core.errors import ContractError
+from demi.core.events import Event, External, Kind, Program, number
+from demi.core.invariant import Detail, StateInvariant, Verdict
+from demi.core.target import Profile, Target
+from demi.core.world import Capabilities, Step
+from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
-from demi.errors import ContractError
-from demi.events import Event, External, Kind, Program, number
-from demi.interpose import Capabilities, Step
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.canonical import renamed
-from demi.invariant import Detail, StateInvariant, Verdict
 from demi.scheduler.execute import Subject, record
-from demi.target import Profile, Target
 from demi.targets.raft import picture
 
 from .programs import inject, lastzero, nsend_any, raft, source, subject
@@ -401,7 +401,7 @@ def test_auto_takes_states_where_runs_are_cut_and_histories_merge() -> None:
 
 
 def raft_subject(bug: str) -> tuple[Subject, Sequence[External]]:
-    from demi.target import configure
+    from demi.core.target import configure
     from demi.targets.raft import TARGET
 
     target = Subject(TARGET, configure(TARGET, bug, {"nodes": 3}))

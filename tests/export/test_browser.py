@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 from browser import AXE, CHROMIUM, Page
 
-from demi.causality import Causality, members
-from demi.export import FORMATS, Source, html
-from demi.trace import Entry, RunHeader, Trace
+from demi.export import html
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
+from demi.trace.causality import Causality, members
 from demi.trace.codec import load
+from demi.trace.model import Entry, RunHeader, Trace
 
 from .test_formats import enemy
 

@@ -15,12 +15,15 @@ import networkx
 import pytest
 from render.lane_samples import NASTY, hostile, ring, tour
 
-from demi.causality import Causality, members
-from demi.errors import UsageError
-from demi.export import FORMATS, MERMAID_MAX, Source, find_format, html, steps
+from demi.core.errors import UsageError
+from demi.export import html
+from demi.export.mermaid import MERMAID_MAX
+from demi.export.registry import FORMATS, find_format
+from demi.export.steps import Source, steps
 from demi.render.cells import safe
-from demi.trace import Entry, RunHeader, Trace
+from demi.trace.causality import Causality, members
 from demi.trace.codec import load
+from demi.trace.model import Entry, RunHeader, Trace
 
 ROOT = Path(__file__).parent.parent.parent
 every_format = pytest.mark.parametrize("name", FORMATS)

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 from demi.cli.commands.view import picture
-from demi.errors import TraceError
-from demi.export import FORMATS, Source
-from demi.report import report
+from demi.core.errors import TraceError
+from demi.export.registry import FORMATS
+from demi.export.report import report
+from demi.export.steps import Source
 from demi.trace.codec import loads
 
 ROOT = Path(__file__).parent.parent.parent

@@ -13,13 +13,15 @@ from xml.etree import ElementTree
 import pytest
 from render.lane_samples import NASTY, tour
 
-from demi.errors import TraceError
-from demi.export import FORMATS, Format, Source, html
-from demi.quoting import visible, visible_lines
-from demi.render import render
-from demi.report import report, summary
-from demi.trace import Trace
+from demi.core.errors import TraceError
+from demi.core.quoting import visible, visible_lines
+from demi.export import html
+from demi.export.registry import FORMATS, Format
+from demi.export.report import report, summary
+from demi.export.steps import Source
+from demi.render.lanes import render
 from demi.trace.codec import encode, loads
+from demi.trace.model import Trace
 
 MARKUP = "</script><img src=x onerror=alert(1)>\"'`&--> ]]> | @here #59; ;end"
 ENEMY = f"{NASTY}{MARKUP}\n# head\n=1+1\u2028\x85%%"

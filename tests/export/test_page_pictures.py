@@ -16,7 +16,8 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from browser import CHROMIUM, Page
 
-from demi.export import FORMATS, Source
+from demi.export.registry import FORMATS
+from demi.export.steps import Source
 from demi.trace.codec import load
 
 ROOT = Path(__file__).parent.parent.parent

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from demi.cli.commands.view import picture
-from demi.export import FORMATS, Source
-from demi.report import report
+from demi.export.registry import FORMATS
+from demi.export.report import report
+from demi.export.steps import Source
 from demi.trace.codec import load
 
 ROOT = Path(__file__).parent.parent.parent

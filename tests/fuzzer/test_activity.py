@@ -10,17 +10,17 @@ import pytest
 from systems import subject_of
 
 import demi
-from demi.events import External, Kind
-from demi.fuzzer import Block, BlockTally, HuntResult
+from demi.core.events import External, Kind
+from demi.core.invariant import StateInvariant
+from demi.core.target import Choice, Profile
 from demi.fuzzer import run as making
-from demi.fuzzer.activity import LINES_MAX, SPARSE_BITS, Activity, Said, in_sample
+from demi.fuzzer.diagnostics import LINES_MAX, SPARSE_BITS, LogLineCounter, RunStats, in_sample
 from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.results import Block, BlockTally, HuntResult
 from demi.fuzzer.run import fill_block, hunt_parallel
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import StateInvariant
 from demi.scheduler.execute import Subject
-from demi.target import Choice, Profile
 
 RUNS = 100
 
@@ -102,7 +102,7 @@ def test_the_sample_begins_with_all_runs_and_thins_out() -> None:
     assert all(map(in_sample, range(16)))
     for runs in (1, 5, 6, 97, 1000):
         counted = [number for number in range(runs) if in_sample(number, SPARSE_BITS)]
-        late = Activity(states={1: counted[-1], 2: 0})  # the last one alone has a new kind
+        late = RunStats(states={1: counted[-1], 2: 0})  # the last one alone has a new kind
         assert late.fresh(runs) == (len(counted), 1 + (1 < len(counted) <= 5))
     for low in (16, 64, 512, 65536):
         assert sum(map(in_sample, range(low, 2 * low))) == 8
@@ -131,7 +131,7 @@ def test_a_task_that_ends_in_an_error_unseen_is_told() -> None:
 
 def test_copies_of_a_thread_are_not_named_beside_the_first() -> None:
     timers = ["work", "work.2", "work.3:resume", "lone.2"]
-    seen = Activity(possible={("timer", name): 1 for name in timers}, happened={})
+    seen = RunStats(possible={("timer", name): 1 for name in timers}, happened={})
     assert seen.never == ("timer lone.2", "timer work", "timer work.3:resume")
     seen.happened["timer", "work"] = 1
     assert seen.never == ("timer lone.2", "timer work.3:resume")
@@ -139,7 +139,7 @@ def test_copies_of_a_thread_are_not_named_beside_the_first() -> None:
 
 def test_lines_that_differ_in_numbers_count_as_one() -> None:
     counts: dict[str, int] = {}
-    said = Said(counts)
+    said = LogLineCounter(counts)
     for number in range(5):
         said.add(f"job {number}", 2)
         said.add("other")
@@ -147,14 +147,14 @@ def test_lines_that_differ_in_numbers_count_as_one() -> None:
         said.add("x" * number)
     said.add("job 17")
     assert counts["job #"] == 11 and counts["other"] == 5 and len(counts) == LINES_MAX
-    whole = Activity(logged=dict(counts))
-    whole.add(Activity(logged={"job 99": 4, "one line more": 1}))
+    whole = RunStats(logged=dict(counts))
+    whole.add(RunStats(logged={"job 99": 4, "one line more": 1}))
     assert whole.logged["job #"] == 15 and len(whole.logged) == LINES_MAX
 
 
 def test_a_program_that_logs_costs_what_it_says(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each line is looked at when it comes, and not again with each later one."""
-    from demi.fuzzer import activity
+    from demi.fuzzer import diagnostics as activity
 
     class Counting:
         lines = 0
@@ -164,7 +164,7 @@ def test_a_program_that_logs_costs_what_it_says(monkeypatch: pytest.MonkeyPatch)
             return line
 
     monkeypatch.setattr(activity, "_NUMBER", Counting())
-    said = Said({})
+    said = LogLineCounter({})
     for number in range(500):
         said.add(f"line {number}")
     assert Counting.lines == 500
@@ -172,9 +172,9 @@ def test_a_program_that_logs_costs_what_it_says(monkeypatch: pytest.MonkeyPatch)
 
 def test_lines_that_differ_in_numbers_are_not_told_as_the_first_of_them() -> None:
     counts: dict[str, int] = {}
-    said = Said(counts)
+    said = LogLineCounter(counts)
     for line in ("POST /pay/1 HTTP/1.1 200", "POST /pay/1 HTTP/1.1 409", "up 7", "up 7"):
         said.add(line)
     assert counts == {"POST /pay/1 HTTP/1.1 #": 2, "up 7": 2}
-    Said(counts).add("POST /pay/2 HTTP/1.1 200", 3)
+    LogLineCounter(counts).add("POST /pay/2 HTTP/1.1 200", 3)
     assert counts == {"POST /pay/# HTTP/1.1 #": 5, "up 7": 2}

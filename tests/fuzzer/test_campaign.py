@@ -6,11 +6,11 @@ from typing import Any, Self
 
 from systems import LOCK_PROFILE, lock
 
-from demi.errors import ContractError
-from demi.fuzzer import REFUSED_MAX, Block, BlockTally
+from demi.core.errors import ContractError
 from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.results import REFUSED_MAX, Block, BlockTally
 from demi.fuzzer.run import BLOCK_RUNS, RunSpan, hunt_parallel
-from demi.scheduler import ExitReason
+from demi.scheduler.outcome import ExitReason
 
 
 def block(first: int, last: int, refused: range) -> Block:

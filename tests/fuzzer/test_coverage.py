@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from demi.cli.context import make_subject
-from demi.fuzzer.activity import Coverage
+from demi.console.session import make_subject
+from demi.core.target import configure
+from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt_parallel, one_run
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.raft import TARGET
 
 CONFIG = configure(TARGET, "none", {"nodes": 3})

@@ -14,11 +14,11 @@ pytest.importorskip("fastapi")
 sys.path.append(str(Path(__file__).parent.parent.parent / "examples"))
 from two_services import target
 
-from demi.errors import TargetError
-from demi.events import External, Kind, Program
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, Program
+from demi.core.target import configure
 from demi.fuzzer.fault_injection import FaultTally, Tried, inject
 from demi.scheduler.execute import Subject, record
-from demi.target import configure
 from demi.targets.raft import TARGET as RAFT
 
 BUY = External(Kind.INJECT, ("bob",), "buy", {"item": "pen"}, 1)

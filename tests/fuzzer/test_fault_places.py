@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 import demi
-from demi.authoring.events import ON_LINKS, SKEWS
-from demi.events import Kind
+from demi.authoring.faults import ON_LINKS, SKEWS
+from demi.core.events import Kind
+from demi.core.target import as_target
 from demi.fuzzer.plan import generate, make_plan, program_of
 from demi.scheduler.execute import Subject
-from demi.target import as_target
 
 
 class Quiet(demi.Node):

@@ -12,19 +12,19 @@ from typing import Any
 import pytest
 from systems import LOCK, LOCK_PROFILE, lock, subject_of
 
-from demi.errors import DivergenceError, TargetError
-from demi.fuzzer import FoundRun, HuntProgress
+from demi.core.errors import DivergenceError, TargetError
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.core.target import Profile
 from demi.fuzzer import run as making
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_found, record_run
-from demi.fuzzer.run import HuntResult, hunt, hunt_parallel, one_run
-from demi.interpose.actors import Context, Node
+from demi.fuzzer.results import FoundRun, HuntProgress, HuntResult
+from demi.fuzzer.run import hunt, hunt_parallel, one_run
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant, View
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import Profile
-from demi.workers import Workers
+from demi.scheduler.workers import Workers
 
 PLAN = FuzzPlan(LOCK_PROFILE, "random", seed=1000, steps=60)
 

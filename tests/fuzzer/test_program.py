@@ -10,9 +10,9 @@ from itertools import groupby
 import pytest
 from systems import LOCK_PROFILE, fault, inject
 
-from demi.events import External, Kind, Nudge, Wait, parse_external
+from demi.core.events import External, Kind, Nudge, Wait, parse_external
+from demi.core.target import Choice, Profile
 from demi.fuzzer.plan import generate
-from demi.target import Choice, Profile
 
 NAMES = ("server", "c1", "c2", "c3")
 

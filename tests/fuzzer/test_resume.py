@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
-from demi.errors import UsageError
-from demi.fuzzer import HuntResult, from_data, to_data
+from demi.core.errors import UsageError
+from demi.core.target import Profile
 from demi.fuzzer import run as making
+from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.results import HuntResult
 from demi.fuzzer.run import hunt_parallel
-from demi.target import Profile
 
 from .test_hunt import WANTED, both, broken
 

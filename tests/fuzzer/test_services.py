@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from demi.authoring.databases import installed
-from demi.authoring.stacks import application
-from demi.fuzzer import HuntResult
+from demi.core.target import Target, configure
 from demi.fuzzer.plan import make_plan
-from demi.fuzzer.run import search, told
-from demi.fuzzer.services import service_engine
+from demi.fuzzer.results import HuntResult
+from demi.fuzzer.run import drain_events, search
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import Target, configure
+from demi.servers.databases import installed
+from demi.webapp.multiprocess.deployment import application
+from demi.webapp.multiprocess.search import service_engine
 
 pytestmark = [
     pytest.mark.skipif(bool(missing()[0]), reason=missing()[0]),
@@ -32,7 +32,9 @@ def hunted(form: str, folder: Path, runs: int) -> tuple[Target, HuntResult]:
     subject = Subject(target, configure(target))
     plan = make_plan(target, subject.config, (), "", 3, 0)
     engine = service_engine(subject, plan, 1, 1, True)
-    return target, told(search(lambda: subject, plan, runs=runs, seconds=0, engine=engine), bool)
+    return target, drain_events(
+        search(lambda: subject, plan, runs=runs, seconds=0, engine=engine), bool
+    )
 
 
 @pytest.mark.parametrize(("form", "why"), [("closed", "401"), ("chance", "get other answers")])

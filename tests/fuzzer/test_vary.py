@@ -8,15 +8,15 @@ import pytest
 
 import demi
 from demi.authoring.builder import TargetBuilder
-from demi.cli.exploration import ExplorationJob
-from demi.cli.load_target import Loaded
-from demi.errors import TargetError
-from demi.events import Program
+from demi.console.explore import ExplorationJob
+from demi.core.errors import TargetError
+from demi.core.events import Program
+from demi.core.target import configure
+from demi.core.world import World
+from demi.engine.loader import LoadedTarget
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.interpose import World
 from demi.scheduler.execute import Subject
-from demi.target import configure
 
 
 class Writer(demi.Node):
@@ -63,7 +63,7 @@ def test_a_setting_that_somebody_chose_stays() -> None:
 
 
 def test_an_exploration_says_which_other_values_a_hunt_tries() -> None:
-    loaded = Loaded(writer.target, "writer.py", "writer.py")
+    loaded = LoadedTarget(writer.target, "writer.py", "writer.py")
     subject = Subject(writer.target, configure(writer.target))
     job = ExplorationJob(loaded, subject, Program(()), (), 0)
     assert job.notes([]) == ["batch is 100; a hunt also tries 50, 7"]

@@ -10,20 +10,6 @@ import pytest
 
 import demi
 from demi import Context, Node, TargetError
-from demi.history import (
-    FAIL,
-    INFO,
-    INVOKE,
-    MODELS,
-    OK,
-    ClientEvent,
-    Journal,
-    Model,
-    Operation,
-    Refused,
-    Register,
-    pair,
-)
 from demi.history.just_in_time import PendingOperation, beginning
 from demi.history.linearizability import (
     Judgement,
@@ -33,6 +19,8 @@ from demi.history.linearizability import (
     swept,
     worst,
 )
+from demi.history.models import MODELS, Model, Refused, Register
+from demi.history.operations import FAIL, INFO, INVOKE, OK, ClientEvent, Journal, Operation, pair
 
 STEPS = 1_000_000
 CALLS = {

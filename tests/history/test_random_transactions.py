@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from demi.history import FAIL, INFO, OK, Operation
 from demi.history.cycles import COMMITTED, SNAPSHOT, STRICT
 from demi.history.invariants import Database, find_anomalies, find_order
 from demi.history.linearizability import Judgement
+from demi.history.operations import FAIL, INFO, OK, Operation
 from demi.history.transactions import APPEND, READ, WRITE
 
 MODEL = Database()

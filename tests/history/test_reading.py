@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from demi.errors import TraceError, UsageError
-from demi.history import pair
+from demi.core.errors import TraceError, UsageError
 from demi.history.edn import DEPTH_MAX, read_forms
+from demi.history.operations import pair
 from demi.history.readers import read_history
 
 TEXT = """

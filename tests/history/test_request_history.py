@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from demi.history.request_history import AnsweredRequest, HistoryJudge, HistoryLimit, parts_of
-from demi.history.serial import ServiceAnswer, ServiceRun
+from demi.history.serial import HttpResult, ServiceRun
 
 
 def answer(state, request):
@@ -25,7 +25,7 @@ def answer(state, request):
 def run(program, order, how):
     state = {}
     asked = [*program.first, *(program.at_once[at] for at in order), *program.then]
-    told = [ServiceAnswer(one["operation"], *answer(state, one)) for one in asked]
+    told = [HttpResult(one["operation"], *answer(state, one)) for one in asked]
     return ServiceRun(tuple(told), (), ())
 
 
@@ -51,7 +51,7 @@ def recording(random):
         status, body = answer(state, request)
         if method == "GET" and random.random() < 0.3:
             body = {"balance": body["balance"] + random.choice((-1, 1))}
-        told = ServiceAnswer(request["operation"], status, body, *times[at])
+        told = HttpResult(request["operation"], status, body, *times[at])
         found[at] = AnsweredRequest(request, told)
     return [found[at] for at in range(6)]
 

@@ -9,12 +9,12 @@ import pytest
 
 from demi.history.serial import (
     ANSWERS,
+    BACK_TO_BACK,
     ERROR,
-    HURRIED,
     STATE,
-    RequestProgram,
-    SerialJudge,
-    ServiceAnswer,
+    HttpResult,
+    Scenario,
+    SerialChecker,
     ServiceRun,
 )
 
@@ -94,7 +94,7 @@ def finished(shop, one):
 
 
 def answer(one, said, sent=0, answered=0):
-    return ServiceAnswer(one["operation"], said[0], said[1], sent, answered)
+    return HttpResult(one["operation"], said[0], said[1], sent, answered)
 
 
 def serial(locked):
@@ -105,7 +105,7 @@ def serial(locked):
             at: answer(program.at_once[at], finished(shop, program.at_once[at])) for at in order
         }
         then = [answer(one, finished(shop, one)) for one in program.then]
-        tables = [ServiceAnswer("table orders", 200, list(shop.orders))]
+        tables = [HttpResult("table orders", 200, list(shop.orders))]
         return ServiceRun(
             tuple(first),
             tuple(told.get(at) for at in range(len(program.at_once))),
@@ -133,12 +133,12 @@ def at_once(program, schedule, locked):
             said = end.value if isinstance(end, StopIteration) else (500, None)
             told[at] = answer(program.at_once[at], said, sent[at], moment)
     then = [answer(one, finished(shop, one)) for one in program.then]
-    tables = [ServiceAnswer("table orders", 200, list(shop.orders))]
+    tables = [HttpResult("table orders", 200, list(shop.orders))]
     return ServiceRun(tuple(first), tuple(told[at] for at in range(len(running))), (*then, *tables))
 
 
 LOOK = (request("look"),)
-TWO_BUY = RequestProgram((request("add", 1),), (request("buy", 1),) * 2, LOOK)
+TWO_BUY = Scenario((request("add", 1),), (request("buy", 1),) * 2, LOOK)
 
 
 @pytest.mark.parametrize(
@@ -147,28 +147,26 @@ TWO_BUY = RequestProgram((request("add", 1),), (request("buy", 1),) * 2, LOOK)
         (TWO_BUY, (0, 1), ANSWERS, "but       buy  410 sold out"),
         (TWO_BUY, (0, 0, 0, 1), None, ""),
         (
-            RequestProgram((request("add", 1),), (request("remove", 1),) * 2, LOOK),
+            Scenario((request("add", 1),), (request("remove", 1),) * 2, LOOK),
             (0, 1),
             ERROR,
             "but       remove  404",
         ),
         (
-            RequestProgram(
-                (request("add", 5), request("add", 5)), (request("refuse", 1),) * 2, LOOK
-            ),
+            Scenario((request("add", 5), request("add", 5)), (request("refuse", 1),) * 2, LOOK),
             (0, 1),
             None,
             "",
         ),
-        (RequestProgram((), (request("add", 1), request("add", 2)), LOOK), (0, 1, 1, 0), None, ""),
+        (Scenario((), (request("add", 1), request("add", 2)), LOOK), (0, 1, 1, 0), None, ""),
     ],
 )
 def test_what_no_order_explains(program, schedule, kind, last):
-    judge = SerialJudge(serial(locked=False))
+    judge = SerialChecker(serial(locked=False))
     found = judge.explain(program, at_once(program, schedule, locked=False))
     assert (found and found.kind) == kind
     assert not found or found.lines()[-1] == last
-    again = SerialJudge(None, judge.evidence(program))
+    again = SerialChecker(None, judge.evidence(program))
     repeated = again.explain(program, at_once(program, schedule, locked=False))
     assert (repeated and repeated.key) == (found and found.key)
 
@@ -177,8 +175,8 @@ def test_what_no_order_explains(program, schedule, kind, last):
 def test_as_brute_force_says(locked):
     """All schedules of three requests, against all serial orders compared field by field."""
     requests = request("buy", 1), request("buy", 1), request("remove", 1)
-    program = RequestProgram((request("add", 2),), requests, LOOK)
-    judge, run = SerialJudge(serial(locked)), serial(locked)
+    program = Scenario((request("add", 2),), requests, LOOK)
+    judge, run = SerialChecker(serial(locked)), serial(locked)
 
     def plain(one):
         return [
@@ -214,29 +212,29 @@ def test_numbers_and_tokens_are_names():
     def run(program, order, how):
         names = ("cccccccc", "dddddddd") if how <= 0 else (f"eeeeeee{how}", f"fffffff{how}")
         rows = [{"id": n + 1, "token": names[n]} for n in range(2)]
-        told = {at: ServiceAnswer("add", 200, rows[place]) for place, at in enumerate(order)}
-        return ServiceRun((), (told[0], told[1]), (ServiceAnswer("look", 200, rows),))
+        told = {at: HttpResult("add", 200, rows[place]) for place, at in enumerate(order)}
+        return ServiceRun((), (told[0], told[1]), (HttpResult("look", 200, rows),))
 
-    program = RequestProgram((), (request("add"), request("add")), LOOK)
+    program = Scenario((), (request("add"), request("add")), LOOK)
 
     def seen(*rows):
-        told = [ServiceAnswer("add", 200, row, 1, 2) for row in rows]
-        return ServiceRun((), tuple(told), (ServiceAnswer("look", 200, [one, two]),))
+        told = [HttpResult("add", 200, row, 1, 2) for row in rows]
+        return ServiceRun((), tuple(told), (HttpResult("look", 200, [one, two]),))
 
-    assert SerialJudge(run).explain(program, seen(two, one)) is None
-    same = SerialJudge(run).explain(program, seen(one, {"id": 2, "token": "aaaaaaaa"}))
+    assert SerialChecker(run).explain(program, seen(two, one)) is None
+    same = SerialChecker(run).explain(program, seen(one, {"id": 2, "token": "aaaaaaaa"}))
     assert same is not None
     assert same.kind == ANSWERS
 
 
 def test_nothing_is_said_of_a_service_that_says_something_else_each_time():
     def run(program, order, how):
-        told = ServiceAnswer("roll", 200 if how <= 0 else 500, None)
+        told = HttpResult("roll", 200 if how <= 0 else 500, None)
         return ServiceRun((), (told, told), ())
 
-    program = RequestProgram((), (request("roll"),) * 2)
-    refused = ServiceAnswer("roll", 404, None, 1, 2)
-    judge = SerialJudge(run)
+    program = Scenario((), (request("roll"),) * 2)
+    refused = HttpResult("roll", 404, None, 1, 2)
+    judge = SerialChecker(run)
     assert judge.explain(program, ServiceRun((), (refused, refused), ())) is None
     assert len(judge.unsteady) == 1
 
@@ -245,19 +243,19 @@ def test_work_behind_an_answer_may_be_overtaken():
     """Serially at rest the second request sees the work of the first as done; sent at once it does not."""
 
     def run(program, order, how):
-        done = "waits" if how == HURRIED else "done"
-        told = {0: ServiceAnswer("begin", 202, None), 1: ServiceAnswer("ask", 200, done)}
+        done = "waits" if how == BACK_TO_BACK else "done"
+        told = {0: HttpResult("begin", 202, None), 1: HttpResult("ask", 200, done)}
         if order == (1, 0):
-            told[1] = ServiceAnswer("ask", 404, None)
+            told[1] = HttpResult("ask", 404, None)
         return ServiceRun((), (told[0], told[1]), ())
 
-    program = RequestProgram((), (request("begin"), request("ask")))
+    program = Scenario((), (request("begin"), request("ask")))
     seen = ServiceRun(
-        (), (ServiceAnswer("begin", 202, None, 1, 3), ServiceAnswer("ask", 200, "waits", 2, 4)), ()
+        (), (HttpResult("begin", 202, None, 1, 3), HttpResult("ask", 200, "waits", 2, 4)), ()
     )
-    assert SerialJudge(run).explain(program, seen) is None
-    lost = ServiceRun((), (seen.at_once[0], ServiceAnswer("ask", 200, "lost", 2, 4)), ())
-    found = SerialJudge(run).explain(program, lost)
+    assert SerialChecker(run).explain(program, seen) is None
+    lost = ServiceRun((), (seen.at_once[0], HttpResult("ask", 200, "lost", 2, 4)), ())
+    found = SerialChecker(run).explain(program, lost)
     assert found is not None
     assert found.kind != STATE
 
@@ -266,11 +264,11 @@ def test_who_deletes_himself_twice_is_unknown_or_told_that_he_is_gone():
     gone = "DELETE /me"
 
     def run(program, order, how):
-        told = {at: ServiceAnswer(gone, 401 if nth else 204) for nth, at in enumerate(order)}
+        told = {at: HttpResult(gone, 401 if nth else 204) for nth, at in enumerate(order)}
         return ServiceRun((), (told[0], told[1]), ())
 
-    program = RequestProgram((), (request(gone),) * 2)
+    program = Scenario((), (request(gone),) * 2)
     for status, explained in ((404, True), (204, True), (500, False)):
-        seen = (ServiceAnswer(gone, 204, None, 1, 3), ServiceAnswer(gone, status, None, 2, 4))
-        found = SerialJudge(run).explain(program, ServiceRun((), seen, ()))
+        seen = (HttpResult(gone, 204, None, 1, 3), HttpResult(gone, status, None, 2, 4))
+        found = SerialChecker(run).explain(program, ServiceRun((), seen, ()))
         assert (found is None) == explained

@@ -9,12 +9,12 @@ import pytest
 
 import demi
 from demi.authoring.builder import TargetBuilder
-from demi.errors import TargetError
+from demi.core.errors import TargetError
+from demi.core.target import configure, judging
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
-from demi.target import configure, judging
 
 ANSWERS = "Serial/answers: add"
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from demi.errors import UsageError
-from demi.history import FAIL, OK, ClientEvent, Operation
+from demi.core.errors import UsageError
+from demi.core.invariant import View
 from demi.history.cycles import LEVELS
 from demi.history.invariants import Transactional, find_anomalies
-from demi.invariant import View
+from demi.history.operations import FAIL, OK, ClientEvent, Operation
 
 
 def txn(process: str, at: int, *steps: str, status: str = OK) -> Operation:

@@ -7,7 +7,6 @@ import random
 import pytest
 from histories import register_history
 
-from demi.history import OK, Operation, Register
 from demi.history.invariants import find_anomalies, find_order
 from demi.history.linearizability import (
     Judgement,
@@ -17,6 +16,8 @@ from demi.history.linearizability import (
     swept,
     worst,
 )
+from demi.history.models import Register
+from demi.history.operations import OK, Operation
 
 STEPS = 2_000
 

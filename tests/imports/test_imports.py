@@ -8,19 +8,19 @@ from typing import Any
 
 import pytest
 
-from demi.causality import Causality
 from demi.conformance import check_importer
-from demi.errors import TraceError
-from demi.export import FORMATS as WRITTEN
-from demi.export import Source
-from demi.history import pair
+from demi.core.errors import TraceError
+from demi.export.registry import FORMATS as WRITTEN
+from demi.export.steps import Source
+from demi.history.operations import pair
 from demi.history.readers import recorded_history
-from demi.imports import FORMATS, read_recording
-from demi.imports.recording import as_trace
+from demi.importers.recording import as_trace
+from demi.importers.registry import FORMATS, read_recording
 from demi.render.call_tree import RecordedCalls, call_rows
-from demi.trace import Trace
+from demi.trace.causality import Causality
 from demi.trace.codec import encode, load, loads
 from demi.trace.foreign import kind_of
+from demi.trace.model import Trace
 
 from .samples import HAR, JAEGER, MAELSTROM, OTLP, SAMPLES, SHIVIZ, otlp, span
 

@@ -7,9 +7,9 @@ import re
 
 import pytest
 
-from demi.errors import TargetError
-from demi.imports.conversation import Conversation
-from demi.imports.requests import PASSWORD, Planner, users_of
+from demi.core.errors import TargetError
+from demi.importers.http_session import HttpSession
+from demi.webapp.scenarios import PASSWORD, Planner, users_of
 
 TEXT, NUMBER = {"type": "string"}, {"type": "integer"}
 
@@ -123,7 +123,7 @@ def test_who_needs_a_user_registers_and_logs_in():
     plan = next(one for one in map(planner.plan, range(9)) if one.at_once[0]["path"] == "/notes")
     assert told(plan.first) == ["POST /users", "POST /token"]
     assert plan.first[0]["body"] == {"email": "ann@example.com", "password": PASSWORD}
-    talk = Conversation()
+    talk = HttpSession()
     for number, one in enumerate(plan.first):
         sent = talk.ask(one)
         talk.heard(
@@ -151,7 +151,7 @@ def test_two_users_ask_for_the_same():
     two = next(one for one in plans if one.at_once[1].get("user"))
     assert told(two.first)[:4] == ["POST /users", "POST /token"] * 2
     assert two.first[2]["body"]["email"] == "bob@example.com"
-    talk = Conversation()
+    talk = HttpSession()
     for number, one in enumerate(two.first):
         answer = {"access_token": f"token-of-{one.get('user', 0)}-user"}
         talk.heard(one, 200, {}, json.dumps(answer).encode(), number)
@@ -169,7 +169,7 @@ def test_a_path_begins_with_that_of_the_server_and_a_file_is_sent_as_one():
     servers = [{"url": "{how}://x.org/{v}", "variables": {"v": {"default": "v2"}}}]
     planner = Planner({"servers": servers, "paths": {"/pictures": {"post": {"requestBody": body}}}})
     (request, _) = planner.plan(0).at_once
-    _, path, headers, content = Conversation().ask(request)
+    _, path, headers, content = HttpSession().ask(request)
     assert path == "/v2/pictures"
     assert headers["content-type"].startswith("multipart/form-data")
     assert b'name="picture"; filename="picture.txt"\r\ncontent-type: text/plain\r\n\r\n' in content
@@ -188,7 +188,7 @@ def test_a_path_begins_with_that_of_the_server_and_a_file_is_sent_as_one():
     ],
 )
 def test_an_id_is_what_the_answer_has_by_the_likeliest_name(answer, listed, sent):
-    talk, made = Conversation(), {"method": "POST", "path": "/items", "body": {"name": "bob"}}
+    talk, made = HttpSession(), {"method": "POST", "path": "/items", "body": {"name": "bob"}}
     talk.heard(made, 200, {}, json.dumps(answer).encode(), 0)
     if listed is not None:
         talk.heard({"method": "GET", "path": "/items"}, 200, {}, json.dumps(listed).encode(), 1)
@@ -240,7 +240,7 @@ def test_a_path_names_what_an_earlier_request_made(operations, first, at_once, a
     plans = [one for one in plans if one.at_once[0]["operation"] == f"POST {at_once}"]
     told = set()
     for plan in plans:
-        talk = Conversation()
+        talk = HttpSession()
         for number, one in enumerate(plan.first):
             path = talk.ask(one)[1]
             talk.heard(one, 200, {}, json.dumps(answer).encode(), number)
@@ -267,7 +267,7 @@ def test_headers_that_a_request_needs_are_sent():
     others = next(two for two in asked if two[1]["path"] == "/pay" and two[0] != two[1])
     keys = [one["headers"]["idempotency-key"] for one in (*twice, *others)]
     assert keys[0] == keys[1] and keys[2] != keys[3]
-    talk = Conversation()
+    talk = HttpSession()
     talk.heard({"method": "POST", "path": "/users"}, 201, {}, b'{"id": 7}', 0)
     assert talk.ask(twice[0])[2] == {
         "accept": "application/json", "x-user-id": "7", "idempotency-key": keys[0],

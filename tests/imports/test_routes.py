@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from demi.cli.load_target import load_target
-from demi.cli.settings import read_configuration
-from demi.imports.routes import document_of
+from demi.engine.loader import load_target
+from demi.engine.settings import read_configuration
+from demi.webapp.routes import document_of
 
 pytest.importorskip("starlette")
 

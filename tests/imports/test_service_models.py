@@ -11,21 +11,21 @@ from typing import Any
 import pytest
 
 import demi
-from demi.errors import TraceError, UsageError
-from demi.events import External, Kind, Program, number
+from demi.core.errors import TraceError, UsageError
+from demi.core.events import External, Kind, Program, number
+from demi.core.target import configure
 from demi.export.otlp import write_otlp
 from demi.export.steps import Source
 from demi.fuzzer.fault_injection import inject
-from demi.imports.json_formats import read_otlp
-from demi.imports.openapi import Api, read_openapi
-from demi.imports.recording import as_trace
-from demi.imports.service_models import learn
-from demi.imports.skeleton import skeleton
+from demi.importers.json_formats import read_otlp
+from demi.importers.openapi import Api, read_openapi
+from demi.importers.recording import as_trace
+from demi.importers.service_models import learn
+from demi.importers.skeleton import skeleton
 from demi.interpose.service_model import ModelCovers
 from demi.render.call_tree import RecordedCalls
 from demi.scheduler.execute import Subject, record
-from demi.target import configure
-from demi.trace import Entry, RunHeader, Trace
+from demi.trace.model import Entry, RunHeader, Trace
 
 from .samples import otlp, span
 

@@ -13,11 +13,12 @@ import psutil
 import pytest
 
 import demi
-from demi.errors import TargetError
-from demi.events import Event, External, Kind
-from demi.interpose.black_box import BlackBoxWorld, machines, process_tree
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind
+from demi.core.target import configure
+from demi.interpose.black_box import machines, process_tree
+from demi.interpose.black_box.world import BlackBoxWorld
 from demi.interpose.processes import launch
-from demi.target import configure
 
 PROGRAM = """
 import selectors, socket, sys

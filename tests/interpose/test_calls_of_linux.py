@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
-from demi.interpose.processes import ProcessWorld, Server
 from demi.interpose.processes.launch import missing
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 PROGRAM = """
 import os, select, socket, sys, threading

@@ -14,9 +14,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from systems import complete_runs, fault, inject, lock, pick, relays
 
-from demi.errors import ContractError
-from demi.events import Kind
-from demi.interpose.actors import Context, Node
+from demi.core.errors import ContractError
+from demi.core.events import Kind
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.canonical import canonical
 

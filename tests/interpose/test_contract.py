@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from systems import fault, inject, pick
 
-from demi.errors import ContractError, TargetError
-from demi.events import Kind
-from demi.interpose.actors import Context, Node
+from demi.core.errors import ContractError, TargetError
+from demi.core.events import Kind
+from demi.core.invariant import CRASH
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import CRASH
 
 
 class Doer(Node):

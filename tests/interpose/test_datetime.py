@@ -12,11 +12,12 @@ from typing import Any
 
 import pytest
 
-from demi.errors import ContractError
-from demi.interpose import process_setup
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.interpose.threads import ThreadsWorld
+from demi.core.errors import ContractError
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.python import process_setup
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 TYPE, REAL = datetime.datetime, vars(datetime.datetime)["now"]
 START = "2023-11-14T22:13:20"

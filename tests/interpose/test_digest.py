@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
+from demi.core.target import configure
+from demi.core.world import Step
 from demi.fuzzer.plan import generate
-from demi.interpose import Step
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.canonical import Canon
 from demi.interpose.network.model import Fifo
 from demi.interpose.payload import Freezer
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.strategies.published import SrcDstFifo
-from demi.target import configure
 from demi.targets.raft import TARGET as RAFT
 
 

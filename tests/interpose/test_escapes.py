@@ -16,11 +16,10 @@ from typing import Any
 
 import pytest
 
-from demi import interpose
-from demi.interpose import Notices
-from demi.interpose.escapes import EscapeGuard, _connector, guarded, unguarded
-from demi.interpose.refusals import EscapeError, MissingError
-from demi.interpose.substitutes import StandIn, real_names, refused, too_early
+from demi.interpose.notices import Notices
+from demi.interpose.python.call_sites import EscapeError, MissingError
+from demi.interpose.python.patching import StubModule, real_names, refused, too_early
+from demi.interpose.python.sandbox import EscapeGuard, _connector, guarded, unguarded
 
 HERE = "test_real_doors_are_shut"
 
@@ -60,7 +59,7 @@ def test_the_call_site_is_the_programs() -> None:
 
 
 def test_a_stand_in_is_loud_about_what_it_lacks() -> None:
-    stand_in = StandIn("time", {"time": lambda: 1.0}, time, absent=["clock_settime"])
+    stand_in = StubModule("time", {"time": lambda: 1.0}, time, absent=["clock_settime"])
     assert stand_in.time() == 1.0
     assert stand_in.CLOCK_MONOTONIC == time.CLOCK_MONOTONIC  # a constant does nothing
     with pytest.raises(MissingError, match=r"time\.thread_time is not supported") as caught:
@@ -127,7 +126,7 @@ def test_a_compiled_client_is_refused_while_a_program_runs() -> None:
 
 def test_threads_of_compiled_code_are_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
     notices = Notices()
-    monkeypatch.setattr(interpose, "compiled_packages", lambda: ["kafka"])
+    monkeypatch.setattr("demi.interpose.notices.compiled_packages", lambda: ["kafka"])
     threading.Thread(target=time.sleep, args=(0.05,)).start()  # of Python: seen by its substitute
     assert notices.take() == ()
     libc, thread = ctypes.CDLL(None), ctypes.c_ulong()

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from systems import drain, fault, inject, names, pick, relays
 
-from demi.errors import TargetError
-from demi.events import Event, External, Kind
-from demi.interpose import Step
-from demi.interpose.actors import Context, Node
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind
+from demi.core.world import Step
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 
 

@@ -7,7 +7,7 @@ import itertools
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.interpose.framing import Header, Lines, MakeDecoder, length_prefixed
+from demi.interpose.framing.base import Header, Lines, MakeDecoder, length_prefixed
 from demi.interpose.framing.recognize import Framed, streams
 
 OPENFLOW = Header(8, lambda h: int.from_bytes(h[2:4], "big"), lambda m: f"type{m[1]}")

@@ -8,8 +8,9 @@ import weakref
 
 import pytest
 
-from demi.interpose import process_setup
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.python import process_setup
 
 
 class Ring:
@@ -37,13 +38,13 @@ def test_what_runs_left_is_collected_between_them(monkeypatch: pytest.MonkeyPatc
     process_setup.open_for_runs()
     try:
         gc.collect()
-        assert not process_setup.enough()
+        assert not process_setup.should_collect_garbage()
         rings = [Ring() for _ in range(process_setup.YOUNG_MAX + 1)]
         last = weakref.ref(rings[-1])
         rings.clear()
-        assert process_setup.enough() and last() is not None
+        assert process_setup.should_collect_garbage() and last() is not None
         process_setup.sweep()
-        assert last() is None and not process_setup.enough()
+        assert last() is None and not process_setup.should_collect_garbage()
     finally:
         assert gc.get_freeze_count() and not thawed
         process_setup.close_for_runs()

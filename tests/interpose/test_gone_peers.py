@@ -13,12 +13,13 @@ from typing import Any
 
 import pytest
 
-from demi.events import Event, External, Kind
-from demi.interpose import use_machine
-from demi.interpose.processes import ProcessWorld, Server
+from demi.core.events import Event, External, Kind
 from demi.interpose.processes.launch import missing
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
+from demi.machine.rules import use_machine
 from demi.machine.tcp import MachinePorts, TcpSocket
 
 PEERS = """

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import demi
-from demi.calls import REQUEST, RESPONSE
+from demi.core.calls import REQUEST, RESPONSE
 from demi.interpose.network.service_faults import ServiceFaults
 from demi.machine.disk import File, Write
 

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.interpose.framing import Frame, FramingError, http1
+from demi.interpose.framing import http1
+from demi.interpose.framing.base import Frame, FramingError
 from demi.interpose.framing.messaging import WebSocketFrames, read_frame
 from demi.interpose.framing.recognize import Framed
 

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from demi.conformance import check_framing
-from demi.interpose.framing import Decoder, http2
+from demi.interpose.framing import http2
+from demi.interpose.framing.base import Decoder
 from demi.interpose.framing.http2 import PREFACE, Http2
 from demi.interpose.framing.recognize import Framed, shown
 

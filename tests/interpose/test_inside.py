@@ -13,13 +13,14 @@ from typing import Any
 
 import pytest
 
-from demi.interpose.actors import Node
+from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.interpose.asyncio.databases import RunDatabases
-from demi.interpose.inside import asleep, inside
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.sqlite import RunDatabases
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.python.inspection import asleep, inside
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 LOOKED: list[Any] = []
 PROGRAM = """

@@ -8,12 +8,12 @@ from typing import Any, cast
 
 import pytest
 
-from demi.events import External, Kind, number
-from demi.interpose import Step
-from demi.interpose.actors import Context, Node
-from demi.interpose.actors.known_steps import KnownSteps, known_steps
+from demi.core.events import External, Kind, number
+from demi.core.target import configure
+from demi.core.world import Step
+from demi.interpose.actors.node import Context, Node
+from demi.interpose.actors.step_cache import KnownSteps, known_steps
 from demi.interpose.actors.world import ActorWorld
-from demi.target import configure
 from demi.targets.raft import TARGET as RAFT
 
 

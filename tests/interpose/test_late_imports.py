@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 DRAWS = "import random\nrandom.random()\n"
 SERVICE = """

@@ -11,12 +11,14 @@ from typing import Any
 import pytest
 
 import demi
-from demi.events import Event, External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.interpose.processes import ProcessWorld, Server
+from demi.core.events import Event, External, Kind
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.processes.launch import missing
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 PROGRAM = """
 import socket, sys

@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from systems import Relay, Sends, complete_runs, drain, fault, names, pick, relays
 
 import demi
-from demi.errors import TargetError
-from demi.events import Event, Kind
+from demi.core.errors import TargetError
+from demi.core.events import Event, Kind
 from demi.interpose.actors.world import ActorWorld
 
 MODELS = ("fifo", "bag", "causal", "mailbox")

@@ -11,17 +11,18 @@ from typing import Any
 import pytest
 
 import demi
-from demi.errors import TargetError
-from demi.events import Event
+from demi.core.errors import TargetError
+from demi.core.events import Event
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.interpose.threads import ThreadsWorld
-from demi.invariant import Detail, StateInvariant
-from demi.minimizer import minimize
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.threads.world import ThreadsWorld
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
-from demi.target import Choice, Profile, Target
 
 TTL = 5.0
 

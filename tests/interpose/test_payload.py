@@ -16,10 +16,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from systems import in_process
 
-from demi.errors import ContractError
+from demi.core.errors import ContractError
 from demi.interpose.canonical import canonical, renamed
 from demi.interpose.payload import DEPTH_MAX, Freezer, label_of, serialize, to_json
-from demi.trace import NESTING_MAX
+from demi.trace.model import NESTING_MAX
 
 
 class Color(Enum):

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from demi.conformance import check_framing
-from demi.interpose.framing import VALUE_MAX, Decoder, FramingError, WireProtocol, value_of
 from demi.interpose.framing.amqp import Amqp
+from demi.interpose.framing.base import VALUE_MAX, Decoder, FramingError, WireProtocol, value_of
 from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.messaging import Maelstrom, Mqtt, Nats
 from demi.interpose.framing.mongodb import Mongo

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from demi.interpose.framing import Decoder
+from demi.interpose.framing.base import Decoder
 from demi.interpose.framing.recognize import shown, streams
 
 SECONDS = 20  # a client that waits longer for an answer has not understood it

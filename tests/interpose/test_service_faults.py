@@ -11,11 +11,12 @@ from typing import Any
 import pytest
 
 import demi
-from demi.errors import TargetError, UsageError
-from demi.events import Event, External
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.interpose.threads import ThreadsWorld
+from demi.core.errors import TargetError, UsageError
+from demi.core.events import Event, External
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 aiohttp = pytest.importorskip("aiohttp")
 PORT, PATIENCE = 8000, 5

@@ -14,14 +14,14 @@ sys.path.append(str(Path(__file__).parent.parent.parent / "examples"))
 import checkout
 
 import demi
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, Program, Wait, number
+from demi.core.target import configure
 from demi.dpor.explore import explore
-from demi.errors import TargetError
-from demi.events import External, Kind, Program, Wait, number
 from demi.fuzzer.fault_injection import inject
 from demi.scheduler.confirm import CONFIRMED, SPURIOUS, confirm
 from demi.scheduler.execute import Subject, execute, record
 from demi.scheduler.strategies.published import FifoOrder
-from demi.target import configure
 from demi.targets.aiohttp_shop import TARGET as SHOP
 
 BUYS = number(External(Kind.INJECT, ("buyer",), "buy", {"order": f"o{i}"}) for i in (1, 2, 3))

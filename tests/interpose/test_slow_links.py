@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 import demi
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.interpose.actors.world import ActorWorld
-from demi.interpose.asyncio import AsyncioWorld, Service
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
 
 from .test_pauses import ask, client, lease, programs, services
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from systems import fault, names, pick
 
-from demi.errors import ContractError, TargetError
-from demi.events import Event, Kind
-from demi.interpose.actors import Context, Node
+from demi.core.errors import ContractError, TargetError
+from demi.core.events import Event, Kind
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.network.model import DELIVERY_SECONDS, timer_slot
 

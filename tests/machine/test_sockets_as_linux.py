@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.processes import ProcessWorld, Server
 from demi.interpose.processes.launch import missing
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 CALLS = Path(__file__).with_name("socket_calls.py")
 SEEDS = 200

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from systems import inject, program, subject_of
 
-from demi.errors import DivergenceError
-from demi.interpose.actors import Context, Node
+from demi.core.errors import DivergenceError
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant, View
-from demi.minimizer import first_run, minimize
 from demi.minimizer import model as budget_module
 from demi.minimizer.certificate import NOT_ESTABLISHED, NOT_JUDGED, ONE_MINIMAL, WHY, minimality
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget, BudgetSpent
 from demi.minimizer.problem import REFUSALS_MAX, Problem
 from demi.scheduler.execute import Subject, record

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.minimizer import first_run, minimize
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.engine import matching
 from demi.minimizer.model import Budget, SandwichCache
 from demi.minimizer.problem import Problem

@@ -9,22 +9,22 @@ from pathlib import Path
 import pytest
 from systems import fault, inject, lock, never, program, subject_of
 
-from demi.events import Kind
-from demi.interpose.actors import Context, Node
+from demi.core.events import Kind
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant, View
-from demi.minimizer import first_run, minimize
 from demi.minimizer.certificate import (
     ANOTHER,
     NOT_ESTABLISHED,
     ONE_MINIMAL,
     WITHIN_BOUND,
-    Why,
+    RemovalResult,
     certify,
     explanation,
     minimality,
     without,
 )
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.engine import Asking, Engine, newest
 from demi.minimizer.model import Budget, ShorterRun
 from demi.minimizer.passes.internals import sweep
@@ -32,8 +32,8 @@ from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject, record
 from demi.scheduler.replay import replay
 from demi.targets.raft import TARGET as RAFT
-from demi.trace import Trace
 from demi.trace.codec import encode, load, loads
+from demi.trace.model import Trace
 
 from .test_minimize import Sum, TwoBugs, lock_traces, recorded
 
@@ -138,7 +138,7 @@ def test_what_was_asked_of_another_run_is_asked_again() -> None:
     assert whys_of(fresh) == whys
 
 
-def whys_of(problem: Problem) -> tuple[Why, ...]:
+def whys_of(problem: Problem) -> tuple[RemovalResult, ...]:
     return Engine(problem).result(certify(problem))
 
 

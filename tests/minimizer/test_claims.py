@@ -14,15 +14,15 @@ from typing import Any
 import pytest
 from systems import fault, inject, never, program, subject_of
 
-from demi.events import External, Kind
-from demi.interpose.actors import Context, Node
+from demi.core.events import External, Kind
+from demi.core.invariant import View
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.network.model import timer_slot
-from demi.invariant import View
-from demi.minimizer import minimize
 from demi.minimizer.certificate import NOT_ESTABLISHED, WITHIN_BOUND, bound_of, minimality
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject, record
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 from .test_minimize import recorded
 

@@ -11,22 +11,22 @@ from typing import Any
 import pytest
 from systems import LOCK_PROFILE, inject, lock, never, program, subject_of
 
-from demi.events import number
+from demi.core.events import number
 from demi.fuzzer.plan import generate
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.minimizer import minimize
 from demi.minimizer.certificate import ONE_MINIMAL, minimality
-from demi.render import render
+from demi.minimizer.driver import minimize
+from demi.render.lanes import render
 from demi.render.outline import SHOWN_MAX, outline
+from demi.render.timeline import Story
 from demi.scheduler.execute import Choices, Scripted, Subject, execute, record
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.deviate import Chosen, Deviations, Scheduled
-from demi.story import Story
-from demi.trace import Trace
 from demi.trace.codec import save
+from demi.trace.model import Trace
+from demi.trace.reader import TraceFile
 from demi.viewer.model import ViewerModel
-from demi.viewer.trace_file import TraceFile
 
 from .test_minimize import recorded
 

@@ -8,17 +8,17 @@ from functools import cache
 import pytest
 from systems import inject, never, program, subject_of
 
-from demi.interpose.actors import Context, Node
+from demi.core.invariant import View
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.interpose.framing import FramedMessage
-from demi.invariant import View
-from demi.minimizer import first_run, minimize
+from demi.interpose.framing.base import FramedMessage
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.engine import Asking, Engine, Pass, Plans
 from demi.minimizer.model import Budget, ShorterRun
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject, record
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 
 class Adder(Node):

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
+from demi.core.target import Target, configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.minimizer import minimize
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
-from demi.target import Target, configure
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 QUICK = [("spark", "spark-2294"), ("spark", "spark-3150"), ("spark", "spark-9256")]
 SLOW = [

@@ -12,21 +12,21 @@ from hypothesis import strategies as st
 from marks import one_in
 from systems import LOCK_PROFILE, Relay, fault, field_is, inject, lock, never, program, subject_of
 
-from demi.errors import DivergenceError, UsageError
-from demi.events import External, Kind, Program, Wait
+from demi.core.errors import DivergenceError, UsageError
+from demi.core.events import External, Kind, Program, Wait
+from demi.core.invariant import Detail, StateInvariant, View, check_all, memories
+from demi.core.world import World
 from demi.fuzzer.plan import generate
-from demi.interpose import World
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant, View, check_all, memories
-from demi.minimizer import VERIFYING, Report, first_run, minimize
+from demi.minimizer.driver import VERIFYING, Report, first_run, minimize
 from demi.minimizer.model import Budget
 from demi.minimizer.passes.inputs import atoms
 from demi.scheduler.execute import Choices, Subject, execute, record
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.published import RandomWalk
-from demi.trace import Trace
 from demi.trace.codec import digest
+from demi.trace.model import Trace
 
 
 def recorded(subject: Subject, seed: int, items: Program, steps: int = 150) -> Trace:

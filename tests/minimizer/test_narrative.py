@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from demi.minimizer import minimize
 from demi.minimizer.certificate import CHAIN_MAX, chain_line, changes, explanation_lines, race_lines
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.targets.raft import TARGET as RAFT
-from demi.trace import Entry
 from demi.trace.codec import load
+from demi.trace.model import Entry
 
 TRACES = Path(__file__).parent.parent.parent / "traces" / "raft"
 

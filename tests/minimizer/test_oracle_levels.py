@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 from systems import inject, never, program, subject_of
 
-from demi.cli.shrink import LEVELS, levels_up_to, search
-from demi.errors import UsageError
-from demi.events import Wait
-from demi.interpose.actors import Context, Node
+from demi.console.minimize import LEVELS, levels_up_to, search
+from demi.core.errors import UsageError
+from demi.core.events import Wait
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.minimizer import first_run, minimize
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget, BudgetSpent
 from demi.minimizer.oracles import PEEK, Peeking, SearchedAround, Unexpected
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 from .test_minimize import check, recorded
 

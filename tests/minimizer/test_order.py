@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.minimizer import first_run
+from demi.minimizer.driver import first_run
 from demi.minimizer.engine import Engine
 from demi.minimizer.model import Budget, homes_of
-from demi.minimizer.passes import reorder
+from demi.minimizer.passes.reorder import reorder
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject
 from demi.targets.raft import TARGET as RAFT

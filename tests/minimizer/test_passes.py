@@ -13,11 +13,11 @@ from baselines.cdd import cdd
 from systems import Relay as TableRelay
 from systems import field_is, inject, never, program, subject_of
 
-from demi.events import External, Kind
-from demi.interpose.actors import Context, Node
+from demi.core.events import External, Kind
+from demi.core.invariant import View
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import View
-from demi.minimizer import first_run, minimize
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.engine import WAYS, Engine, behind, by_cause
 from demi.minimizer.model import Bound, Budget, ShorterRun, Stage
 from demi.minimizer.passes.clusters import (
@@ -31,13 +31,13 @@ from demi.minimizer.passes.clusters import (
 from demi.minimizer.passes.forward_search import races, search
 from demi.minimizer.passes.inputs import postpone, remove_externals
 from demi.minimizer.passes.internals import drop_beginnings, remove_chunks, remove_stretches
-from demi.minimizer.pipelines import DEFAULT, by_yield
+from demi.minimizer.pipelines.default import DEFAULT, by_yield
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject, record
 from demi.scheduler.record import Taken
 from demi.targets.raft import TARGET as RAFT
-from demi.trace import Trace
 from demi.trace.codec import load
+from demi.trace.model import Trace
 
 from .test_minimize import recorded
 

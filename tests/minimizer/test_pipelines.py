@@ -15,14 +15,14 @@ from baselines.other_matches import Ambiguous, search_matches
 from marks import one_in
 from systems import inject, lock, never, program, subject_of
 
-from demi.errors import UsageError
-from demi.events import Program
-from demi.interpose.actors import Context, Node
+from demi.core.errors import UsageError
+from demi.core.events import Program
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.minimizer import first_run, minimize
 from demi.minimizer.certificate import NOT_ESTABLISHED, minimality
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget
-from demi.minimizer.pipelines import find_pipeline
+from demi.minimizer.pipelines.default import find_pipeline
 from demi.minimizer.problem import Problem, by_content
 from demi.scheduler.candidate import Match, RequestedEvent
 from demi.scheduler.execute import Subject, execute

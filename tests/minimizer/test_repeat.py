@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from demi.errors import DivergenceError
-from demi.events import External, Kind, Program
-from demi.interpose.actors import Context, Node
+from demi.core.errors import DivergenceError
+from demi.core.events import External, Kind, Program
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.core.target import Profile, Target
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant, View
 from demi.minimizer.oracles import MEASURED, Rate, minimize_repeated
 from demi.scheduler.execute import Choices, Subject, execute, record
 from demi.scheduler.strategies.published import FifoOrder
-from demi.target import Profile, Target
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 INPUTS = 12
 

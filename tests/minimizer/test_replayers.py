@@ -9,14 +9,15 @@ from typing import Any
 import psutil
 import pytest
 
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.minimizer import minimize, replayers
+from demi.minimizer import replayers
+from demi.minimizer.driver import minimize
 from demi.minimizer.model import ReplayAnswer
 from demi.minimizer.replayers import Replayers, ReplayQuestion
 from demi.scheduler.execute import Subject
 from demi.scheduler.lenient import Lenient
-from demi.target import configure
 from demi.targets.raft import TARGET as RAFT
 from demi.targets.seats import target as seats
 from demi.trace.codec import digest, load

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import TargetError
-from demi.minimizer import minimize
+from demi.core.errors import TargetError
+from demi.core.target import configure
+from demi.minimizer.driver import minimize
 from demi.minimizer.engine import singles, smallest
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import configure
 from demi.targets.raft import TARGET as RAFT
 from demi.targets.raft.smaller import names_of, parts
 from demi.trace.codec import load

@@ -8,15 +8,16 @@ from typing import Any
 import pytest
 from systems import inject, program, subject_of
 
-from demi.events import Wait
-from demi.interpose.threads import Program, ThreadsWorld
-from demi.invariant import Detail, StateInvariant, View
-from demi.minimizer import first_run, minimize
+from demi.core.events import Wait
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.engine import by_cause
 from demi.minimizer.model import Budget
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 from .test_minimize import recorded
 

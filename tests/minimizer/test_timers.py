@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 from systems import inject, program, subject_of
 
-from demi.events import TIME_PASSES, Wait
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.invariant import Detail, StateInvariant, View
-from demi.minimizer import minimize
+from demi.core.events import TIME_PASSES, Wait
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.minimizer.driver import minimize
 from demi.minimizer.passes.internals import fold_timers, remove_with_more_time
-from demi.minimizer.pipelines import Pipeline
+from demi.minimizer.pipelines.default import Pipeline
 from demi.scheduler.execute import Subject, record
 
 from .test_minimize import recorded

@@ -8,20 +8,21 @@ from typing import Any
 import pytest
 from systems import inject, program, subject_of
 
-from demi.events import Drawn, External, Kind, Wait
+from demi.core.events import Drawn, External, Kind, Wait
+from demi.core.invariant import Detail, StateInvariant, View
+from demi.core.target import Choice, Profile, Target
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant, View
-from demi.minimizer import first_run, minimize, problem
+from demi.minimizer import problem
+from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject
-from demi.target import Choice, Profile, Target
-from demi.trace import Trace
 from demi.trace.codec import load, save
+from demi.trace.model import Trace
 
 from .test_minimize import recorded
 

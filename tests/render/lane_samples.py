@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from demi.invariant import Detail, Verdict, Violation
-from demi.trace import Entry, Footer, RunHeader, Trace
+from demi.core.invariant import Detail, Verdict, Violation
+from demi.trace.model import Entry, Footer, RunHeader, Trace
 
 NASTY = "\x1b[2J\x1b]0;owned\x07\r\n\u202egnp\u200b[red]x[/red]\x9b1m"
 """Clears the screen, sets a title, goes back, reverses, hides, looks like markup, uses C1."""

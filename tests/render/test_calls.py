@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from demi.invariant import Detail, Verdict, Violation
+from demi.core.invariant import Detail, Verdict, Violation
 from demi.render.call_tree import CallPicture, call_rows
-from demi.trace import Entry, Footer, RunHeader, Trace
+from demi.trace.model import Entry, Footer, RunHeader, Trace
 
 
 def entry(event: str, call: Any) -> Entry:

@@ -17,11 +17,11 @@ from lane_samples import NASTY, hostile, ring, tour
 from rich.cells import cell_len
 from rich.console import Console
 
-from demi.invariant import Detail, Verdict, Violation
-from demi.quoting import spoken
-from demi.render import Row, as_text, render, rows
-from demi.render.cells import clip_label
-from demi.trace import Entry, Footer, RunHeader, Trace
+from demi.core.invariant import Detail, Verdict, Violation
+from demi.core.quoting import spoken
+from demi.render.cells import Row, as_text, clip_label
+from demi.render.lanes import render, rows
+from demi.trace.model import Entry, Footer, RunHeader, Trace
 
 GOLDEN = Path(__file__).parent / "golden"
 UPDATE = "DEMI_UPDATE_GOLDEN" in os.environ

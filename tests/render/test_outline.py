@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from demi.core.invariant import Detail, Verdict, Violation
 from demi.export.page_data import one_run
+from demi.export.report import report
 from demi.export.steps import Source as Exported
 from demi.export.steps import steps
-from demi.invariant import Detail, Verdict, Violation
-from demi.render import render
+from demi.render.lanes import render
 from demi.render.outline import outline
-from demi.report import report
-from demi.story import Story
-from demi.trace import Entry, Footer, RunHeader, Trace
+from demi.render.timeline import Story
 from demi.trace.codec import save
+from demi.trace.model import Entry, Footer, RunHeader, Trace
+from demi.trace.reader import TraceFile
 from demi.viewer.model import ViewerModel
-from demi.viewer.trace_file import TraceFile
 
 BEATS = [Entry(f"n1!heartbeat#{nth}", out=(f"n1>n2:Ping#{nth}",)) for nth in range(1, 17)]
 STARTS = [Entry(f"n2!{name}:resume#1") for name in ("serve", "read", "write")]

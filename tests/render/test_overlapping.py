@@ -8,13 +8,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from demi.cli.commands.view import picture
+from demi.core.invariant import Detail, Verdict, Violation
+from demi.export.report import report
 from demi.export.steps import Source, steps
 from demi.interpose.framing.databases import GSS, STARTUP, TLS, Postgres
-from demi.invariant import Detail, Verdict, Violation
-from demi.render import render
+from demi.render.lanes import render
 from demi.render.outline import SHOWN_MAX, WHOLE_MAX, outline
-from demi.report import report
-from demi.trace import CHOSEN, Entry, Footer, RunHeader, Trace
+from demi.trace.model import CHOSEN, Entry, Footer, RunHeader, Trace
 
 LOGIN = ("connect", "accepted", "tls?", "no tls", "startup", "authentication")
 

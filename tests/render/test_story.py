@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from demi.invariant import Detail, Violation
+from demi.core.invariant import Detail, Violation
 from demi.render.summary import guilty
-from demi.story import Observed
+from demi.render.timeline import Observed
 
 PORTS = {"port 1": "down", "port 3": "down", "role": "leader", "term": 2}
 CHANGED = {"port 1": 5, "port 3": 7, "role": 1, "term": 1}

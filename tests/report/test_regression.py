@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.invariant import same_bug
-from demi.report import Import, bare, regression_test
-from demi.target import configure
+from demi.core.invariant import same_bug
+from demi.core.target import configure
+from demi.export.regression import Import, bare, regression_test
 from demi.targets.raft import TARGET as RAFT
 from demi.trace.codec import load
 
@@ -68,7 +68,7 @@ def test_a_replay_that_finds_nothing_of_the_run_warns() -> None:
 def test_whatever_the_target_said_the_file_is_python(where: Import) -> None:
     from dataclasses import replace
 
-    from demi.invariant import Detail
+    from demi.core.invariant import Detail
 
     trace = load(TRACES / "raft-45.min.jsonl")
     assert trace.footer is not None and trace.violation is not None

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from render.lane_samples import hostile, ring, tour
 
-from demi.export import FORMATS, Source
-from demi.report import report, summary
-from demi.trace import Trace
+from demi.export.registry import FORMATS
+from demi.export.report import report, summary
+from demi.export.steps import Source
 from demi.trace.codec import load
+from demi.trace.model import Trace
 
 ROOT = Path(__file__).parent.parent.parent
 

@@ -8,7 +8,7 @@ from random import Random
 
 from systems import fault, program, relays, subject_of
 
-from demi.events import Kind
+from demi.core.events import Kind
 from demi.scheduler.execute import Choices, execute
 from demi.scheduler.strategies.deviate import Deviate, _cover
 from demi.scheduler.strategies.published import FifoOrder

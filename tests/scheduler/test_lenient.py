@@ -11,14 +11,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from systems import LOCK_PROFILE, fault, inject, lock, program, relays, subject_of
 
-from demi.events import Kind, Program, Wait
+from demi.core.events import Kind, Program, Wait
 from demi.fuzzer.plan import generate
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.scheduler import Observers
 from demi.scheduler.candidate import CandidateRecorder, Match, RequestedEvent
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import Lenient
+from demi.scheduler.outcome import Observers
 from demi.scheduler.strategies.published import FifoOrder, RandomWalk
 
 NOTHING = Program()

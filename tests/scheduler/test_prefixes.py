@@ -12,14 +12,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from systems import LOCK_PROFILE, lock
 
-from demi.events import Event
+from demi.core.events import Event
+from demi.core.world import Step
 from demi.fuzzer.plan import generate
-from demi.interpose import Step
-from demi.minimizer import first_run
-from demi.scheduler import Outcome, prefix_cache
+from demi.minimizer.driver import first_run
+from demi.scheduler import prefix_cache
 from demi.scheduler.candidate import CandidateRecorder, Match, RequestedEvent
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import Lenient
+from demi.scheduler.outcome import Outcome
 from demi.scheduler.prefix_cache import Prefixes
 from demi.scheduler.strategies.published import RandomWalk
 from demi.targets.raft import TARGET as RAFT

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from systems import LOCK
 
+from demi.core.target import Target, configure
 from demi.fuzzer.plan import generate
-from demi.scheduler import Observers
 from demi.scheduler.execute import Subject, execute
+from demi.scheduler.outcome import Observers
 from demi.scheduler.record import BLOCK, Recorder
 from demi.scheduler.strategies.published import SrcDstFifo
-from demi.target import Target, configure
 from demi.targets.raft import TARGET as RAFT
-from demi.trace import Entry
+from demi.trace.model import Entry
 
 
 @pytest.mark.parametrize(

@@ -23,25 +23,19 @@ from systems import (
     subject_of,
 )
 
-from demi.errors import DivergenceError
-from demi.events import Kind, Program, Wait
+from demi.core.errors import DivergenceError
+from demi.core.events import Kind, Program, Wait
 from demi.fuzzer.plan import generate
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.scheduler import ExitReason
 from demi.scheduler.execute import Choices, Subject, execute, record
-from demi.scheduler.replay import (
-    PARTS,
-    Divergence,
-    check_determinism,
-    first_divergence,
-    follow,
-    replay,
-)
-from demi.scheduler.strategies import STRATEGIES, make_strategy
+from demi.scheduler.outcome import ExitReason
+from demi.scheduler.replay import Divergence, check_determinism, first_divergence, follow, replay
+from demi.scheduler.strategies.base import STRATEGIES, make_strategy
 from demi.scheduler.strategies.published import RandomWalk
-from demi.trace import Entry, RunHeader, Trace
 from demi.trace.codec import encode, loads
+from demi.trace.compare import PARTS
+from demi.trace.model import Entry, RunHeader, Trace
 
 
 def recorded(subject: Subject, name: str, seed: int, items: Program, steps: int = 60) -> Trace:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from systems import LOCK_PROFILE, lock, relays, subject_of
 
 from demi.fuzzer.plan import generate
-from demi.scheduler import NEVER
 from demi.scheduler.execute import Choices, Scripted, Subject, execute
 from demi.scheduler.record import Taken
+from demi.scheduler.script import NEVER
 from demi.scheduler.strategies.deviate import Chosen, Deviations, Scheduled
 from demi.scheduler.strategies.published import FifoOrder, RandomWalk
 

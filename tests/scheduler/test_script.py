@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from systems import fault, field_is, inject, never, program, relays, subject_of
 
-from demi.errors import TargetError
-from demi.events import Event, External, Item, Kind, Nudge, Wait
-from demi.interpose import Step
-from demi.interpose.actors import Context, Node
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Item, Kind, Nudge, Wait
+from demi.core.invariant import Detail, View
+from demi.core.world import Step
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, View
-from demi.scheduler import ExitReason, Outcome
 from demi.scheduler.execute import Choices, Subject, execute, record
+from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.strategies.published import FifoOrder, RandomWalk
 
 

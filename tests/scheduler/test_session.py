@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from systems import Relay, fault, inject, never, program, relays, subject_of
 
-from demi.events import Drawn, Kind
-from demi.interpose.actors import Context
+from demi.core.events import Drawn, Kind
+from demi.core.invariant import View
+from demi.interpose.actors.node import Context
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import View
 from demi.scheduler.execute import Choices, Subject, execute, record
 from demi.scheduler.replay import Driver
 from demi.scheduler.strategies.published import FifoOrder

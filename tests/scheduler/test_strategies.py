@@ -23,20 +23,20 @@ from systems import (
     subject_of,
 )
 
-from demi.errors import UsageError
-from demi.events import Event, Kind, Nudge, Program, Wait
+from demi.core.errors import UsageError
+from demi.core.events import Event, Kind, Nudge, Program, Wait
+from demi.core.target import Profile, configure
+from demi.core.world import Step, World
 from demi.fuzzer.plan import FuzzPlan, generate
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt_parallel
-from demi.interpose import Step, World
-from demi.interpose.actors import Context, Node
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.scheduler import ExitReason
 from demi.scheduler.execute import Choices, Subject, execute
-from demi.scheduler.strategies import STRATEGIES, Draws, Strategy, make_strategy
+from demi.scheduler.outcome import ExitReason
+from demi.scheduler.strategies.base import STRATEGIES, Draws, Strategy, make_strategy
 from demi.scheduler.strategies.swarm import make_swarm
 from demi.scheduler.strategies.switch import Switch
-from demi.target import Profile, configure
 from demi.targets.raft import TARGET as RAFT
 
 ALL = sorted(STRATEGIES)

@@ -8,10 +8,10 @@ import sys
 
 import pytest
 
+from demi.core.target import Target, configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt
 from demi.scheduler.execute import Subject
-from demi.target import Target, configure
 from demi.targets.raftos import TARGET as RAFTOS
 from demi.targets.redis_client import TARGET as REDIS
 from demi.targets.websockets_chat import TARGET as CHAT

@@ -12,12 +12,13 @@ from typing import Any
 
 import pytest
 
+from demi.core.target import Target
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
 from demi.scheduler.execute import Subject
-from demi.target import Target
 from demi.trace.codec import digest
 
 fastapi = pytest.importorskip("fastapi")

@@ -6,12 +6,12 @@ import json
 
 import pytest
 
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.maelstrom import first_lines
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.maelstrom import target
 
 

@@ -14,7 +14,7 @@ from marks import one_in
 
 import demi
 from demi.authoring.builder import TargetBuilder
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.targets.networks.blinkdb import between, chances
 from demi.targets.networks.ddc import GRAPHS
 from demi.targets.networks.ftmb import ftmb

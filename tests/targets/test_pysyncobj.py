@@ -17,15 +17,15 @@ from typing import Any
 
 import pytest
 
-from demi.errors import TargetError
-from demi.events import Event, External, Kind, delivery_id, timer_id
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind, delivery_id, timer_id
+from demi.core.invariant import Violation, check_all, memories
+from demi.core.target import configure
+from demi.core.world import Step
 from demi.fuzzer.plan import FuzzPlan, generate
 from demi.fuzzer.run import one_run
-from demi.interpose import Step
-from demi.invariant import Violation, check_all, memories
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.published import RandomWalk
-from demi.target import configure
 
 pysyncobj = pytest.importorskip(
     "pysyncobj", reason="pysyncobj is not installed: pip install pysyncobj"

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from starter import run_demi
 
-from demi.errors import TargetError
-from demi.events import External, Kind, number
-from demi.target import configure
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, number
+from demi.core.target import configure
 from demi.targets.pysyncobj.tcp import TARGET
 
 HAS_84 = tuple(map(int, metadata.version("pysyncobj").split("."))) <= (0, 3, 15)

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from demi.errors import TargetError
-from demi.events import External, Kind
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, Invariant
+from demi.core.target import configure
 from demi.fuzzer.plan import generate
-from demi.invariant import Detail, Invariant
 from demi.scheduler.execute import Subject, execute
-from demi.scheduler.strategies import make_strategy
-from demi.target import configure
+from demi.scheduler.strategies.base import make_strategy
 from demi.targets.raft import TARGET
 from demi.targets.raft.invariants import (
     FOLLOWER,

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from demi.events import Event, External, Kind
-from demi.interpose import Step, World
+from demi.core.events import Event, External, Kind
+from demi.core.invariant import CRASH, Violation, check_all, memories, same_bug
+from demi.core.target import configure
+from demi.core.world import Step, World
 from demi.interpose.network.model import timer_slot
-from demi.invariant import CRASH, Violation, check_all, memories, same_bug
-from demi.target import configure
 from demi.targets.raft import TARGET
 from demi.targets.raft.messages import (
     AppendEntries,

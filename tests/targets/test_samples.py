@@ -6,14 +6,14 @@ import statistics
 
 import pytest
 
+from demi.core.target import Target, configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt
-from demi.minimizer import minimize
 from demi.minimizer.certificate import WITHIN_BOUND, minimality
+from demi.minimizer.driver import minimize
 from demi.minimizer.model import Budget
 from demi.scheduler.execute import Subject
-from demi.target import Target, configure
 from demi.targets.samples.bank import W0, W1
 
 

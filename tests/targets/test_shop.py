@@ -14,16 +14,16 @@ pytest.importorskip("uvicorn")
 
 from marks import mostly_slow
 
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt
 from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import FollowRecorded
 from demi.scheduler.replay import replay
-from demi.target import configure
 from demi.targets.shop import TARGET as BUILDER
-from demi.trace import Trace
 from demi.trace.codec import load
+from demi.trace.model import Trace
 
 TARGET = BUILDER.target
 TRACES = Path(__file__).parent.parent.parent / "traces" / "shop"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 import demi
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import hunt
-from demi.minimizer import minimize
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.spark import TARGET
 
 BY_HAND = {"spark-2294": 25, "spark-3150": 11, "spark-9256": 11}  # NSDI'16, table 1

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 import demi
-from demi.errors import TargetError
+from demi.core.errors import TargetError
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.sql import client, failover, postgres, transactions
 
 DOCTORS: dict[str, Any] = {
@@ -85,8 +85,8 @@ def test_a_missing_server_is_named_with_the_command_that_installs_it(
     if missing()[0]:
         pytest.skip(missing()[0])
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr("demi.authoring.databases.glob", lambda pattern: [])
-    monkeypatch.setattr("demi.authoring.databases.SYSTEM", ())
+    monkeypatch.setattr("demi.servers.databases.glob", lambda pattern: [])
+    monkeypatch.setattr("demi.servers.databases.SYSTEM", ())
     (tmp_path / "mariadbd").write_text("")
     (tmp_path / "mariadbd").chmod(0o755)
     (tmp_path / "mysqld").symlink_to("mariadbd")

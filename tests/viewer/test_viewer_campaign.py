@@ -14,7 +14,8 @@ import pytest
 from terminals import ENTERED, LEFT, Terminal
 from viewing import ROOT, kept
 
-from demi.cli.progress import Figures, Screen
+from demi.console.progress import Screen
+from demi.engine.status import ProgressStats
 from demi.viewer.campaign import KEPT_MAX, CampaignScreen, Curves, rows
 
 TOY = ROOT / "tests" / "cli" / "toy.py"
@@ -32,7 +33,7 @@ def history(count: int = 60, violations: tuple[str, ...] = ()) -> Curves:
             "states": states,
         }
         told.take(
-            Figures(
+            ProgressStats(
                 float(second), counts, {"runs": 10_000}, ("states", "classes"), ("a note",),
                 violations, 120.0,
             )

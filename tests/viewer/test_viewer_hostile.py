@@ -9,16 +9,16 @@ import pytest
 from viewing import Session, drive, screen
 
 from demi.cli.commands.view import ViewRequest
-from demi.invariant import Detail, Verdict, Violation
-from demi.trace import Entry, RunHeader, Trace
+from demi.core.invariant import Detail, Verdict, Violation
 from demi.trace.codec import save
+from demi.trace.model import Entry, RunHeader, Trace
 
 NASTY = "\x1b[2J\x1b]0;owned\x07\r\n\u202egnp\u200b[red]x[/red]\x9b1m"
 WIDE = "選挙の投票👍🏽é" * 20
 
 
 def enemy() -> Trace:
-    from demi.trace import Footer
+    from demi.trace.model import Footer
 
     header = RunHeader(f"evil{NASTY}", {"k": NASTY}, ("n1", "n2"), timers=NASTY, strategy=NASTY)
     entries = (

@@ -12,7 +12,7 @@ from textual.events import MouseScrollUp
 from viewing import RAFT, ROOT, Session, drive
 
 from demi.cli.commands.view import ViewRequest
-from demi.viewer import KEYS
+from demi.viewer.keys import KEYS
 from demi.viewer.screens import Page
 from demi.viewer.widgets import LanesWidget
 

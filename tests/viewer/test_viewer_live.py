@@ -10,13 +10,14 @@ from pathlib import Path
 import pytest
 from viewing import RAFT, Session, drive, kept
 
-from demi.cli.context import plain_session
-from demi.errors import TargetError, UsageError
+from demi.console.session import plain_session
+from demi.core.errors import TargetError, UsageError
 from demi.export.steps import reversals
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.trace import Trace
 from demi.trace.codec import load, save
+from demi.trace.model import Trace
+from demi.trace.reader import TraceFile
 from demi.viewer.target_process import (
     GONE,
     KnownBefore,
@@ -27,7 +28,6 @@ from demi.viewer.target_process import (
     answer,
     reversed_order,
 )
-from demi.viewer.trace_file import TraceFile
 
 MCS = RAFT / "raft-45.min.jsonl"
 SECONDS = 60.0

@@ -10,8 +10,8 @@ import pytest
 from viewing import Session, chatter, drive, save
 
 from demi.trace.codec import TraceWriter
-from demi.viewer import KEYS
-from demi.viewer.trace_file import TraceFile
+from demi.trace.reader import TraceFile
+from demi.viewer.keys import KEYS
 
 LENGTH, LONGER = 20_000, 60_000  # events; a million are tried among the slow tests
 ENOUGH = 4000  # lines decoded for a first screen, whatever the length: samples, births, the screen

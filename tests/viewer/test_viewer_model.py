@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 from viewing import RAFT, chatter, model_of, settle
 
-from demi.errors import TraceError, UsageError
-from demi.story import Story
-from demi.trace import Trace
+from demi.core.errors import TraceError, UsageError
+from demi.render.timeline import Story
 from demi.trace.codec import encode, entry_line, load
-from demi.viewer import ACTS, cause, next_on_node, previous_on_node
+from demi.trace.model import Trace
+from demi.trace.reader import TraceFile
+from demi.viewer.keys import ACTS, cause, next_on_node, previous_on_node
 from demi.viewer.lanes import Picture
 from demi.viewer.model import ViewerModel
 from demi.viewer.search import AllRows, FilteredRows, ShownLines
-from demi.viewer.trace_file import TraceFile
 
 MCS = RAFT / "raft-45.min.jsonl"
 
@@ -91,7 +91,7 @@ def test_next_and_previous_on_a_node_visit_exactly_its_steps() -> None:
 
 
 def test_relations_are_those_of_causality() -> None:
-    from demi.causality import Causality
+    from demi.trace.causality import Causality
 
     trace = load(MCS)
     order = Causality(trace)

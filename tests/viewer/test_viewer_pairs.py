@@ -11,19 +11,11 @@ import pytest
 from viewing import RAFT, ROOT, Session, chatter, drive, settle
 
 from demi.cli.commands.view import ViewRequest
-from demi.errors import UsageError
-from demi.trace import Entry, RunHeader, Trace
+from demi.core.errors import UsageError
+from demi.export.steps import original_of
 from demi.trace.codec import load, save
-from demi.viewer.comparison import (
-    ADDED,
-    MOVED,
-    REMOVED,
-    REVERSED,
-    Pairs,
-    compared,
-    opened,
-    original_of,
-)
+from demi.trace.model import Entry, RunHeader, Trace
+from demi.viewer.comparison import ADDED, MOVED, REMOVED, REVERSED, Pairs, compared, opened
 from demi.viewer.lanes import Picture
 from demi.viewer.search import CHANGED, SAME, Folded
 

@@ -15,14 +15,14 @@ from textual.events import Paste
 from textual.pilot import Pilot
 
 from demi.cli.commands.view import ViewRequest, prepared
-from demi.invariant import Verdict
-from demi.story import Story
-from demi.trace import Entry, Footer, RunHeader, Trace
+from demi.core.invariant import Verdict
+from demi.render.timeline import Story
 from demi.trace.codec import save
+from demi.trace.model import Entry, Footer, RunHeader, Trace
+from demi.trace.reader import TraceFile
 from demi.viewer.app import Viewer
 from demi.viewer.model import ViewerModel
 from demi.viewer.target_process import Live
-from demi.viewer.trace_file import TraceFile
 
 ROOT = Path(__file__).parent.parent.parent
 RAFT = ROOT / "traces" / "raft"

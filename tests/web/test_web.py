@@ -14,8 +14,8 @@ import pytest
 from cli.conftest import Demi, in_folder
 from export.test_formats import enemy
 
-from demi.cli.progress import FOLDER, Figures, Reporter, running
-from demi.store import Purpose, begin, open_store
+from demi.engine.status import FOLDER, ProgressStats, Reporter, running
+from demi.store.database import Purpose, begin, open_store
 from demi.store.findings import add_note, judge, mark, record
 from demi.trace.codec import load, save
 
@@ -26,9 +26,9 @@ with (
     warnings.simplefilter("ignore")
     from starlette.testclient import TestClient
 
-from demi.web.application import Site, create
-from demi.web.hunts import Asker, Hunts, Watched
-from demi.web.serving import Guard
+from demi.dashboard.application import Site, create
+from demi.dashboard.hunts import Asker, Hunts, Watched
+from demi.dashboard.serving import Guard
 
 ROOT = Path(__file__).parent.parent.parent
 HERE = "http://127.0.0.1"
@@ -210,10 +210,10 @@ def test_only_targets_of_the_project_are_started(web: TestClient, site: Site, ta
 
 def test_a_hunt_tells_only_while_somebody_watches(tmp_path: Path) -> None:
     reporter = Reporter(tmp_path, "fuzz x")
-    reporter.tell(Figures(1.0, {"runs": 5}))
+    reporter.tell(ProgressStats(1.0, {"runs": 5}))
     assert not reporter.watched and not [*tmp_path.iterdir()]
     (tmp_path / FOLDER).mkdir()
-    reporter.tell(Figures(2.0, {"runs": 9, "states": 3}))
+    reporter.tell(ProgressStats(2.0, {"runs": 9, "states": 3}))
     (told,) = running(tmp_path)
     assert (told.title, told.figures.counts["runs"]) == ("fuzz x", 9)
     (shown,) = Watched(tmp_path).now()

@@ -27,13 +27,15 @@ from typing import Annotated
 
 import typer
 
-from demi.cli import Line, plural
-from demi.cli.commands import TargetOption
-from demi.cli.commands.findings import LOST, Reproduction, ask, opened, target_option
-from demi.cli.context import CommandSession
-from demi.cli.load_target import known_targets, load_recorded
-from demi.cli.remember import moved
-from demi.errors import ExitCode, UsageError, nearest
+from demi.cli.commands.findings import LOST, opened
+from demi.cli.options import TargetOption
+from demi.console.hunt_store import rebase_target_path, target_option
+from demi.console.session import CommandSession
+from demi.console.writer import Line
+from demi.core.errors import ExitCode, UsageError, nearest
+from demi.core.formatting import plural
+from demi.engine.loader import known_targets, load_recorded
+from demi.engine.recheck import Reproduction, recheck_finding
 
 INSTALL_SECONDS = 600.0
 LISTED = re.compile(r"^Available versions: (.+)$", re.M)
@@ -161,7 +163,7 @@ def _question(session: CommandSession, what: str, target: str) -> BisectQuestion
         name, fingerprint = trace.header.target, trace.violation.fingerprint
     configured = session.configuration.paths.get(target or name)
     if configured is not None:  # an older pyproject.toml may not say so
-        target = moved(configured, Path(session.configuration.folder), Path())
+        target = rebase_target_path(configured, Path(session.configuration.folder), Path())
     elif not target and name not in known_targets(session.configuration):
         load_recorded(name, "", session.configuration)  # raises, and says how to name it
     return BisectQuestion(path.resolve(), fingerprint, target)
@@ -177,7 +179,7 @@ def _told(
     session: CommandSession, question: BisectQuestion, names: Sequence[str], find: Finder
 ) -> ExitCode:
     """Ask as few versions as possible; tell each answer, and the whole."""
-    from demi.cli.messages import command, notice, summary
+    from demi.console.messages import command, notice, summary
     from demi.store.findings import GONE, STILL, UNCLEAR
 
     answers: dict[int, bool | None] = {}
@@ -192,7 +194,7 @@ def _told(
                 answer = (
                     Reproduction(UNCLEAR, place)
                     if isinstance(place, str)
-                    else ask(question.trace, question.fingerprint, words, *place)
+                    else recheck_finding(question.trace, question.fingerprint, words, *place)
                 )
             remedies.extend([answer.remedy] if answer.remedy else [])
             answers[at] = {STILL: True, GONE: False}.get(answer.verdict)
@@ -310,7 +312,7 @@ def _ended(
 
 def _installing(package: str, versions: Sequence[str], folder: Path | None) -> Finder:
     """Installs a release into a folder of its own, which stays for the next time."""
-    from demi.store import make_folder
+    from demi.store.database import make_folder
 
     kept = make_folder(folder) if folder else Path(tempfile.gettempdir()) / f"demi-{os.getuid()}"
     python = f"{sys.implementation.cache_tag}"

@@ -8,13 +8,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from demi.cli import Line, Told, count, plural
-from demi.cli.context import CommandSession
-from demi.errors import ExitCode, TraceError, UsageError
+from demi.console.session import CommandSession
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, TraceError, UsageError
+from demi.core.formatting import count, plural
 
 if TYPE_CHECKING:
-    from demi.history import ClientEvent, Model, Operation
     from demi.history.linearizability import PartFinding
+    from demi.history.models import Model
+    from demi.history.operations import ClientEvent, Operation
     from demi.history.transactions import Anomaly
 
 SHOWN_MAX = 12  # operations of a failing prefix that people see without -v
@@ -83,11 +85,11 @@ def check_history(
       demi check-history history.jsonl --level snapshot-isolation
       demi check-history recorded.har --service app.main:app
     """
-    from demi.cli.messages import notice
-    from demi.cli.settings import seconds
-    from demi.history import pair
+    from demi.console.messages import notice
+    from demi.core.text_files import read_loosely
+    from demi.engine.settings import seconds
+    from demi.history.operations import pair
     from demi.history.readers import read_history
-    from demi.text_files import read_loosely
     from demi.trace.foreign import is_trace
 
     session: CommandSession = context.obj
@@ -101,7 +103,7 @@ def check_history(
     if odd:
         session.writer.note(notice("note", f"{file}: {odd}; read as Windows-1252", "warn"))
     if service:
-        from demi.cli.recorded_service import check_service
+        from demi.console.har_check import check_service
 
         return int(check_service(session, file, text, service, budget))
     try:
@@ -118,7 +120,7 @@ def check_history(
         raise TraceError("the history holds no operation", where=str(file))
     chosen = model or _guess(operations)
     session.writer.note(
-        Told(
+        Message(
             "history",
             {"file": str(file), "operations": len(operations), "model": chosen},
             (Line("history", f"{plural(len(operations), 'operation')} of {file}, model {chosen}"),),
@@ -154,7 +156,7 @@ def _noted(text: str, file: Path) -> list[ClientEvent]:
 
 def check_kind(text: str, file: Path) -> None:
     """Raises TraceError when the file is of a known kind and no history."""
-    from demi.imports.http_archive import is_archive
+    from demi.importers.har import is_archive
     from demi.trace.foreign import HEAD_BYTES, kind_of
 
     kind = kind_of(text[:HEAD_BYTES])
@@ -169,8 +171,8 @@ def check_kind(text: str, file: Path) -> None:
 
 def _guess(operations: list[Operation]) -> str:
     """The model that knows all operations.  Raises UsageError when none or several do."""
-    from demi.history import MODELS
     from demi.history.invariants import workload_of
+    from demi.history.models import MODELS
     from demi.history.workloads import TRANSFERS, are_accounts
 
     used = {one.f for one in operations}
@@ -197,7 +199,7 @@ def _objects(
     told_first: bool,
 ) -> ExitCode:  # fmt: skip
     """told_first: the user has said what the keys begin with."""
-    from demi.cli.messages import command, summary
+    from demi.console.messages import command, summary
     from demi.history.linearizability import (
         Judgement,
         check_linearizable,
@@ -249,7 +251,8 @@ def _model(name: str, initial: str) -> Model:
     """The model, with what it begins with.  Raises UsageError."""
     import msgspec
 
-    from demi.history import KeyValue, Register, find_model, hashable
+    from demi.history.models import KeyValue, Register, find_model
+    from demi.history.operations import hashable
 
     model = find_model(name)
     if not initial:
@@ -271,7 +274,7 @@ def _asked(session: CommandSession, file: Path, model: Model, begins: Any, count
     """The history says only half of what the verdict needs."""
     import msgspec
 
-    from demi.cli.messages import command, summary
+    from demi.console.messages import command, summary
 
     value = msgspec.json.encode(begins).decode()
     text = (
@@ -289,7 +292,7 @@ def _asked(session: CommandSession, file: Path, model: Model, begins: Any, count
     return ExitCode.NOTHING
 
 
-def _finding(finding: PartFinding, verbose: bool) -> Told:
+def _finding(finding: PartFinding, verbose: bool) -> Message:
     from demi.history.linearizability import Judgement
 
     bad = finding.answer is Judgement.NO
@@ -307,7 +310,7 @@ def _finding(finding: PartFinding, verbose: bool) -> Told:
         "verdict": finding.answer.value, "key": finding.key, "operations": finding.operations,
         "text": finding.text, "line": at, "prefix": [one.text for one in finding.prefix],
     }  # fmt: skip
-    return Told("finding", data, tuple(lines))
+    return Message("finding", data, tuple(lines))
 
 
 def _span(one: Operation) -> str:
@@ -317,7 +320,7 @@ def _span(one: Operation) -> str:
 def _transactions(
     session: CommandSession, operations: list[Operation], workload: str, level: str, seconds: float
 ) -> ExitCode:
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
     from demi.history.cycles import STRICT
     from demi.history.invariants import find_anomalies, find_order
     from demi.history.linearizability import Judgement
@@ -349,7 +352,7 @@ def _transactions(
 
 
 def _bank(session: CommandSession, operations: list[Operation]) -> ExitCode:
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
     from demi.history.workloads import check_totals
 
     found = check_totals(operations)
@@ -358,7 +361,7 @@ def _bank(session: CommandSession, operations: list[Operation]) -> ExitCode:
         data = {"text": text, "line": read.ended_at, "total": total}
         shown = number <= SHOWN_MAX or session.verbose
         session.writer.emit(
-            Told("finding", data, (Line("VIOLATED", text, "bad"),) if shown else ())
+            Message("finding", data, (Line("VIOLATED", text, "bad"),) if shown else ())
         )
     bad = bool(found.wrong)
     code = ExitCode.VIOLATION if bad else ExitCode.OK if found.reads else ExitCode.NOTHING
@@ -374,11 +377,11 @@ def _bank(session: CommandSession, operations: list[Operation]) -> ExitCode:
     return code
 
 
-def _anomaly(one: Anomaly) -> Told:
+def _anomaly(one: Anomaly) -> Message:
     lines = [Line("VIOLATED", one.text, "bad")]
     lines += [Line("", step, hang=2) for step in one.steps]
     data = {
         "name": one.name, "text": one.text, "steps": list(one.steps),
         "lines": [transaction.at for transaction in one.transactions],
     }  # fmt: skip
-    return Told("anomaly", data, tuple(lines))
+    return Message("anomaly", data, tuple(lines))

@@ -14,18 +14,19 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli import JsonWriter, Line, Told, plural
-from demi.cli.commands import Sets, TargetOption, TraceFile
 from demi.cli.commands.replay import ReplayJob, tell_diverged
-from demi.cli.context import CommandSession, tell_version
-from demi.cli.messages import command
-from demi.cli.shrink import target_words
-from demi.errors import ExitCode, UsageError
+from demi.cli.options import Sets, TargetOption, TraceFile
+from demi.console.messages import command
+from demi.console.minimize import target_words
+from demi.console.session import CommandSession, tell_version
+from demi.console.writer import JsonWriter, Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import plural
 
 if TYPE_CHECKING:
     from demi.debugger.visiting import VisitEnd
     from demi.debugger.visits import Visit
-    from demi.interpose.inside import Inside
+    from demi.interpose.python.inspection import Inside
 
 
 def debug(
@@ -86,7 +87,7 @@ def debug(
     from demi.debugger.visiting import Breakpoint, DebuggerVisit
     from demi.debugger.visiting import debug as visit_run
     from demi.debugger.visits import visit_of
-    from demi.interpose.inside import inside
+    from demi.interpose.python.inspection import inside
 
     session: CommandSession = context.obj
     run = session.read(trace)
@@ -142,14 +143,14 @@ def _in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:
         Line("waits", f"for an editor at {LOOPBACK}:{port}; in .vscode/launch.json of VS Code:"),
         Line("", json.dumps({"version": "0.2.0", "configurations": [entry]}), wrap=False),
     ]
-    attached(port, lambda: job.session.writer.emit(Told("listen", entry, tuple(lines))))
+    attached(port, lambda: job.session.writer.emit(Message("listen", entry, tuple(lines))))
     seen = follow_in_editor(job.subject, job.trace, nodes, step)
     if seen.divergence is not None:
         tell_diverged(job, seen.divergence)
         return ExitCode.DIVERGED
     found = seen.outcome.violation
     said = f"as recorded: {found.fingerprint if found else 'no violation'}"
-    job.session.writer.emit(Told("ended", {"text": said}, (Line("ended", said),)))
+    job.session.writer.emit(Message("ended", {"text": said}, (Line("ended", said),)))
     return ExitCode.OK
 
 
@@ -194,14 +195,14 @@ def _debug_program(
     text = native.asked(job.subject, job.trace, visit, commands, end=end, lenient=lenient)
     lines = [Line("", row, wrap=False, room=0) for row in text.expandtabs().splitlines()]
     data = {"step": visit.step, "node": visit.node, "text": text}
-    job.session.writer.emit(Told("debug", data, tuple(lines)))
+    job.session.writer.emit(Message("debug", data, tuple(lines)))
     return ExitCode.OK
 
 
 def ended_run(job: ReplayJob, ended: VisitEnd, said: str, lenient: bool) -> int:
     """Say how a run went on that somebody has left to itself; the exit code.  said: at the prompt."""
     if ended.left:
-        job.session.writer.emit(Told("debug", {"text": said, "left": True}))
+        job.session.writer.emit(Message("debug", {"text": said, "left": True}))
         return ExitCode.OK
     away = ended.divergence
     if away is not None and not ended.changed and not lenient:
@@ -220,5 +221,5 @@ def ended_run(job: ReplayJob, ended: VisitEnd, said: str, lenient: bool) -> int:
         "text": said, "left": False, "violation": ended.violation or None,
         "changed": away is not None, "absent": ended.absent, "step": away.step + 1 if away else None,
     }  # fmt: skip
-    job.session.writer.emit(Told("debug", data, tuple(lines)))
+    job.session.writer.emit(Message("debug", data, tuple(lines)))
     return ExitCode.OK

@@ -12,18 +12,19 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from demi.cli import Line, Told, count, plural
-from demi.cli.commands import Bug, Minimize, Out, Sets, TargetName, own_options
-from demi.cli.context import CommandSession, make_subject
-from demi.cli.found import keep
-from demi.errors import ExitCode, UsageError
-from demi.target import judging
+from demi.cli.options import Bug, Minimize, Out, Sets, TargetName, own_options
+from demi.console.session import CommandSession, make_subject
+from demi.console.violation import keep
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import count, plural
+from demi.core.target import judging
 
 if TYPE_CHECKING:
-    from demi.events import Item
+    from demi.core.events import Item
+    from demi.core.target import Proposal
     from demi.scheduler.execute import Subject
-    from demi.target import Proposal
-    from demi.trace import Trace
+    from demi.trace.model import Trace
 
 IN_ORDER, ANY_ORDER = "fifo", "pos"
 ORDERS = 300  # runs in random orders, where none shows the proposal in which each input waits for the last
@@ -47,7 +48,7 @@ def decide(
       demi decide boxes --set topology=office:100
       demi decide boxes --bug open-cache
     """
-    from demi.cli.messages import command, summary
+    from demi.console.messages import command, summary
 
     session: CommandSession = context.obj
     loaded = session.load(target)
@@ -66,7 +67,7 @@ def decide(
         progress.tell(f"decide {whole.name}")
         decision = whole.decide(config, subject.world)
     about = [Line(head, text) for head, text in decision.about.items()]
-    session.writer.emit(Told("decision", dict(decision.about), tuple(about)))
+    session.writer.emit(Message("decision", dict(decision.about), tuple(about)))
     lines: list[Line] = []
     open_questions: list[Proposal] = []
     for proposal in decision.proposals:
@@ -108,11 +109,11 @@ def decide(
 
 def confirmed(subject: Subject, proposal: Proposal) -> Trace | None:
     """A run of the inputs that shows what was proposed: one after the other, or else in some order."""
-    from demi.events import Kind, Wait
+    from demi.core.events import Kind, Wait
+    from demi.core.target import Profile
     from demi.fuzzer.plan import FuzzPlan
     from demi.fuzzer.record import record_run
     from demi.fuzzer.run import one_run
-    from demi.target import Profile
 
     steps = subject.target.profile(subject.config).steps
     for strategy, runs in ((IN_ORDER, 1), (ANY_ORDER, ORDERS)):

@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli import WIDTH, Line
-from demi.cli.context import CommandSession, HuntOrder, write_file
-from demi.cli.settings import WORKERS_MAX
-from demi.errors import ExitCode, UsageError, nearest
+from demi.console.session import CommandSession, PreparedHunt, write_file
+from demi.console.writer import WIDTH, Line
+from demi.core.errors import ExitCode, UsageError, nearest
+from demi.engine.settings import WORKERS_MAX
 
 if TYPE_CHECKING:
-    from demi.hunting import Shrunk
+    from demi.engine.hunt import MinimizedViolation
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,12 +80,11 @@ def demo(
       demi demo
       demi demo services --seed 7
     """
-    from demi.cli.commands.fuzz import prepare
-    from demi.cli.hunt import Teller, job_of
-    from demi.cli.hunt_result import conclude
-    from demi.cli.messages import notice, summary
-    from demi.fuzzer.run import told
-    from demi.hunting import Happened, KeptFinding, Searched
+    from demi.console.hunt import HuntReporter, job_of, prepare
+    from demi.console.hunt_summary import conclude
+    from demi.console.messages import notice, summary
+    from demi.engine.hunt import HuntEvent, KeptFinding, Searched
+    from demi.fuzzer.run import drain_events
 
     session: CommandSession = context.obj
     if system not in SYSTEMS:
@@ -116,7 +115,7 @@ def demo(
     session.writer.note(notice("bug", loaded.target.bugs[shown.bug].doc))
     session.writer.note(notice("seed", f"{seed}; the same as: {words}"))
 
-    def instead(event: Happened) -> bool:
+    def instead(event: HuntEvent) -> bool:
         """Say what comes next; the violation itself is shown with its picture."""
         if isinstance(event, Searched) and event.result.found:
             found = event.result.found[0]
@@ -127,21 +126,26 @@ def demo(
     with job.subject:
         asked = job_of(session, job)
         asked = replace(asked, workers=min(asked.workers, WORKERS_MAX), minimize=True)
-        with Teller(session, job, instead=instead) as tell:
-            ended = told(tell.stream(asked), tell).checked()
+        with HuntReporter(session, job, instead=instead) as tell:
+            ended = drain_events(tell.stream(asked), tell).checked()
         if not tell.found:
             return int(conclude(session, job, ended.result, 0.0))
         return _shown(session, job, tell.found[0], system, following)
 
 
 def _shown(
-    session: CommandSession, job: HuntOrder, small: Shrunk, system: str, following: str
+    session: CommandSession,
+    job: PreparedHunt,
+    small: MinimizedViolation,
+    system: str,
+    following: str,
 ) -> int:
     """Show the run here and as a page.  following: the system that comes next in the tour."""
     from demi.cli.commands.view import picture
-    from demi.cli.found import show
-    from demi.cli.messages import command, notice, summary
-    from demi.export import FORMATS, Source
+    from demi.console.messages import command, notice, summary
+    from demi.console.violation import show
+    from demi.export.registry import FORMATS
+    from demi.export.steps import Source
 
     show(session, job, small, last=False)
     for message in picture(small.trace, WIDTH):
@@ -179,7 +183,7 @@ def _numbers(release: str) -> list[int]:
 
 def _absent(system: str) -> tuple[str, str]:
     """Why a system cannot be shown here, and what to do; both empty where it can."""
-    from demi.cli.load_target import missing_packages
+    from demi.engine.loader import missing_packages
     from demi.interpose.processes.launch import missing
 
     packages = [] if system == "library" else missing_packages(SYSTEMS[system].target)

@@ -10,19 +10,20 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from demi.cli import Line, Told, plural
-from demi.cli.commands import TargetOption, TraceFile
-from demi.cli.context import CommandSession, write_file
-from demi.errors import ExitCode, UsageError
+from demi.cli.options import TargetOption, TraceFile
+from demi.console.session import CommandSession, write_file
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import plural
 
 if TYPE_CHECKING:
     from demi.render.differences import Pair
-    from demi.trace import Trace
+    from demi.trace.model import Trace
 
 
 def formats(incomplete: str) -> list[str]:
     """Names of formats that begin so, for the shell's completion."""
-    from demi.export import FORMATS
+    from demi.export.registry import FORMATS
 
     return [name for name in FORMATS if name.startswith(incomplete)]
 
@@ -68,8 +69,8 @@ def export(
       demi export traces/raft/raft-45.min.jsonl --to html -o bug.html
       demi export traces/raft/raft-45.min.jsonl --to dot | dot -Tsvg -o bug.svg
     """
-    from demi.export import Source, find_format
-    from demi.export.steps import original_of
+    from demi.export.registry import find_format
+    from demi.export.steps import Source, original_of
     from demi.trace.codec import load
 
     session: CommandSession = context.obj
@@ -85,7 +86,7 @@ def export(
     else:
         write_file(Path(out), text, trace)
         line = Line("saved", out, wrap=False)
-        session.writer.emit(Told("export", {"format": to, "saved": out}, (line,)))
+        session.writer.emit(Message("export", {"format": to, "saved": out}, (line,)))
     return int(ExitCode.OK)
 
 
@@ -95,7 +96,7 @@ def deliver(session: CommandSession, kind: str, form: str, text: str) -> None:
 
     given = {"data": msgspec.json.decode(text)} if form in IN_JSON else {"text": text}
     lines = tuple(Line("", row, room=0, wrap=False) for row in text.removesuffix("\n").split("\n"))
-    session.writer.emit(Told(kind, {"format": form, "saved": None, **given}, lines))
+    session.writer.emit(Message(kind, {"format": form, "saved": None, **given}, lines))
 
 
 def check_parent(run: Trace, original: Trace, path: Path) -> None:
@@ -137,9 +138,9 @@ def report(
       demi report traces/raft -o bugs.md
       demi report traces --brief >> "$GITHUB_STEP_SUMMARY"
     """
-    from demi.export import Source
-    from demi.report import report as written
-    from demi.report import summary
+    from demi.export.report import report as written
+    from demi.export.report import summary
+    from demi.export.steps import Source
 
     session: CommandSession = context.obj
     files = [file for path in traces for file in _traces_in(path, brief)]
@@ -150,13 +151,13 @@ def report(
     else:
         write_file(Path(out), text, *files)
         line = Line("saved", out, wrap=False)
-        session.writer.emit(Told("report", {"format": "md", "saved": out}, (line,)))
+        session.writer.emit(Message("report", {"format": "md", "saved": out}, (line,)))
     return int(ExitCode.OK)
 
 
 def _traces_in(path: Path, may_lack: bool) -> list[Path]:
     """A trace file itself, or those of a folder.  Raises UsageError for a folder without any."""
-    from demi.testing import trace_files
+    from demi.trace.codec import trace_files
 
     if path.is_file() or (not path.is_dir() and not may_lack):
         return [path]
@@ -207,18 +208,19 @@ def diff(
       demi diff failing.jsonl passing.jsonl -o both.html
       demi --json diff failing.jsonl passing.jsonl
     """
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
     from demi.render.differences import align
 
     session: CommandSession = context.obj
     left, right = session.read(first), session.read(second)
     if out:
-        from demi.export import Source, html
+        from demi.export import html
+        from demi.export.steps import Source
 
         text = html.compare(Source(left, first.name), Source(right, second.name))
         write_file(Path(out), text, first, second)
         line = Line("saved", out, wrap=False)
-        session.writer.emit(Told("export", {"format": "html", "saved": out}, (line,)))
+        session.writer.emit(Message("export", {"format": "html", "saved": out}, (line,)))
         return int(ExitCode.OK)
     for message in _heads(left, right):
         session.writer.emit(message)
@@ -244,7 +246,7 @@ def _ending(trace: Trace) -> str:
     return trace.footer.verdict.of_run if trace.footer else "was interrupted"
 
 
-def _heads(left: Trace, right: Trace) -> Iterator[Told]:
+def _heads(left: Trace, right: Trace) -> Iterator[Message]:
     from demi.render.cells import brief
 
     for key in HEADER:
@@ -252,10 +254,10 @@ def _heads(left: Trace, right: Trace) -> Iterator[Told]:
         if one != other:
             text = f"{key} {brief(one, 200)} -> {brief(other, 200)}"
             data = {"key": key, "left": one, "right": other}
-            yield Told("header", data, (Line("header", text, "warn"),))
+            yield Message("header", data, (Line("header", text, "warn"),))
 
 
-def _row(pair: Pair, left: Trace, right: Trace) -> Told:
+def _row(pair: Pair, left: Trace, right: Trace) -> Message:
     from demi.render.differences import COMPARED, differences
 
     changed: list[str] = []
@@ -282,14 +284,14 @@ def _row(pair: Pair, left: Trace, right: Trace) -> Told:
         "mark": mark, "event": pair.id, "left": _step(pair.left), "right": _step(pair.right),
         "moved": _step(pair.moved), "changes": values,
     }  # fmt: skip
-    return Told("row", data, tuple(lines))
+    return Message("row", data, tuple(lines))
 
 
 def _step(at: int | None) -> int | None:
     return None if at is None else at + 1
 
 
-def _folded(rows: Sequence[Told]) -> Iterator[Told]:
+def _folded(rows: Sequence[Message]) -> Iterator[Message]:
     """The rows; people read the middle of each long run of one mark as its length."""
     for mark, group in groupby(rows, lambda row: str(row.data["mark"])):
         run = list(group)

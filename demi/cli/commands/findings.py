@@ -6,39 +6,38 @@ on the minimized run, so one target that ends its process, or needs another hash
 A run that no longer fails says something only as long as it can happen: where an input of it is refused, or
 less than half of its events take place, the answer is that nothing can be said.
 
-Not here: the database (`demi/store`), what hunts write to it (`demi/cli/remember.py`).
+Not here: the database (`demi/store`), what hunts write to it (`demi/console/hunt_store.py`).
 """
 
 from __future__ import annotations
 
-import json
 import os
-import subprocess
-import sys
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from demi.cli import Line, Told, columns, plural
-from demi.cli.context import CommandSession
-from demi.cli.remember import NO_STORE, commit, moved, now
-from demi.errors import ExitCode, StoreError, UsageError, nearest
-from demi.invariant import same_bug
-from demi.workflow import FEW
+from demi.console.hunt_store import NO_STORE, commit, now, target_option
+from demi.console.session import CommandSession
+from demi.console.writer import Line, Message, columns
+from demi.core.errors import ExitCode, StoreError, UsageError, nearest
+from demi.core.formatting import plural
+from demi.engine.recheck import ENDS_PROCESS, Reproduction, recheck_finding
 
 if TYPE_CHECKING:
-    from demi.store import Store
+    from demi.store.database import Store
     from demi.store.findings import Finding, Sighting
 
+
 ACTIONS = ("list", "show", "mark", "merge", "split", "forget")
+
 NONE = "there are no findings"
+
 LOST = "its minimized run is missing; the next hunt that finds the violation saves it again"
-ENDS_PROCESS = "crash/ProcessDied"  # as `demi/fuzzer/run.py` names it
+
 Numbers = Annotated[
     list[int] | None, typer.Argument(help="The numbers of findings.", metavar="[N]...", min=1)
 ]
@@ -86,7 +85,7 @@ def findings(
 
 def opened(session: CommandSession) -> Store:
     """The database of this project.  Raises UsageError where there is none."""
-    from demi.store import exists, open_store
+    from demi.store.database import exists, open_store
 
     folder = session.configuration.store_folder(session.settings("", {}))
     if folder is None:
@@ -117,7 +116,7 @@ def _word_of(verdict: str) -> str:
 
 
 def listed(session: CommandSession, store: Store, target: str) -> ExitCode:
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
     from demi.store.findings import findings as all_of
 
     found = all_of(store, target)
@@ -133,7 +132,7 @@ def listed(session: CommandSession, store: Store, target: str) -> ExitCode:
     ]  # fmt: skip
     for one, text in zip(found, columns(rows, frozenset({0})) if rows else (), strict=True):
         line = Line("", text, room=0, wrap=False)
-        session.writer.emit(Told("finding", as_data(one), (line,)))
+        session.writer.emit(Message("finding", as_data(one), (line,)))
     commands = [f"demi findings show {found[-1].id}", "demi again"] if found else []
     lines = [] if found else [Line("result", NONE)]
     session.writer.emit(summary("listed", ExitCode.OK, lines, commands, findings=len(found)))
@@ -149,7 +148,7 @@ def changed(
     known: bool,
 ) -> ExitCode:
     """Do it, and show what is now there."""
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
     from demi.store import findings as table
 
     numbers = list(dict.fromkeys(numbers))
@@ -168,12 +167,12 @@ def changed(
         for number in numbers:
             gone = table.forget(store, number)
             line = Line("forgotten", f"finding {gone.id}, {gone.fingerprint} in {gone.target}")
-            session.writer.emit(Told("forgotten", {"id": gone.id}, (line,)))
+            session.writer.emit(Message("forgotten", {"id": gone.id}, (line,)))
     for one in left:
         said = table.notes(store, one.id)
         lines = [*shown(one), *(Line("note", note.text) for note in said)]
         data = as_data(one) | {"notes": [note._asdict() for note in said]}
-        session.writer.emit(Told("finding", data, tuple(lines)))
+        session.writer.emit(Message("finding", data, tuple(lines)))
     commands = _next(store, left[0]) if left else ["demi findings"]
     session.writer.emit(summary(action, ExitCode.OK, (), commands, findings=len(left)))
     return ExitCode.OK
@@ -201,7 +200,7 @@ def _when(sighting: Sighting) -> str:
 
 
 def _next(store: Store, one: Finding) -> list[str]:
-    from demi.cli.messages import command
+    from demi.console.messages import command
 
     if not one.trace.is_file():
         return ["demi findings"]
@@ -216,112 +215,6 @@ def _next(store: Store, one: Finding) -> list[str]:
     return [view, command("replay", path, *words), again]
 
 
-def target_option(one: Finding, root: Path, here: Path) -> list[str]:
-    """`--target SPEC` in folder `here`, where the name in the trace does not lead there.
-
-    root: the folder around the database.
-    """
-    spec = one.last.spec
-    return [] if spec == one.target else ["--target", moved(spec, root, here)]
-
-
-# ---- is it still there?
-
-REPEATS = 5  # replays: enough for a majority where runs differ, and nothing where they do not
-ORDERS = 200  # other orders of the same inputs, since a minimized run is only one
-
-
-@dataclass(frozen=True, slots=True)
-class Reproduction:
-    """verdict: GONE, STILL or UNCLEAR of `demi/store/findings.py`, with the reason.
-
-    remedy: of an error that left it unclear.  recorded: settings of the run that are not today's defaults;
-    today: the words that choose these instead.
-    """
-
-    verdict: str
-    reason: str
-    remedy: str = ""
-    recorded: str = ""
-    today: tuple[str, ...] = ()
-
-
-def ask(
-    trace: Path,
-    fingerprint: str,
-    words: Sequence[str],
-    folder: Path,
-    environment: Mapping[str, str],
-    seconds: float = 600.0,
-) -> Reproduction:
-    """Does a run still fail with the code that a process in `folder` and `environment` imports?"""
-    from demi.store.findings import STILL, UNCLEAR
-
-    replay = ["replay", str(trace), "--lenient", "--times", str(REPEATS), "--orders", str(ORDERS)]
-    command = [
-        sys.executable,
-        "-P",
-        "-m",
-        "demi",
-        "--json",
-        *replay,
-        *words,
-    ]  # -P: not `folder` first
-    try:
-        done = subprocess.run(
-            command, cwd=folder, env=dict(environment), capture_output=True, text=True,
-            timeout=seconds, check=False,
-        )  # fmt: skip
-    except subprocess.TimeoutExpired:
-        return Reproduction(UNCLEAR, f"no answer within {seconds:.0f} s")
-    told: dict[str, dict[str, Any]] = {}
-    for line in done.stdout.splitlines():
-        with suppress(ValueError):  # half a line of a process that was ended
-            message = json.loads(line)
-            told[message.get("about", message["type"])] = message
-    answer, settings = _judged(told, fingerprint, done.returncode), told.get("settings")
-    if settings is None or answer.verdict != STILL:
-        return answer
-    return replace(answer, recorded=settings["recorded"], today=tuple(settings["today"]))
-
-
-def _judged(told: Mapping[str, Mapping[str, Any]], fingerprint: str, code: int) -> Reproduction:
-    """What the messages of a replay say.  code: how its process ended."""
-    from demi.store.findings import GONE, STILL, UNCLEAR
-
-    if "summary" not in told and fingerprint == ENDS_PROCESS:
-        return Reproduction(STILL, "its run ends the process")
-    if "summary" not in told or code not in (ExitCode.OK, ExitCode.VIOLATION):
-        error = told.get("error", {"what": f"the process ended with {code}", "remedy": ""})
-        return Reproduction(UNCLEAR, str(error["what"]), str(error["remedy"]))
-    replay, orders = told.get("replay"), told.get("orders")
-    seen = told["summary"].get("fingerprint")
-    if seen and same_bug(fingerprint, seen):
-        if replay is None:  # its requests were sent anew
-            return Reproduction(STILL, "its requests fail")
-        if orders:
-            return Reproduction(STILL, "in another order of its inputs")
-        hits, tries = told["rate"]["hits"], told["rate"]["tries"]
-        often = f" in {hits} of {tries} replays" if hits < tries else ""
-        return Reproduction(STILL, f"its minimized run fails{often}")
-    if seen:
-        return Reproduction(UNCLEAR, f"its run now shows {seen}")
-    if orders and orders["refused"]:
-        return Reproduction(UNCLEAR, str(orders["refused"]))
-    if replay is None:
-        tried = orders["tried"] if orders else 0
-        return Reproduction(GONE, f"its requests do not fail in any of {tried} orders")
-    absent = replay["absent"]
-    every = replay["used"] + len(absent)
-    inputs = [name for name in absent if name.startswith("ext:")]
-    if inputs:
-        return Reproduction(UNCLEAR, f"the input {inputs[0]} is not possible here")
-    if replay["used"] < FEW * every:
-        return Reproduction(UNCLEAR, f"only {replay['used']} of its {every} events happen here")
-    tried = f", nor do {orders['tried']} other orders of its inputs" if orders else ""
-    return Reproduction(GONE, f"its minimized run does not fail{tried}")
-
-
 def again(context: typer.Context, numbers: Numbers = None) -> int:
     """Run all findings again with the code as it is now; say which are still there.
 
@@ -332,7 +225,7 @@ def again(context: typer.Context, numbers: Numbers = None) -> int:
       demi again
       demi again 3 5
     """
-    from demi.cli.messages import notice, summary
+    from demi.console.messages import notice, summary
     from demi.store import findings as table
 
     session: CommandSession = context.obj
@@ -346,7 +239,9 @@ def again(context: typer.Context, numbers: Numbers = None) -> int:
             words = target_option(one, root, root)
             answer = Reproduction(table.UNCLEAR, LOST)
             if one.trace.is_file():
-                answer = ask(one.trace.resolve(), one.fingerprint, words, root, os.environ)
+                answer = recheck_finding(
+                    one.trace.resolve(), one.fingerprint, words, root, os.environ
+                )
             try:
                 table.judge(store, one.id, answer.verdict, answer.reason, place, now())
             except StoreError as error:
@@ -374,13 +269,13 @@ def again(context: typer.Context, numbers: Numbers = None) -> int:
 
 def _with_defaults(one: Finding, answer: Reproduction, root: Path) -> str:
     """The command that runs it under today's settings."""
-    from demi.cli.messages import command
+    from demi.console.messages import command
 
     words = target_option(one, root, Path())
     return command("replay", os.path.relpath(one.trace), *words, "--lenient", *answer.today)
 
 
-def _answered(one: Finding, answer: Reproduction) -> Told:
+def _answered(one: Finding, answer: Reproduction) -> Message:
     word = _word_of(answer.verdict)
     style = {"gone": "good", "still": "bad", "unclear": "warn"}[word]
     text = f"finding {one.id}, {one.fingerprint} in {one.target}: {answer.reason}"
@@ -396,7 +291,7 @@ def _answered(one: Finding, answer: Reproduction) -> Told:
     if answer.recorded:
         said = f"its run has {answer.recorded}; {' '.join(answer.today)} tries today's default"
         lines.append(Line("settings", said, "warn"))
-    return Told("again", data, tuple(lines))
+    return Message("again", data, tuple(lines))
 
 
 def _keys(counts: Mapping[str, int]) -> dict[str, int]:

@@ -1,6 +1,6 @@
 """`demi fuzz TARGET`: many runs from one seed; the first violation is saved, minimized and shown.
 
-Not here: the hunt itself (`demi/hunting.py`), what is said of it meanwhile (`demi/cli/hunt.py`).
+Not here: the hunt itself (`demi/engine/hunt.py`), what is said of it meanwhile (`demi/console/hunt.py`).
 """
 
 from __future__ import annotations
@@ -11,8 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
-from demi.cli import plural
-from demi.cli.commands import (
+from demi.cli.options import (
     Depth,
     FullScreen,
     Ignored,
@@ -23,27 +22,21 @@ from demi.cli.commands import (
     Sets,
     Strategy,
     TargetName,
-    own_options,
-)  # fmt: skip
-from demi.cli.context import (
-    ANY,
+    own_options,  # fmt: skip
+)
+from demi.console.hunt import HuntReporter, as_run, job_of, prepare
+from demi.console.hunt_store import NO_STORE, HuntStore
+from demi.console.hunt_summary import conclude, described, missing_invariant_warning, tell_notices
+from demi.console.session import (
     CommandSession,
-    HuntOrder,
-    Wanted,
-    draw_seed,
-    make_subject,
-    parse_sets,
-    settings_words,
+    PreparedHunt,
+    ViolationFilter,
     worker_count,
 )
-from demi.cli.hunt import Teller, as_run, job_of
-from demi.cli.hunt_result import conclude, described, tell_notices, unjudged
-from demi.cli.load_target import Loaded
-from demi.cli.remember import NO_STORE, Memory
-from demi.cli.settings import DEFAULTS, NOWHERE, RANDOM, Settings
-from demi.errors import ExitCode, UsageError
-from demi.interpose import take_notices
-from demi.target import judging
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import plural
+from demi.engine.settings import DEFAULTS, NOWHERE, RANDOM
+from demi.interpose.notices import take_notices
 
 
 def fuzz(
@@ -126,7 +119,7 @@ def fuzz(
         "workers": workers, "max_violations": max_violations, "minimize": minimize, "steps": steps,
         "min_events": min_events, "out": out, "on": on,
     }  # fmt: skip
-    looked_for = Wanted(expect, tuple(invariant or ()), tuple(ignore or ()), each)
+    looked_for = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
     job = ordered(context, target, given, bug, set_ or (), looked_for)
     if new_only and not job.settings.minimize:
         raise UsageError(
@@ -143,17 +136,17 @@ def fuzz(
     return int(_hunt(context.obj, replace(job, ui=ui, new_only=new_only), resume))
 
 
-def _hunt(session: CommandSession, order: HuntOrder, resume: bool) -> ExitCode:
+def _hunt(session: CommandSession, order: PreparedHunt, resume: bool) -> ExitCode:
     """Run a hunt to its end and tell.  resume: go on where one like it was killed or interrupted.
 
     With a given seed, the runs are those of that seed.  Without one, what failed before comes first.
     """
-    from demi.cli.messages import notice, started
-    from demi.fuzzer.run import told
+    from demi.console.messages import notice, started
+    from demi.fuzzer.run import drain_events
 
     with order.subject:
         settings, target = order.settings, order.loaded.target
-        memory = Memory(session, order, "fuzz")
+        memory = HuntStore(session, order, "fuzz")
         seed = None if settings.seed == RANDOM else settings.seed
         before = None
         if resume:
@@ -168,7 +161,7 @@ def _hunt(session: CommandSession, order: HuntOrder, resume: bool) -> ExitCode:
         tell_notices(session, take_notices(order.subject.world))  # before anything runs
         if target.scope is not None:
             tell_notices(session, target.scope.before(order.config))
-        blind = unjudged(order, finished=False)
+        blind = missing_invariant_warning(order, finished=False)
         if blind is not None:
             tell_notices(session, [f"{blind.why}: {blind.remedy}"])
         if before is not None:
@@ -176,9 +169,9 @@ def _hunt(session: CommandSession, order: HuntOrder, resume: bool) -> ExitCode:
                 notice("resumed", f"after {plural(before.runs, 'run')}", runs=before.runs)
             )
         retry = seed is None and not order.new_only
-        with Teller(session, order, memory) as tell:
+        with HuntReporter(session, order, memory) as tell:
             hunt = tell.stream(job_of(session, order), retry=retry, before=before)
-            ended = told(hunt, tell).checked()
+            ended = drain_events(hunt, tell).checked()
         return conclude(
             session, as_run(order, ended.job), ended.result, ended.seconds, memory, ended.known,
             ended.enough,
@@ -191,53 +184,11 @@ def ordered(
     given: Mapping[str, Any],
     bug: str,
     sets: Sequence[str],
-    looked_for: Wanted,
-) -> HuntOrder:
+    looked_for: ViolationFilter,
+) -> PreparedHunt:
     """`prepare` for the target and the options of a command line."""
     session: CommandSession = context.obj
     loaded = session.load(name)
     sets = [*sets, *own_options(context, loaded.target)]
     settings = session.settings(loaded.spec, given)
     return prepare(session, loaded, settings, bug, sets, looked_for)
-
-
-def prepare(
-    session: CommandSession,
-    loaded: Loaded,
-    settings: Settings,
-    bug: str = "",
-    sets: list[str] | None = None,
-    looked_for: Wanted = ANY,
-) -> HuntOrder:
-    """From the options of a hunt to its plan, also for `@demi.test`.
-
-    Raises UsageError and TargetError before anything runs.
-    """
-    from demi.fuzzer.plan import make_plan
-
-    config = session.config(loaded, bug, sets or [])
-    target = judging(loaded.target, config, looked_for.only, looked_for.ignored)
-    loaded = replace(loaded, target=target)
-    known = target.bugs.get(bug) or target.bugs.get(f"{target.name}-{bug}")
-    wanted = looked_for.expect or (known.finds if known else "")
-    seed = draw_seed(settings)
-    if target.started is not None:
-        seed = 0  # the number of a run says what it asks, and all orders are tried
-    elif settings.seed == RANDOM and target.scope is not None:
-        seed -= seed % target.scope.period
-    plan = make_plan(
-        target, config, parse_sets(target, sets or []), settings.strategy, settings.depth, settings.steps,
-        seed=seed, wanted=wanted, events_min=settings.min_events, each=looked_for.each,
-        only=looked_for.only,
-    )  # fmt: skip
-    subject = make_subject(target, config)
-    try:
-        subject.check_expected(wanted)
-    except UsageError:
-        subject.world.close()
-        raise
-    words = [*settings_words(bug, sets or []), *looked_for.words]
-    for key in ("depth", "steps", "min_events"):
-        if getattr(settings, key) != getattr(DEFAULTS, key):
-            words += ["--" + key.replace("_", "-"), str(getattr(settings, key))]
-    return HuntOrder(loaded, settings, config, subject, plan, bug, tuple(words))

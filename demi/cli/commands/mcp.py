@@ -1,6 +1,6 @@
 """`demi mcp`: the commands for coding agents, over the Model Context Protocol.
 
-Not here: the server (`demi/cli/agents.py`).
+Not here: the server (`demi/cli/mcp_server.py`).
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from importlib.util import find_spec
 
 import typer
 
-from demi.errors import UsageError
+from demi.core.errors import UsageError
 
 
 def mcp(context: typer.Context) -> int:
@@ -29,6 +29,6 @@ def mcp(context: typer.Context) -> int:
         raise UsageError(
             "the package mcp is not installed", remedy="pip install 'demi-debugger[mcp]'"
         )
-    from demi.cli.agents import serve
+    from demi.cli.mcp_server import serve
 
     return serve()

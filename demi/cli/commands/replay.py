@@ -14,21 +14,22 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli import Line, Told, count, plural
-from demi.cli.commands import Sets, TargetOption, TraceFile, own_options
-from demi.cli.context import CommandSession, not_default, shows, tell_version
-from demi.cli.load_target import Loaded, load_recorded
-from demi.cli.shrink import rated, target_words
+from demi.cli.options import Sets, TargetOption, TraceFile, own_options
+from demi.console.minimize import rated, target_words
+from demi.console.session import CommandSession, not_default, shows, tell_version
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import count, plural
+from demi.core.invariant import same_bug
 from demi.debugger.expressions import Watching
-from demi.errors import ExitCode, UsageError
-from demi.invariant import same_bug
+from demi.engine.loader import LoadedTarget, load_recorded
 
 if TYPE_CHECKING:
-    from demi.interpose.inside import Inside
-    from demi.invariant import Violation
+    from demi.core.invariant import Violation
+    from demi.interpose.python.inspection import Inside
     from demi.scheduler.execute import Subject
     from demi.scheduler.replay import Divergence
-    from demi.trace import Trace
+    from demi.trace.model import Trace
 
 
 ORDERS_STEPS = 20_000
@@ -42,7 +43,7 @@ class ReplayJob:
     """What is replayed.  words: `--target` and `--set`, for the commands to paste next."""
 
     session: CommandSession
-    loaded: Loaded
+    loaded: LoadedTarget
     subject: Subject
     trace: Trace
     path: str
@@ -97,7 +98,7 @@ def replay(
       demi replay traces/raft/raft-45.min.jsonl --watch n1.role --until 20
       demi replay traces/raft/raft-45.min.jsonl --lenient --set variant=fixed
     """
-    from demi.cli.messages import notice
+    from demi.console.messages import notice
 
     session: CommandSession = context.obj
     run = session.read(trace)
@@ -151,7 +152,7 @@ def step_number(trace: Trace, until: str | None) -> int:
 
 def python_nodes(job: ReplayJob) -> Inside:
     """How to look into the nodes.  Raises UsageError where they are no Python of this process."""
-    from demi.interpose.inside import inside
+    from demi.interpose.python.inspection import inside
 
     found = inside(job.subject.world)
     if found is None:
@@ -200,7 +201,7 @@ def tell_diverged(
     job: ReplayJob, found: Divergence, times: str = "", again: str = "replay"
 ) -> None:
     """Where a replay left the record, why if we know, and the command that follows the trace all the same."""
-    from demi.cli.messages import command, diverged
+    from demi.console.messages import command, diverged
 
     cause = known_cause(job)
     commands = [command(again, job.path, "--lenient", *job.words)]
@@ -211,7 +212,7 @@ def tell_diverged(
 def _strict(
     job: ReplayJob, stop: int, times: int, watching: Watching | None
 ) -> tuple[ExitCode, Violation | None]:
-    from demi.cli.messages import new_value
+    from demi.console.messages import new_value
     from demi.scheduler.replay import replay as replay_strictly
 
     seen: Violation | None = None
@@ -240,7 +241,7 @@ def _strict(
     if result.new:
         lines.append(Line("new", f"since it was recorded: {', '.join(result.new)}"))
     data = {"steps": steps, "times": times, "lenient": False, "new": list(result.new)}
-    job.session.writer.emit(Told("replay", data, tuple(lines)))
+    job.session.writer.emit(Message("replay", data, tuple(lines)))
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 
@@ -260,7 +261,7 @@ def _lenient(
     job: ReplayJob, stop: int, times: int, expect: str
 ) -> tuple[ExitCode, Violation | None]:
     """The first run that showed what was expected decides, else the first violation."""
-    from demi.cli.messages import notice
+    from demi.console.messages import notice
     from demi.scheduler.candidate import trace_to_candidate
     from demi.scheduler.execute import execute
     from demi.scheduler.lenient import FollowRecorded
@@ -289,7 +290,7 @@ def _lenient(
         "lenient": True, "times": times, "used": len(strategy.used), "absent": absent,
         "alike": [plan[at].name for at in strategy.alike], "left": left, "steps": outcome.steps,
     }  # fmt: skip
-    job.session.writer.emit(Told("replay", data, tuple(lines)))
+    job.session.writer.emit(Message("replay", data, tuple(lines)))
     _rate(job, hits, times)
     met = [one for one in found if expect and shows(expect, one.fingerprint)]
     if expect and times > 1:
@@ -304,9 +305,9 @@ def _reordered(job: ReplayJob, stop: int, orders: int) -> Violation | None:
 
     Each input comes about when it did, or where the target says.
     """
-    from demi.events import Program, Wait
+    from demi.core.events import Program, Wait
     from demi.scheduler.execute import execute
-    from demi.scheduler.strategies import make_strategy
+    from demi.scheduler.strategies.base import make_strategy
 
     subject = job.subject
     items = [e.external() if e.is_external else Wait(1) for e in job.trace.entries[:stop]]
@@ -338,7 +339,7 @@ def _reordered(job: ReplayJob, stop: int, orders: int) -> Violation | None:
 def _tell_orders(
     job: ReplayJob, said: str, tried: int, seen: Violation | None, refused: str
 ) -> None:
-    from demi.cli.messages import notice
+    from demi.console.messages import notice
 
     if refused and seen is None:
         said = f"{refused}, so {plural(tried, 'other order')} of its inputs can show nothing"
@@ -351,13 +352,13 @@ def _asked_anew(job: ReplayJob) -> tuple[ExitCode, Violation | None]:
 
     A trace has what each order gave when it was recorded, and changed code may give something else.
     """
-    from demi.authoring.stacks import ORDERS
     from demi.fuzzer.plan import FuzzPlan
-    from demi.fuzzer.services import ServiceHunt
-    from demi.history.serial import RequestProgram, refused_since
+    from demi.history.serial import Scenario, refused_since
+    from demi.webapp.multiprocess.deployment import ORDERS
+    from demi.webapp.multiprocess.search import ServiceHunt
 
     subject, recorded = job.subject, job.trace.violation
-    program = RequestProgram.of(json.loads(subject.config[ORDERS])["program"])
+    program = Scenario.of(json.loads(subject.config[ORDERS])["program"])
     config = {name: value for name, value in subject.config.items() if name != ORDERS}
     subject.world.close()
     plan = FuzzPlan(subject.target.profile(config), job.trace.header.strategy)
@@ -376,7 +377,7 @@ def _asked_anew(job: ReplayJob) -> tuple[ExitCode, Violation | None]:
 
 def concluded(job: ReplayJob, code: ExitCode, seen: Violation | None, expect: str) -> ExitCode:
     """The verdict and the exit code; with `--expect` only that fingerprint counts."""
-    from demi.cli.messages import after, command, stop_in, summary, violated
+    from demi.console.messages import after, command, stop_in, summary, violated
 
     commands = [command("view", job.path, *target_words(job.loaded, job.trace))]
     diverged = code is ExitCode.DIVERGED

@@ -11,8 +11,8 @@ from typing import Annotated
 
 import typer
 
-from demi.cli import WIDTH, Line
-from demi.cli.commands import (
+from demi.cli.commands.fuzz import ordered
+from demi.cli.options import (
     Bug,
     Depth,
     Ignored,
@@ -20,16 +20,12 @@ from demi.cli.commands import (
     Out,
     Sets,
     Strategy,
-    TargetName,
-)  # fmt: skip
-from demi.cli.commands.fuzz import ordered
-from demi.cli.context import (
-    CommandSession,
-    Wanted,
-    trace_path,
+    TargetName,  # fmt: skip
 )
-from demi.cli.shrink import target_words
-from demi.errors import ExitCode
+from demi.console.minimize import target_words
+from demi.console.session import CommandSession, ViolationFilter, trace_path
+from demi.console.writer import WIDTH, Line
+from demi.core.errors import ExitCode
 
 
 def run(
@@ -60,16 +56,16 @@ def run(
       demi run my_target.py --strategy fifo
     """
     from demi.cli.commands.view import picture
-    from demi.cli.messages import command, notice, summary
-    from demi.fuzzer.activity import Blind, unanswered_in
+    from demi.console.messages import command, notice, summary
+    from demi.fuzzer.diagnostics import Inconclusive, unanswered_in
     from demi.fuzzer.record import record_run
     from demi.trace.codec import save
 
     session: CommandSession = context.obj
     given = {"strategy": strategy, "depth": depth, "seed": seed, "steps": steps, "out": out}
-    judged = Wanted("", tuple(invariant or ()), tuple(ignore or ()))
+    judged = ViolationFilter("", tuple(invariant or ()), tuple(ignore or ()))
     job = ordered(context, target, given, bug, set_ or (), judged)
-    seen: list[Blind | None] = []
+    seen: list[Inconclusive | None] = []
     prefix = job.plan.profile.prefix
     trace = record_run(
         job.subject, job.plan, 0, lambda world: seen.append(unanswered_in(world, prefix))

@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from demi.cli import Line, Told
-from demi.cli.context import CommandSession
-from demi.cli.load_target import known_targets
-from demi.errors import ExitCode, UsageError
+from demi.console.session import CommandSession
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.engine.loader import known_targets
 
 
 def serve(
@@ -47,7 +47,7 @@ def serve(
             remedy="name a folder: DEMI_STORE=.demi",
         )
     try:
-        from demi.web.serving import listen, serve
+        from demi.dashboard.serving import listen, serve
     except ModuleNotFoundError as error:
         raise UsageError(
             f"{error.name} is not installed",
@@ -57,7 +57,7 @@ def serve(
 
     def ready(address: str) -> None:
         line = Line("serving", address, "good", wrap=False)
-        session.writer.emit(Told("serving", {"address": address}, (line,)))
+        session.writer.emit(Message("serving", {"address": address}, (line,)))
         if browser:
             open_browser(session, address)
 
@@ -70,7 +70,7 @@ def open_browser(session: CommandSession, address: str) -> None:
     """Say so where there is none."""
     import webbrowser
 
-    from demi.cli.messages import notice
+    from demi.console.messages import notice
 
     if not webbrowser.open(address):
         session.writer.note(notice("note", "no browser was found here; open the address yourself"))

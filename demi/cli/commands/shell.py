@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli import JsonWriter, Line, Told, plural
-from demi.cli.commands import Sets, TargetOption, TraceFile
-from demi.cli.context import CommandSession, tell_version
-from demi.cli.messages import command
-from demi.errors import ExitCode, UsageError
+from demi.cli.options import Sets, TargetOption, TraceFile
+from demi.console.messages import command
+from demi.console.session import CommandSession, tell_version
+from demi.console.writer import JsonWriter, Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import plural
 
 if TYPE_CHECKING:
     from demi.debugger.stopped_system import StoppedSystem
@@ -74,7 +75,7 @@ def shell(
         stopped = StoppedSystem(subject, run, visit.step)
         about = {"step": visit.step, "node": visit.node}
         session.writer.note(
-            Told("visit", about, (Line("after", title(run, visit.step), wrap=False),))
+            Message("visit", about, (Line("after", title(run, visit.step), wrap=False),))
         )
         if ask:
             _ask(session, stopped, node, ask)
@@ -90,7 +91,7 @@ def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: s
 
     def told(line: str) -> None:
         lines.append(line)
-        session.writer.emit(Told("said", {"text": line}, (Line("", line, wrap=False, room=0),)))
+        session.writer.emit(Message("said", {"text": line}, (Line("", line, wrap=False, room=0),)))
 
     done = stopped.ask(node, question, told)
     how = (
@@ -102,10 +103,10 @@ def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: s
     )
     for one in done.failures:
         row = Line("crashed", f"{one.node} has ended with {one.error}: {one.message}", "bad")
-        session.writer.emit(Told("crashed", {"node": one.node, "error": one.error}, (row,)))
+        session.writer.emit(Message("crashed", {"node": one.node, "error": one.error}, (row,)))
     later = f"{how}, {plural(done.events, 'event')} later; the recorded run is untouched"
     data = {"code": done.code, "events": done.events, "lines": lines}
-    session.writer.emit(Told("asked", data, (Line("ended", later),)))
+    session.writer.emit(Message("asked", data, (Line("ended", later),)))
 
 
 def _write_cores(
@@ -120,7 +121,7 @@ def _write_cores(
         data = {
             "path": str(one.path), "program": one.program, "threads": one.threads, "bytes": one.size,
         }  # fmt: skip
-        session.writer.emit(Told("core", data, lines))
+        session.writer.emit(Message("core", data, lines))
 
 
 def _open_shell(
@@ -145,4 +146,4 @@ def _open_shell(
             )  # fmt: skip
             lines = [Line("", row, wrap=False, room=0) for row in done.stdout.splitlines()]
             data = {"command": one, "code": done.returncode, "text": done.stdout}
-            session.writer.emit(Told("shell", data, tuple(lines)))
+            session.writer.emit(Message("shell", data, tuple(lines)))

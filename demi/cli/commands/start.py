@@ -17,9 +17,9 @@ from typing import Annotated
 
 import typer
 
-from demi.cli import Line, Told
-from demi.cli.context import CommandSession, write_file
-from demi.errors import ExitCode, TraceError, UsageError, nearest
+from demi.console.session import CommandSession, write_file
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, TraceError, UsageError, nearest
 
 KINDS = {
     "actor": "atomic",
@@ -69,7 +69,7 @@ def init(
       demi init fastapi shop.py
       demi init --from spans.json my_services.py
     """
-    from demi.cli.messages import command, summary
+    from demi.console.messages import command, summary
 
     session: CommandSession = context.obj
     if source is not None:
@@ -85,7 +85,7 @@ def init(
     _write(texts)
     for written in texts:
         session.writer.emit(
-            Told("written", {"file": str(written)}, (Line("written", str(written), wrap=False),))
+            Message("written", {"file": str(written)}, (Line("written", str(written), wrap=False),))
         )
     needs = " ".join(
         package
@@ -94,7 +94,7 @@ def init(
     )
     if needs:
         text = f"pip install {needs}"
-        session.writer.emit(Told("note", {"needs": needs}, (Line("needs", text, "warn"),)))
+        session.writer.emit(Message("note", {"needs": needs}, (Line("needs", text, "warn"),)))
     target = str(path)
     commands = [
         command("fuzz", target),
@@ -109,9 +109,9 @@ def init(
 
 def _from_recording(session: CommandSession, source: Path, file: str) -> ExitCode:
     """Write the target of a recording, or of a trace."""
-    from demi.cli.messages import command, summary
-    from demi.imports import read_recording
-    from demi.imports.skeleton import skeleton
+    from demi.console.messages import command, summary
+    from demi.importers.registry import read_recording
+    from demi.importers.skeleton import skeleton
 
     path = _named(file or "my_services.py")
     try:
@@ -121,7 +121,7 @@ def _from_recording(session: CommandSession, source: Path, file: str) -> ExitCod
             raise
         run = read_recording(source)[0]
     _write({path: skeleton(run, path.name, source.name)})
-    written = Told("written", {"file": str(path)}, (Line("written", str(path), wrap=False),))
+    written = Message("written", {"file": str(path)}, (Line("written", str(path), wrap=False),))
     session.writer.emit(written)
     commands = [command("fuzz", path), command("targets", path)]
     session.writer.emit(summary("written", ExitCode.OK, (), commands, files=[str(path)]))

@@ -5,7 +5,7 @@ A target that does not repeat makes every later answer worthless, so this is ask
 anything else, and the answer names the first step that differs, what led to it and the likely reason.
 Looking at one target also checks one schedule of it.
 
-Not here: the processes that are compared (`demi/cli/determinism.py`).
+Not here: the processes that are compared (`demi/console/determinism.py`).
 """
 
 from __future__ import annotations
@@ -15,18 +15,27 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from demi.cli import Line, Told, columns, plural
-from demi.cli.commands import Bug, Sets, TargetName, own_options
-from demi.cli.context import CommandSession, make_subject
-from demi.cli.determinism import ORDER, SEED, Mismatch, ProcessVariant, Schedule, compare, settings
-from demi.cli.load_target import Loaded, known_targets, missing_packages, target_names
-from demi.cli.settings import AUTO, DEFAULTS, ENV, RANDOM
-from demi.errors import ExitCode
-from demi.target import Target
+from demi.cli.options import Bug, Sets, TargetName, own_options
+from demi.console.determinism import (
+    ORDER,
+    SEED,
+    Mismatch,
+    ProcessVariant,
+    Schedule,
+    compare,
+    settings,
+)
+from demi.console.session import CommandSession, make_subject
+from demi.console.writer import Line, Message, columns
+from demi.core.errors import ExitCode
+from demi.core.formatting import plural
+from demi.core.target import Target
+from demi.engine.loader import LoadedTarget, known_targets, missing_packages, target_names
+from demi.engine.settings import AUTO, DEFAULTS, ENV, RANDOM
 
 if TYPE_CHECKING:
     from demi.scheduler.execute import Subject
-    from demi.trace import Trace
+    from demi.trace.model import Trace
 
 PIN = 'sort what is gone through; or pin the seed: Target(..., hash_seed="0")'
 STEPS = 300  # long enough for elections, crashes and restarts, short enough to wait for
@@ -99,7 +108,7 @@ def repeatable(
     processes: list[ProcessVariant],
 ) -> ExitCode:
     """All agreed; or there was nothing to agree on."""
-    from demi.cli.messages import command, summary
+    from demi.console.messages import command, summary
 
     seeds = sorted({one.hash_seed for one in processes})
     data = {
@@ -125,8 +134,8 @@ def not_repeatable(
     session: CommandSession, target: Target, schedule: Schedule, found: Mismatch
 ) -> ExitCode:
     """The first step that differs, what led to it, and why that may be."""
-    from demi.cli.determinism import suspects
-    from demi.cli.messages import command, diverged, summary
+    from demi.console.determinism import suspects
+    from demi.console.messages import command, diverged, summary
     from demi.scheduler.replay import parents
 
     where = f" ({found.setting.text})" if found.setting else " (run twice in one process)"
@@ -142,7 +151,7 @@ def not_repeatable(
         *_listed("remedy", (PIN,) if found.cause == ORDER else ()),
     ]
     data = {"parents": list(led), "suspects": likely, "call": found.call}
-    session.writer.emit(Told("suspects", data, tuple(lines)))
+    session.writer.emit(Message("suspects", data, tuple(lines)))
     session.writer.emit(
         summary(
             "diverged", ExitCode.DIVERGED, (), again, cause=found.cause, seed=seed,
@@ -180,7 +189,7 @@ def config(
       demi --profile ci config
       DEMI_RUNS=50 demi --json config
     """
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
 
     session: CommandSession = context.obj
     configuration = session.configuration
@@ -192,7 +201,7 @@ def config(
     cells = [(key, shown(key, value), origin[key]) for key, value in settings.items()]
     for (key, _, where), text in zip(cells, columns(cells), strict=True):
         data = {"key": key, "value": settings[key], "origin": where}
-        session.writer.emit(Told("setting", data, (Line("", text, room=0, wrap=False),)))
+        session.writer.emit(Message("setting", data, (Line("", text, room=0, wrap=False),)))
     names: dict[str, Any] = {
         "profiles": sorted(configuration.profiles),
         "targets": sorted({*configuration.targets, *configuration.paths}),
@@ -235,7 +244,7 @@ def targets(
 
 def all_targets(session: CommandSession) -> ExitCode:
     """The table of names.  Nothing is imported, so a target with a mistake in it is listed like any other."""
-    from demi.cli.messages import command, summary
+    from demi.console.messages import command, summary
 
     known = known_targets(session.configuration)
     needs = {name: missing_packages(name) for name in known}
@@ -245,10 +254,10 @@ def all_targets(session: CommandSession) -> ExitCode:
     ]
     table = columns([("name", "source"), *rows])
     if rows:
-        session.writer.note(Told("note", {}, (Line("", table[0], room=0, wrap=False),)))
+        session.writer.note(Message("note", {}, (Line("", table[0], room=0, wrap=False),)))
     for (name, source), text in zip(known.items(), table[1:], strict=True):
         data = {"name": name, "source": source, "needs": needs[name]}
-        session.writer.emit(Told("target", data, (Line("", text, room=0, wrap=False),)))
+        session.writer.emit(Message("target", data, (Line("", text, room=0, wrap=False),)))
     example = next((name for name in known if not needs[name]), "TARGET")
     commands = [command("targets", example), command("fuzz", example)]
     session.writer.emit(summary("listed", ExitCode.OK, (), commands, targets=len(rows)))
@@ -278,7 +287,7 @@ def _setting(target: Target, key: str, value: Any) -> str:
     return f"{value!r}; each run of a hunt draws one of {tried}" if tried else repr(value)
 
 
-def _description(loaded: Loaded, subject: Subject) -> Told:
+def _description(loaded: LoadedTarget, subject: Subject) -> Message:
     target, can = loaded.target, subject.world.capabilities
     version = target.version(subject.config)
     lines = [
@@ -315,4 +324,4 @@ def _description(loaded: Loaded, subject: Subject) -> Told:
         "bugs": {bug.name: bug.finds for bug in target.bugs.values()},
         "invariants": [one.name for one in subject.invariants],
     }  # fmt: skip
-    return Told("target", data, tuple(lines))
+    return Message("target", data, tuple(lines))

@@ -19,21 +19,23 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli import WIDTH, HumanWriter, Line, Told, has_screen, wants_color
-from demi.cli.commands import TargetOption, TraceFile
 from demi.cli.commands.export import diff
-from demi.cli.context import CommandSession
-from demi.errors import ExitCode, TraceError, UsageError, nearest
-from demi.invariant import violation_to_json
+from demi.cli.options import TargetOption, TraceFile
+from demi.console.session import CommandSession, read_trace_header, subject_of
+from demi.console.writer import WIDTH, HumanWriter, Line, Message, has_screen, wants_color
+from demi.core.errors import ExitCode, TraceError, UsageError, nearest
+from demi.core.invariant import violation_to_json
 
 if TYPE_CHECKING:
     from demi.render.cells import Row
     from demi.scheduler.execute import Subject
-    from demi.trace import RunHeader, Trace
+    from demi.trace.model import Trace
     from demi.viewer.app import Viewer
     from demi.viewer.target_process import Live
 
+
 WIDTH_MIN, WIDTH_MAX = 20, 1000  # below, nothing can be read; above, no terminal is
+
 AROUND = 10  # steps before and behind `--at` that are printed
 
 
@@ -88,7 +90,7 @@ def view(
       demi view shop.jsonl --calls
       demi view traces/raft             # a list of the traces there
     """
-    from demi.cli.messages import command
+    from demi.console.messages import command
 
     session: CommandSession = context.obj
     encoding = getattr(sys.stdout, "encoding", "") or ""
@@ -105,7 +107,7 @@ def view(
     printed = plain or not (width is None and first is None and last is None)
     if not printed and isinstance(session.writer, HumanWriter) and has_screen():
         session.trace = str(trace)
-        session.pin(_header(trace).hash_seed)
+        session.pin(read_trace_header(trace).hash_seed)
         session.pins = False  # from here on there is a screen, and the target runs in a child
         words = ("--target", target) if target else ()
         wish = ViewRequest(other, at, filter_, ascii_only, theme, words)
@@ -129,12 +131,11 @@ def view(
     return int(ExitCode.OK)
 
 
-def listing(folder: Path) -> list[Told]:
+def listing(folder: Path) -> list[Message]:
     """One row for each trace in a folder; a minimized one stands for its original.  Raises DemiError."""
-    from demi.cli import columns
-    from demi.cli.messages import command, summary
-    from demi.testing import trace_files
-    from demi.trace.codec import load
+    from demi.console.messages import command, summary
+    from demi.console.writer import columns
+    from demi.trace.codec import load, trace_files
 
     files = trace_files(str(folder), Path.cwd())
     told = []
@@ -149,36 +150,22 @@ def listing(folder: Path) -> list[Told]:
     table = columns([("trace", "target", "steps", "violation"), *told], frozenset({2}))
     keys = ("file", "target", "steps", "violation")
     return [
-        Told("note", {}, (Line("", table[0], room=0, wrap=False),)),
+        Message("note", {}, (Line("", table[0], room=0, wrap=False),)),
         *(
-            Told("trace", dict(zip(keys, one, strict=True)), (Line("", row, room=0, wrap=False),))
+            Message(
+                "trace", dict(zip(keys, one, strict=True)), (Line("", row, room=0, wrap=False),)
+            )
             for one, row in zip(told, table[1:], strict=True)
         ),
         summary("listed", ExitCode.OK, (), [command("view", files[0])], traces=len(told)),
     ]
 
 
-def subject_of(session: CommandSession, path: Path, target: str) -> Subject:
-    """The target of a trace file.  Raises TargetError."""
-    from demi.trace import Trace
-
-    return session.recorded(Trace(_header(path), ()), target)[1]
-
-
-def _header(path: Path) -> RunHeader:
-    """The first line of a trace file.  Raises TraceError."""
-    from demi.viewer.trace_file import TraceFile
-
-    source = TraceFile(path)
-    source.close()
-    return source.header
-
-
 def _window(
     run: Trace, path: object, at: str, first: int | None, last: int | None
 ) -> tuple[int | None, int | None]:
     """The steps to print, None for the outline of the run.  Raises UsageError when there are none such."""
-    from demi.cli.messages import command
+    from demi.console.messages import command
 
     if at:
         step = _step(run, at)
@@ -212,9 +199,9 @@ def picture(
     first: int | None = None,
     last: int | None = None,
     filter_: str = "",
-) -> list[Told]:
+) -> list[Message]:
     """The rows of a trace as messages; with a filter, of the steps that pass."""
-    from demi.render import rows
+    from demi.render.lanes import rows
 
     begin = first or 1 if filter_ else first  # a filter chooses among all steps, not the outline
     shown = rows(run, columns, ascii=ascii_only, first=begin, last=last)
@@ -227,24 +214,24 @@ def picture(
     return list(_messages(run, shown, 0 if filter_ else first or 1))
 
 
-def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Told]:
+def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]:
     """The header, one message an event, and the summary, each with its rows.
 
     first: from this step on also events without a row of their own; 0 for only those with one.
     """
     import msgspec
 
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
     from demi.trace.codec import entry_line, header_line
 
     steps = [at for at, row in enumerate(shown) if row.step]
     begin, end = (steps[0], steps[-1] + 1) if steps else (len(shown), len(shown))
     header = msgspec.json.decode(header_line(run.header))
-    yield Told("trace", header, tuple(map(_line, shown[:begin])))
+    yield Message("trace", header, tuple(map(_line, shown[:begin])))
     of_step = {step: [*rows] for step, rows in groupby(shown[begin:end], lambda row: row.step)}
     for step in range(first, max(of_step, default=0) + 1) if first else of_step:
         event = msgspec.json.decode(entry_line(run.entries[step - 1]))
-        yield Told("event", {"step": step, **event}, tuple(map(_line, of_step.get(step, ()))))
+        yield Message("event", {"step": step, **event}, tuple(map(_line, of_step.get(step, ()))))
     found = run.violation
     verdict = run.footer.verdict.value if run.footer else "interrupted"
     at = found.step + 1 if found and len(run) else 0  # from 1, as everywhere; 0 is the start
@@ -254,9 +241,9 @@ def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Told]:
     )  # fmt: skip
 
 
-def side_by_side(left: Path, right: Path, columns: int, ascii_only: bool) -> list[Told]:
+def side_by_side(left: Path, right: Path, columns: int, ascii_only: bool) -> list[Message]:
     """Two traces aligned by event id, with runs of steps that only one has in one row each."""
-    from demi.cli.messages import notice
+    from demi.console.messages import notice
     from demi.viewer.comparison import compared, opened
     from demi.viewer.lanes import Picture
 
@@ -270,9 +257,9 @@ def side_by_side(left: Path, right: Path, columns: int, ascii_only: bool) -> lis
     return [notice("compared", said), *map(_message, rows)]
 
 
-def call_tree(run: Trace, path: object, columns: int, ascii_only: bool) -> list[Told]:
+def call_tree(run: Trace, path: object, columns: int, ascii_only: bool) -> list[Message]:
     """The calls of a trace as messages.  Raises UsageError when there are none."""
-    from demi.cli.messages import command
+    from demi.console.messages import command
     from demi.render.call_tree import CallPicture
 
     tree = CallPicture(run)
@@ -285,12 +272,13 @@ def call_tree(run: Trace, path: object, columns: int, ascii_only: bool) -> list[
         )
     heads = [(_line(shown[0]), _line(shown[1])), *((_line(row),) for row in shown[2:])]
     return [
-        Told("call", tree.data(call), lines) for call, lines in zip(tree.calls, heads, strict=True)
+        Message("call", tree.data(call), lines)
+        for call, lines in zip(tree.calls, heads, strict=True)
     ]
 
 
-def _message(row: Row) -> Told:
-    return Told("row", {"step": row.step, "text": row.text}, (_line(row),))
+def _message(row: Row) -> Message:
+    return Message("row", {"step": row.step, "text": row.text}, (_line(row),))
 
 
 def _line(row: Row) -> Line:

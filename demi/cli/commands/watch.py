@@ -9,14 +9,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli import Line, Told, plural
-from demi.cli.commands import Sets, TargetOption, TraceFile
 from demi.cli.commands.replay import ReplayJob, check_innocent, python_nodes, tell_diverged
-from demi.cli.context import CommandSession, tell_version
-from demi.cli.messages import command, new_value
-from demi.cli.shrink import target_words
+from demi.cli.options import Sets, TargetOption, TraceFile
+from demi.console.messages import command, new_value
+from demi.console.minimize import target_words
+from demi.console.session import CommandSession, tell_version
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import plural
 from demi.debugger.expressions import NewValue
-from demi.errors import ExitCode, UsageError
 
 if TYPE_CHECKING:
     from demi.debugger.expressions import LineReached, Watching
@@ -95,7 +96,7 @@ def _values(job: ReplayJob, watching: Watching) -> int:
 def _writes(job: ReplayJob, node: str, variables: list[str]) -> int:
     """Who wrote to variables of a program."""
     from demi.debugger.writes import writes
-    from demi.interpose.inside import inside
+    from demi.interpose.python.inspection import inside
 
     if inside(job.subject.world) is not None:
         remedy = command("watch", job.path, f"{node}.{variables[0]}", *job.words)
@@ -124,13 +125,13 @@ def _line(job: ReplayJob, place: str, words: list[str]) -> int:
         text = f"{times:>4}  step {found.step} of {len(job.trace)}  {found.event}"
         data = {"time": times, "step": found.step, "event": found.event, "values": found.values}
         row = Line("line", text + (f"  {values}" if values else ""), wrap=False)
-        job.session.writer.emit(Told("line", data, (row,)))
+        job.session.writer.emit(Message("line", data, (row,)))
 
     files = ProgramFiles(job.subject.target, nodes)
     seen = reached(job.subject, job.trace, nodes, line_in(files, place), words, tell)
     if not times:
         said = f"{place} is not reached in {plural(len(seen.entries), 'step')}"
-        job.session.writer.emit(Told("line", {"time": 0}, (Line("line", said),)))
+        job.session.writer.emit(Message("line", {"time": 0}, (Line("line", said),)))
     return _ended(job, seen.divergence)
 
 

@@ -11,11 +11,12 @@ from typing import Annotated
 
 import typer
 
-from demi.cli import Line, Told, plural
-from demi.cli.commands import Sets, TargetOption, TraceFile
-from demi.cli.context import CommandSession, tell_version, write_file
-from demi.cli.messages import command, summary
-from demi.errors import ExitCode, UsageError
+from demi.cli.options import Sets, TargetOption, TraceFile
+from demi.console.messages import command, summary
+from demi.console.session import CommandSession, tell_version, write_file
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import plural
 
 
 def what_if(
@@ -65,7 +66,7 @@ def what_if(
             lines = [Line("recorded", recorded, wrap=False)]
             lines += [Line("" if n else "or", one, wrap=False) for n, one in enumerate(others)]
             data = {"step": step, "recorded": recorded, "enabled": others}
-            session.writer.emit(Told("choices", data, tuple(lines)))
+            session.writer.emit(Message("choices", data, tuple(lines)))
             return ExitCode.OK
         found = server.what_if(trace, step, event, None)
         other = load(Path(found.path))

@@ -9,16 +9,17 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from demi.cli import Line, Told, count, plural
-from demi.cli.commands import Sets, TargetOption, Times, TraceFile
-from demi.cli.context import CommandSession
-from demi.cli.messages import command, notice, summary
-from demi.cli.shrink import target_words
-from demi.errors import ExitCode, UsageError
+from demi.cli.options import Sets, TargetOption, Times, TraceFile
+from demi.console.messages import command, notice, summary
+from demi.console.minimize import target_words
+from demi.console.session import CommandSession
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, UsageError
+from demi.core.formatting import count, plural
 
 if TYPE_CHECKING:
     from demi.debugger.futures import Futures
-    from demi.trace import Trace
+    from demi.trace.model import Trace
 
 SECONDS = 60.0
 
@@ -65,7 +66,7 @@ def why(
             "step": one.step, "event": one.event, "before": list(one.before.interval),
             "after": list(one.after.interval),
         }  # fmt: skip
-        session.writer.emit(Told("decided", data, (Line("decided", text, hang=2),)))
+        session.writer.emit(Message("decided", data, (Line("decided", text, hang=2),)))
     if turns:
         save(marked(run, turns), trace)
         told = f"in {trace}; the random orders had no new faults and at most {found.longest} steps"
@@ -77,7 +78,7 @@ def why(
     return ExitCode.OK
 
 
-def _rates(run: Trace, found: Futures, turns: set[int]) -> list[Told]:
+def _rates(run: Trace, found: Futures, turns: set[int]) -> list[Message]:
     """One row for each step that was asked."""
     told = []
     for step, rate in sorted(found.rates.items()):
@@ -87,7 +88,7 @@ def _rates(run: Trace, found: Futures, turns: set[int]) -> list[Told]:
         mark = "▸" if step in turns else " "
         text = f"{share:>3} %  {f'({low}-{high})':<9}{mark}{step:>4}  {event}"
         data = {"step": step, "event": event, "failed": rate.hits, "of": rate.tries}
-        told.append(Told("future", data, (Line("fails", text, wrap=False),)))
+        told.append(Message("future", data, (Line("fails", text, wrap=False),)))
     return told
 
 

@@ -15,11 +15,13 @@ from zlib import crc32
 
 import msgspec
 
-from demi.errors import ContractError
-from demi.events import Event, External, Kind
-from demi.history import Journal
-from demi.interpose import Capabilities, Facts, Step
-from demi.interpose.actors import ActorFaults, Context, Node
+from demi.core.errors import ContractError
+from demi.core.events import Event, External, Kind
+from demi.core.invariant import Duty, Moment
+from demi.core.world import Capabilities, Facts, Step
+from demi.history.operations import Journal
+from demi.interpose.actors.faults import ActorFaults
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.view import UNREAD, ActorView
 from demi.interpose.canonical import (
     Canon,
@@ -32,7 +34,6 @@ from demi.interpose.canonical import (
 )
 from demi.interpose.network.model import TIMER, Armed, Network
 from demi.interpose.payload import RECORDS, Freezer, Serialized, holds_nan, label_of, to_json
-from demi.invariant import Duty, Moment
 
 DELIVER = int(Kind.DELIVER)
 SHOWN_MAX = 256  # messages whose JSON is remembered: a broadcast sends one object several times

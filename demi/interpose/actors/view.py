@@ -3,7 +3,7 @@
 A step changes one node, so what was observed of every other node is kept, and a step after
 which its node shows what it showed before needs no invariant to look.
 
-Not here: what a node shows, which the target says; `View`, of which this is one (`demi/invariant.py`).
+Not here: what a node shows, which the target says; `View`, of which this is one (`demi/core/invariant.py`).
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from demi.errors import ContractError
-from demi.events import Event
-from demi.interpose.actors import Node
-from demi.invariant import Moment, View, is_quiescent
+from demi.core.errors import ContractError
+from demi.core.events import Event
+from demi.core.invariant import Moment, View, is_quiescent
+from demi.interpose.actors.node import Node
 
 UNREAD = object()
 

@@ -15,15 +15,17 @@ from bisect import bisect_left, insort
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from demi.errors import ContractError, DemiError, TargetError
-from demi.events import Event, External, Kind, remove_sorted
-from demi.interpose import Capabilities, Step, World, node_names
-from demi.interpose.actors import ActorFaults, Context, Node, is_delay
-from demi.interpose.actors.inside import ActorsInside
+from demi.core.errors import ContractError, DemiError, TargetError
+from demi.core.events import Event, External, Kind, remove_sorted
+from demi.core.invariant import Duty
+from demi.core.world import Capabilities, Step, World, node_names
+from demi.interpose.actors.faults import ActorFaults, is_delay
+from demi.interpose.actors.inspection import ActorsInside
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.state import BOOT, ActorState, NodeSaved
 from demi.interpose.actors.view import ActorView
 from demi.interpose.canonical import Canon
-from demi.interpose.network import make_network
+from demi.interpose.network.delivery import make_network
 from demi.interpose.network.model import (
     DELIVERY_SECONDS,
     TIMER,
@@ -33,8 +35,7 @@ from demi.interpose.network.model import (
     timer_slot,
 )
 from demi.interpose.payload import Freezer, Serialized, serialize
-from demi.interpose.refusals import failure_of, place_of
-from demi.invariant import Duty
+from demi.interpose.python.call_sites import failure_of, place_of
 
 DELIVER = int(Kind.DELIVER)
 _ON = {int(Kind.TIMER): "a timer", int(Kind.INJECT): "an input"}

@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar
 
-from demi.events import INTERRUPT, TIME_PASSES, External, Kind
+from demi.core.events import INTERRUPT, TIME_PASSES, External, Kind
 from demi.interpose.asyncio.lifecycle import ServiceLifecycle
 from demi.interpose.asyncio.timers import Turns
+from demi.interpose.network.connection_faults import ConnectionFaults
 from demi.interpose.network.faults import PAUSES, turns_of
-from demi.interpose.network.on_the_way import ConnectionFaults
 from demi.interpose.network.service_faults import SERVICE, seconds_of
 from demi.machine.disk import CRASHES
 

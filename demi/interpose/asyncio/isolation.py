@@ -28,11 +28,12 @@ from traceback import walk_tb
 from types import CodeType, ModuleType
 from typing import Any
 
-from demi.errors import TargetError, line_of
-from demi.interpose import Notices, files
+from demi.core.errors import TargetError, line_of
 from demi.interpose.asyncio.host import HOST, LINE_MAX, Host
-from demi.interpose.escapes import EscapeGuard, reading
-from demi.interpose.refusals import EscapeError, under
+from demi.interpose.notices import Notices
+from demi.interpose.python import filesystem as files
+from demi.interpose.python.call_sites import EscapeError, under
+from demi.interpose.python.sandbox import EscapeGuard, reading
 
 
 class Absent:

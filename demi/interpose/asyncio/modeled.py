@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from demi.calls import ARRIVED, RESPONSE, SENT, CallTree
-from demi.errors import DemiError
-from demi.events import Event
+from demi.core.calls import ARRIVED, RESPONSE, SENT, CallTree
+from demi.core.errors import DemiError
+from demi.core.events import Event
 from demi.interpose.asyncio.host import Host
 from demi.interpose.framing import http1
 from demi.interpose.network.streams import OUTCOME, WirePacket

@@ -8,9 +8,9 @@ from __future__ import annotations
 import socket
 from typing import Any
 
-from demi.errors import ContractError
+from demi.core.errors import ContractError
 from demi.interpose.asyncio.host import HOST, address_of, index_of
-from demi.interpose.refusals import call_site
+from demi.interpose.python.call_sites import call_site
 from demi.machine.addresses import EVERYWHERE, is_local, local_address
 from demi.machine.tcp import ANYWHERE
 

@@ -4,7 +4,7 @@ What a server does between a request and its application decides no race, so a s
 enough, without a clock that wakes it and without packages that the application may not need.  A WSGI
 application gets each request in a thread, as from most servers.
 
-Not here: TLS, HTTP/2, WebSocket; who sends requests (`demi/authoring/applications.py`).
+Not here: TLS, HTTP/2, WebSocket; who sends requests (`demi/webapp/inprocess/target.py`).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import unquote
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.interpose.asyncio.host import HOST, Host
 
 PORT = 8000

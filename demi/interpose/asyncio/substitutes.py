@@ -28,12 +28,12 @@ from collections.abc import Callable, Iterable, Iterator
 from types import FunctionType
 from typing import Any
 
-from demi.interpose import files
 from demi.interpose.asyncio import names, sockets
 from demi.interpose.asyncio.host import HOST, Host, Stuck, no_tls, refusal
-from demi.interpose.process_setup import CPUS
-from demi.interpose.refusals import EscapeError, under
-from demi.interpose.substitutes import Substitutes, bound_early, install, register_clock, remove
+from demi.interpose.python import filesystem as files
+from demi.interpose.python.call_sites import EscapeError, under
+from demi.interpose.python.patching import PatchTable, bound_early, install, register_clock, remove
+from demi.interpose.python.process_setup import CPUS
 
 
 def _dispatch(name: str, real: Callable[..., Any], held: Callable[..., Any]) -> Callable[..., Any]:
@@ -229,11 +229,11 @@ def _table() -> list[tuple[Any, str, Any]]:
     return rows
 
 
-_TABLE = Substitutes(_table())
+_TABLE = PatchTable(_table())
 _anyio: list[None] = []  # not empty once its backend asks which host runs
 
 
-def hold() -> None:
+def install_patches() -> None:
     """Install the substitutes; worlds may nest."""
     if install(_TABLE, files.TABLE):
         _hold_worker_threads()
@@ -262,7 +262,7 @@ def _hold_worker_threads() -> None:
     _anyio.append(None)
 
 
-def release() -> None:
+def remove_patches() -> None:
     """Undo one `hold`; the last one takes them down."""
     remove(_TABLE, files.TABLE)
 

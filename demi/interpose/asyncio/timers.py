@@ -33,8 +33,8 @@ from math import inf
 from types import FrameType
 from typing import Any
 
-from demi.events import NEXT_TURN, Event, Kind
-from demi.interpose import Step
+from demi.core.events import NEXT_TURN, Event, Kind
+from demi.core.world import Step
 from demi.interpose.asyncio.host import Host, HostClock
 from demi.interpose.network.faults import DURATIONS_MAX
 from demi.interpose.network.model import TURN, TimerPolicy, timer_slot

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
-from demi.errors import DemiError
+from demi.core.errors import DemiError
 from demi.machine.tcp import ESTABLISHED
 
 if TYPE_CHECKING:

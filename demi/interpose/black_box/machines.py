@@ -26,7 +26,7 @@ from typing import IO, Any
 
 import psutil
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.interpose.black_box.keeper import Keeper
 from demi.interpose.black_box.process_tree import (
     LOOK_SECONDS,
@@ -38,7 +38,7 @@ from demi.interpose.black_box.process_tree import (
 )
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.copies import Copies
+from demi.interpose.processes.fork_server import Copies
 from demi.interpose.processes.launch import Command
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.supervisor import OneCore

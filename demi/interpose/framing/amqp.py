@@ -11,7 +11,7 @@ import struct
 from collections.abc import Iterator
 from typing import Any
 
-from demi.interpose.framing import (
+from demi.interpose.framing.base import (
     FRAME_MAX,
     Buffered,
     Frame,

@@ -17,7 +17,7 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Any
 
-from demi.interpose.framing import (
+from demi.interpose.framing.base import (
     Frame,
     FramedMessage,
     FramingError,

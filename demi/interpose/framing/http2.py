@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Any
 
-from demi.calls import GRPC
-from demi.interpose.framing import (
+from demi.core.calls import GRPC
+from demi.interpose.framing.base import (
     VALUE_MAX,
     Frame,
     FramedMessage,

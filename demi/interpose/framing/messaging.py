@@ -26,7 +26,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from demi.interpose.framing import (
+from demi.interpose.framing.base import (
     FRAME_MAX,
     Buffered,
     Frame,

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from demi.interpose.framing import (
+from demi.interpose.framing.base import (
     FRAME_MAX,
     Buffered,
     Frame,

@@ -15,7 +15,7 @@ from collections.abc import Generator, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
-from demi.interpose.framing import (
+from demi.interpose.framing.base import (
     FRAME_MAX,
     Buffered,
     Frame,

@@ -13,8 +13,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from demi.errors import TargetError, raised_at, user_line
-from demi.interpose.framing import (
+from demi.core.errors import TargetError, raised_at, user_line
+from demi.interpose.framing import http1
+from demi.interpose.framing.amqp import Amqp
+from demi.interpose.framing.base import (
     Chunks,
     Decoder,
     Frame,
@@ -24,10 +26,8 @@ from demi.interpose.framing import (
     Readable,
     Whole,
     WireProtocol,
-    http1,
     text_of,
 )
-from demi.interpose.framing.amqp import Amqp
 from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.http2 import Http2
 from demi.interpose.framing.messaging import Maelstrom, Mqtt, Nats

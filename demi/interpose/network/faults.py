@@ -23,9 +23,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, ClassVar, Protocol
 
-from demi.errors import TargetError
-from demi.events import Event, External, Kind, remove_sorted
-from demi.interpose import Step
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind, remove_sorted
+from demi.core.world import Step
 from demi.interpose.payload import to_json
 from demi.machine.disk import CRASHES
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from demi.events import Event, External
-from demi.interpose import Step
+from demi.core.events import Event, External
+from demi.core.world import Step
 from demi.interpose.network.faults import Faults
 
 

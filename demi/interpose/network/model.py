@@ -26,8 +26,8 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 from zlib import crc32
 
-from demi.errors import ContractError, TargetError
-from demi.events import NEXT_TURN, Event, Kind, remove_sorted, valid_label
+from demi.core.errors import ContractError, TargetError
+from demi.core.events import NEXT_TURN, Event, Kind, remove_sorted, valid_label
 from demi.interpose.canonical import canonical
 
 DELIVER = int(Kind.DELIVER)
@@ -205,7 +205,7 @@ def turn_slot(name: str) -> int:
     return slot
 
 
-def goes_on(event: Event) -> bool:
+def is_continuation(event: Event) -> bool:
     """Does a node only go on with what an earlier event began?  It is in the place of a timer."""
     return event[0] == TIMER and event[2] in _TURNS
 

@@ -16,9 +16,9 @@ from errno import ECONNREFUSED
 from functools import partial
 from typing import Any
 
-from demi.calls import REQUEST, RESPONSE
-from demi.interpose import Step
-from demi.interpose.framing import MakeDecoder
+from demi.core.calls import REQUEST, RESPONSE
+from demi.core.world import Step
+from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.network.datagrams import DATAGRAM, DatagramSocket
 from demi.interpose.network.ports import Ports
 from demi.interpose.network.streams import StreamSocket, WirePacket

@@ -18,9 +18,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from demi.calls import REFUSED as NOT_MADE
-from demi.events import Event
-from demi.interpose.framing import MakeDecoder
+from demi.core.calls import REFUSED as NOT_MADE
+from demi.core.events import Event
+from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import FIRST, KNOWN, RecognizedStream, streams
 from demi.interpose.network.datagrams import DATAGRAM, UNREACHABLE
 from demi.interpose.network.streams import OUTCOME, StreamSocket, WirePacket

@@ -31,9 +31,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from demi.calls import REQUEST, RESET, RESPONSE
-from demi.errors import TargetError
-from demi.events import DELAY, STALE_DNS, Event, External, Kind
+from demi.core.calls import REQUEST, RESET, RESPONSE
+from demi.core.errors import TargetError
+from demi.core.events import DELAY, STALE_DNS, Event, External, Kind
 from demi.interpose.framing import http1, http2
 from demi.interpose.network.faults import ExternalEvents
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from demi.calls import BROKEN, REQUEST, RESPONSE
+from demi.core.calls import BROKEN, REQUEST, RESPONSE
 from demi.machine.lanes import Lane, LaneNet
 from demi.machine.tcp import (
     CLOSED,

@@ -17,13 +17,13 @@ from dataclasses import replace
 from typing import Any
 from zlib import crc32
 
-from demi.calls import CallTree
-from demi.events import DELAY, Event, Kind
-from demi.interpose import Capabilities, Step
-from demi.interpose.framing import MakeDecoder
+from demi.core.calls import CallTree
+from demi.core.events import DELAY, Event, Kind
+from demi.core.world import Capabilities, Step
+from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import shown
-from demi.interpose.network.first_machine import SilentPorts
 from demi.interpose.network.lifecycle import Lifecycle
+from demi.interpose.network.machine_v1 import SilentPorts
 from demi.interpose.network.model import Armed, TimerPolicy, may_fire
 from demi.interpose.network.nodes import NodePorts
 from demi.interpose.network.streams import WirePacket

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from demi.interpose.processes.calls.readiness import Interest
 from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.syscalls.readiness import Interest
 from demi.machine.tcp import LISTEN
 
 

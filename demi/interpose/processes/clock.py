@@ -20,7 +20,7 @@ from functools import cache
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
-from demi.interpose.processes.native import (
+from demi.interpose.processes.ptrace import (
     NR,
     NUMBERS,
     R8,
@@ -37,7 +37,7 @@ from demi.interpose.processes.native import (
     signed,
 )
 
-LOOK = 100  # nanoseconds
+CLOCK_READ_COST_NS = 100  # nanoseconds
 PAGE_FD = 511  # where a program inherits the page: the last descriptor that it may have
 CLOCKS = 16
 _AT = 0x6FFF_0000_0000  # where it is mapped: the code below names it
@@ -99,7 +99,7 @@ class ProcessClock:
 
     def look(self) -> int:
         """Read it; that takes a moment."""
-        self.words[0] += LOOK
+        self.words[0] += CLOCK_READ_COST_NS
         return self.words[0]
 
     def reach(self, at: int) -> None:

@@ -11,9 +11,9 @@ Source: `sysmon`, `notesleep` and `netpoll` in the package `runtime`.
 
 from __future__ import annotations
 
-from demi.interpose.processes.native import NR, NUMBERS, RDX, RSI
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.ptrace import NR, NUMBERS, RDX, RSI
 
 _GO = b"\4\0\0\0Go\0\0"  # the note that its linker leaves in the first page of a program
 _FIRST_NAP = 20_000  # nanoseconds; it takes that before any code of the program has run

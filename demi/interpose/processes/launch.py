@@ -27,11 +27,11 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from demi.errors import TargetError
-from demi.interpose.processes import native
+from demi.core.errors import TargetError
+from demi.interpose.processes import ptrace as native
 from demi.interpose.processes.clock import PAGE_FD
 from demi.interpose.processes.mounts import MOUNTS, join, own_mounts
-from demi.interpose.processes.native import FIRST_FD, filter_program, libc
+from demi.interpose.processes.ptrace import FIRST_FD, filter_program, libc
 
 _NO_RANDOMIZE = 0x0040000
 _PR_SET_PDEATHSIG, _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _PR_SET_TSC = 1, 22, 38, 26

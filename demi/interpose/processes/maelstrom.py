@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from math import ceil, sqrt
 from typing import NamedTuple
 
-from demi.interpose.framing import FramedMessage, json_or_text
+from demi.interpose.framing.base import FramedMessage, json_or_text
 
 _NODE = re.compile(r"n\d+")
 

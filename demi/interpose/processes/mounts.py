@@ -17,7 +17,7 @@ import shutil
 import stat
 from collections.abc import Callable
 
-from demi.interpose.processes.native import NUMBERS
+from demi.interpose.processes.ptrace import NUMBERS
 
 LAYERED = "/run", "/var", "/dev/shm", "/tmp"
 _NEW_MOUNTS, _PRIVATE, _BIND = 0x20000, 0x44000, 0x5000

@@ -26,9 +26,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from demi.interpose.network.nodes import NodeSocket
-from demi.interpose.processes.calls.transfer import has_read, has_written
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.native import (
+from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import (
+    NON_BLOCKING,
+    OpenFileDescription,
+    Process,
+    Thread,
+    mapped,
+)
+from demi.interpose.processes.ptrace import (
     NR,
     NUMBERS,
     OWN_CODE,
@@ -37,8 +44,7 @@ from demi.interpose.processes.native import (
     RIP,
     SYSCALL_SIZE,
 )
-from demi.interpose.processes.node import ProcessNode
-from demi.interpose.processes.process import NON_BLOCKING, Open, Process, Thread, mapped
+from demi.interpose.processes.syscalls.transfer import has_read, has_written
 from demi.machine.tcp import OPEN
 
 OFF = os.environ.get("DEMI_MACHINE_CODE") == "0"
@@ -109,7 +115,7 @@ _BITS = 64  # descriptors that a word of the page can name
 NONE_YET = -1  # the source in a step in which nothing has come or gone
 
 
-class OwnAnswers:
+class SyscallBuffer:
     """What the thread that runs may answer itself.
 
     given: so many calls; 0: none.  source: the descriptor at which something came or went last in this step.
@@ -117,7 +123,7 @@ class OwnAnswers:
 
     def __init__(self, clock: ProcessClock) -> None:
         self._page, self._words = clock.page, clock.words
-        self._unread: Open | None = None  # whose bytes are in the page
+        self._unread: OpenFileDescription | None = None  # whose bytes are in the page
         self.given, self.source = 0, NONE_YET
 
     def goes_on(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
@@ -259,7 +265,7 @@ def quiet_epoll(process: Process) -> int:
     return 0 if opened.thing.changes or process.files.get(fd) is not opened else fd
 
 
-def _is_polled(opened: Open | None) -> bool:
+def _is_polled(opened: OpenFileDescription | None) -> bool:
     """Is it a connection at which no call waits?"""
     return opened is not None and not opened.waits and isinstance(opened.thing, NodeSocket)
 

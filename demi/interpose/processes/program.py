@@ -34,9 +34,9 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from demi.errors import TargetError
-from demi.history import FAIL, INFO, OK, Journal
-from demi.interpose import Reply
+from demi.core.errors import TargetError
+from demi.core.world import Reply
+from demi.history.operations import FAIL, INFO, OK, Journal
 from demi.interpose.processes.launch import Command, ids_of
 from demi.interpose.processes.mounts import LAYERS, Spaces, layered, listed
 from demi.interpose.processes.node import CHANCE, ProcessNode
@@ -94,7 +94,7 @@ class Server:
     @property
     def words(self) -> list[str]:
         """The command in its parts."""
-        return words_of(self.command)
+        return split_command(self.command)
 
 
 _DEBIAN = {
@@ -116,7 +116,7 @@ INSTALLS = {
 """Program -> the command that installs it, for servers and their clients."""
 
 
-def words_of(command: str | Sequence[str]) -> list[str]:
+def split_command(command: str | Sequence[str]) -> list[str]:
     """A command in its parts; a text is split as a shell does, and nothing else in it is special."""
     if not isinstance(command, str):
         return [str(part) for part in command]
@@ -285,7 +285,7 @@ def value_of(text: str) -> Any:
         return text
 
 
-class Speech:
+class NodeOutput:
     """What the programs of one node have said since it started.
 
     lines: all of them.  fields: what the patterns of `Server.shows` found.  journal: operations of a

@@ -16,8 +16,8 @@ from __future__ import annotations
 import os
 import re
 
-from demi.interpose.processes.native import FLAGS, RIP
 from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.ptrace import FLAGS, RIP
 from demi.interpose.processes.spinning import mark_loops
 
 _ASKS, _REGISTERS_MIN = b"\x0f\xc7", 0xF0  # and a third byte, which names the register

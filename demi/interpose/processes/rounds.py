@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 from demi.interpose.processes import own_answers
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.native import SECCOMP, executable, function_at
 from demi.interpose.processes.node import ProcessNode
-from demi.interpose.processes.own_answers import OwnAnswers
+from demi.interpose.processes.own_answers import SyscallBuffer
 from demi.interpose.processes.process import Thread
+from demi.interpose.processes.ptrace import SECCOMP, executable, function_at
 
 CODE = bytes.fromhex(
     "41574156415549bdffffffffffffff7f415455534889fb4883ec284c8b4308488d93a80000004c8b4b2831f64889d1"
@@ -107,7 +107,7 @@ class Loop:
     traps: calls that it answered the last time.  going: who goes on, where a round is not over.
     """
 
-    def __init__(self, clock: ProcessClock, answers: OwnAnswers) -> None:
+    def __init__(self, clock: ProcessClock, answers: SyscallBuffer) -> None:
         self._page, self._answers = clock.address, answers
         self._table = (c_longlong * ((_NODE.size + _THREADS * _THREAD.size) // 8))()
         self._at = byref(self._table)

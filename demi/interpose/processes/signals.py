@@ -16,7 +16,9 @@ import errno
 import signal
 import struct
 
-from demi.interpose.processes.native import (
+from demi.interpose.processes.node import Pollable, ProcessNode
+from demi.interpose.processes.process import CARRIED, INFO, QUEUED, Masks, Process, Thread
+from demi.interpose.processes.ptrace import (
     GETSIGINFO,
     NAMES,
     NR,
@@ -27,8 +29,6 @@ from demi.interpose.processes.native import (
     SKIPPED,
     libc,
 )
-from demi.interpose.processes.node import ProcessNode, Thing
-from demi.interpose.processes.process import CARRIED, INFO, QUEUED, Masks, Process, Thread
 from demi.machine.tcp import IN
 
 INTERRUPTED = 1 << 41
@@ -194,7 +194,7 @@ def how_ended(status: int) -> tuple[int, int]:
     return (_EXITED, status >> 8) if status > 0xFF or not status else (_KILLED, status & 0x7F)
 
 
-class Signals(Thing):
+class Signals(Pollable):
     """A signalfd.  mask: what it tells of, to whoever reads it.  It is asked for what has come."""
 
     __slots__ = ("_process", "mask")

@@ -25,9 +25,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
 
-from demi.interpose.processes.native import RIP, RSP
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.ptrace import RIP, RSP
 
 _ROUNDS = 5_000  # instructions in which a loop comes round
 _SAME = 4  # times that it does before a thread waits

@@ -17,7 +17,7 @@ from contextlib import suppress
 from time import sleep
 
 from demi.interpose.processes.launch import BUSY_SECONDS
-from demi.interpose.processes.native import NUMBERS, libc
+from demi.interpose.processes.ptrace import NUMBERS, libc
 from demi.interpose.processes.signals import bit
 
 _STATUS = re.compile(

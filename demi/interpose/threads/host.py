@@ -18,11 +18,11 @@ from hashlib import blake2b
 from operator import attrgetter
 from typing import Any, Protocol
 
-from demi.errors import ContractError
-from demi.interpose import files
-from demi.interpose.actors import Stream, stream_seed
+from demi.core.errors import ContractError
 from demi.interpose.network.model import timer_slot
-from demi.interpose.refusals import call_site
+from demi.interpose.python import filesystem as files
+from demi.interpose.python.call_sites import call_site
+from demi.interpose.random_stream import Stream, stream_seed
 from demi.machine.disk import Disk
 
 
@@ -75,7 +75,7 @@ LONG = 4  # statements in a step, as long as nothing is known of a node
 class ThreadHost:
     """One node: its threads, descriptors, random stream and address.  clock: which of the kernel's.
 
-    serving: the id of the call for which it works in this step; see `demi/calls.py`.
+    serving: the id of the call for which it works in this step; see `demi/core/calls.py`.
     """
 
     def __init__(self, index: int, name: str, clock: int = 0) -> None:

@@ -14,21 +14,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from demi.calls import CallTree
-from demi.errors import DemiError, TargetError
-from demi.events import INPUT_RAISED_PREFIX, INTERRUPT, Event, External, remove_sorted
+from demi.core.calls import CallTree
+from demi.core.errors import DemiError, TargetError
+from demi.core.events import INPUT_RAISED_PREFIX, INTERRUPT, Event, External, remove_sorted
+from demi.core.invariant import View, is_quiescent
 from demi.interpose.canonical import canonical
 from demi.interpose.network.faults import PAUSES, turns_of
 from demi.interpose.network.model import DELIVER, TIMER
 from demi.interpose.network.service_faults import SERVICE
 from demi.interpose.network.world import ConnectedWorld
 from demi.interpose.payload import Freezer
-from demi.interpose.refusals import failure_of, without_addresses
+from demi.interpose.python.call_sites import failure_of, without_addresses
+from demi.interpose.threads.descriptors import unread_of
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost
+from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.program import Image
-from demi.interpose.threads.things import unread_of
-from demi.interpose.threads.threadlets import Kernel
-from demi.invariant import View, is_quiescent
 from demi.machine.disk import CRASHES, Disk
 
 _new: Any = object.__new__  # an object without running Python code

@@ -24,15 +24,15 @@ from itertools import repeat
 from pathlib import Path
 from typing import Any
 
-from demi.interpose.escapes import EscapeGuard, pop, push
-from demi.interpose.process_setup import SilentFinalizers, enough, sweep
-from demi.interpose.refusals import under
-from demi.interpose.substitutes import StandIn
+from demi.interpose.python.call_sites import under
+from demi.interpose.python.dict_cache import remembered
+from demi.interpose.python.patching import StubModule
+from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
+from demi.interpose.python.sandbox import EscapeGuard, pop, push
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost
+from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.output import CapturedOutput, route_streams
 from demi.interpose.threads.program_state import Finalizers
-from demi.interpose.threads.threadlets import Kernel
-from demi.interpose.versions import remembered
 
 # Of C, above nothing that is intercepted: the Python form is used.
 ABSENT = ("_queue", "_uuid", "_asyncio")
@@ -301,8 +301,8 @@ class ModuleSwitch:
             self.modules[name] = module
 
 
-def stand_ins(modules: Mapping[str, types.ModuleType]) -> list[StandIn]:
-    return [module for module in modules.values() if isinstance(module, StandIn)]
+def stand_ins(modules: Mapping[str, types.ModuleType]) -> list[StubModule]:
+    return [module for module in modules.values() if isinstance(module, StubModule)]
 
 
 def _once(module: types.ModuleType) -> bool:
@@ -387,7 +387,7 @@ def _connecting(loaded: Mapping[str, Any]) -> set[str]:
 
 def let_go(place: ModuleSwitch) -> None:
     """Between runs: collect what those that are over left, when there is enough; nothing of it counts."""
-    if enough():
+    if should_collect_garbage():
         with place.inside(), SilentFinalizers():
             CURRENT.dying = True
             try:

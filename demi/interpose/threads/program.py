@@ -32,15 +32,15 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any
 
-from demi.errors import MISSING, DemiError, TargetError
-from demi.interpose.escapes import EscapeGuard, watch
-from demi.interpose.process_setup import ImportLimit, import_late
-from demi.interpose.refusals import under
-from demi.interpose.substitutes import real_names, too_early
+from demi.core.errors import MISSING, DemiError, TargetError
+from demi.interpose.python.call_sites import under
+from demi.interpose.python.patching import real_names, too_early
+from demi.interpose.python.process_setup import ImportLimit, import_late
+from demi.interpose.python.sandbox import EscapeGuard, watch
 from demi.interpose.threads.host import CURRENT, ThreadHost
+from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.module_switch import ABSENT, Modules, ModuleSwitch, stand_ins
 from demi.interpose.threads.program_state import Snapshot
-from demi.interpose.threads.stdlib import select_module, time_module
 from demi.interpose.threads.stdlib.os import (
     OutputLine,
     atexit_module,
@@ -51,10 +51,11 @@ from demi.interpose.threads.stdlib.os import (
     refusals,
     reseed,
 )
+from demi.interpose.threads.stdlib.select import select_module
 from demi.interpose.threads.stdlib.signals import signal_module
 from demi.interpose.threads.stdlib.socket import socket_module
 from demi.interpose.threads.stdlib.threading import hold_futures, hold_threading, thread_module
-from demi.interpose.threads.threadlets import Kernel
+from demi.interpose.threads.stdlib.time import time_module
 
 AGAIN = ("threading", "_threading_local", "queue", "socket", "selectors", "logging", "socketserver",
          "http", "concurrent", "urllib", "xmlrpc", "wsgiref", "sched", "uuid", "secrets", "tempfile",

@@ -32,10 +32,10 @@ from operator import attrgetter, ne
 from types import FunctionType
 from typing import Any
 
-from demi.interpose.escapes import collecting
+from demi.interpose.python.dict_cache import version_of, versioned
+from demi.interpose.python.sandbox import collecting
 from demi.interpose.threads.host import CURRENT
 from demi.interpose.threads.stdlib.threading import Local, Lock, RLock, fields_of
-from demi.interpose.versions import version_of, versioned
 
 _SKIP = (types.FunctionType, types.BuiltinFunctionType, types.MethodType, types.CodeType, property,
          staticmethod, classmethod, str, bytes, int, float, bool, type(None), complex,

@@ -25,8 +25,8 @@ from typing import Any
 
 import greenlet
 
-from demi.interpose.escapes import must_end
-from demi.interpose.refusals import call_site, first_in_program, place_in_program, site_of
+from demi.interpose.python.call_sites import call_site, first_in_program, place_in_program, site_of
+from demi.interpose.python.sandbox import must_end
 from demi.interpose.threads.host import CURRENT, Task
 
 _LEFT: list[Any] = []  # greenlets that cannot be ended; they stay suspended for ever

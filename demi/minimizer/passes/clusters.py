@@ -28,9 +28,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from demi.errors import TargetError
-from demi.events import Event, External
-from demi.interpose import Step, World
+from demi.core.errors import TargetError
+from demi.core.events import Event, External
+from demi.core.target import Parts
+from demi.core.world import Step, World
 from demi.minimizer.engine import (
     Asking,
     Plans,
@@ -48,7 +49,6 @@ from demi.minimizer.passes.internals import starts, sweep
 from demi.minimizer.problem import Problem, whole
 from demi.scheduler.candidate import Match, RequestedEvent, sends
 from demi.scheduler.execute import Scripted, Subject, execute, invariants_of
-from demi.target import Parts
 
 LENGTH_MAX = 200  # longer runs have too many beginnings: chunks pay better
 LONG = 8  # events; the ends of shorter trees are chunks
@@ -320,7 +320,7 @@ FEW = 8  # parts
 
 def leave_out(problem: Problem, run: ShorterRun) -> ShorterRun:
     """The same violation in a system of as few parts as possible; the run in it, matched by content."""
-    return left_out(problem, run, (exact,))
+    return remove_system_parts(problem, run, (exact,))
 
 
 def leave_out_loosely(problem: Problem, run: ShorterRun) -> ShorterRun:
@@ -330,10 +330,10 @@ def leave_out_loosely(problem: Problem, run: ShorterRun) -> ShorterRun:
     """
     ways: tuple[Way, ...] = (exact,) if problem.known.loosely else (exact, newest)
     problem.known.loosely = True
-    return left_out(problem, run, ways)
+    return remove_system_parts(problem, run, ways)
 
 
-def left_out(problem: Problem, run: ShorterRun, ways: Sequence[Way]) -> ShorterRun:
+def remove_system_parts(problem: Problem, run: ShorterRun, ways: Sequence[Way]) -> ShorterRun:
     """Each system is tried in these ways of matching, in turn."""
     subject = problem.subject
     parts = subject.target.parts(subject.config)

@@ -25,9 +25,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from demi.events import External, Kind
-from demi.interpose.actors.known_steps import Steps, known_steps
-from demi.invariant import Violation
+from demi.core.events import External, Kind
+from demi.core.invariant import Violation
+from demi.interpose.actors.step_cache import Steps, known_steps
 from demi.minimizer.certificate import ANOTHER, NO_VIOLATION
 from demi.minimizer.engine import matching
 from demi.minimizer.model import (

@@ -23,12 +23,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from demi.events import TIME_PASSES, Drawn, External
+from demi.core.events import TIME_PASSES, Drawn, External
+from demi.core.target import Choice, offer
 from demi.minimizer.engine import Asking, Plans, Questioning, by_cause, fewest, halves
 from demi.minimizer.model import Candidate, ShorterRun, homes_of
-from demi.minimizer.passes import in_rounds
+from demi.minimizer.passes.reorder import in_rounds
 from demi.minimizer.problem import Problem
-from demi.target import Choice, offer
 
 Positions = tuple[int, ...]
 

@@ -22,8 +22,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from demi.events import TIME_PASSES, Event, External, Kind
-from demi.interpose import Step, ageing, due_of
+from demi.core.events import TIME_PASSES, Event, External, Kind
+from demi.core.world import Step, ageing, due_of
 from demi.minimizer.engine import Asking, Plans, behind, by_cause, smaller_than
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.problem import Problem, whole

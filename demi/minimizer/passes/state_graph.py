@@ -16,10 +16,10 @@ from hashlib import blake2b
 from math import isqrt
 from typing import Any
 
-from demi.events import Event, External, Kind
-from demi.interpose import World
-from demi.interpose.actors.known_steps import Steps
-from demi.invariant import Violation
+from demi.core.events import Event, External, Kind
+from demi.core.invariant import Violation
+from demi.core.world import World
+from demi.interpose.actors.step_cache import Steps
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 

@@ -29,9 +29,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from demi.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, parse_id
-from demi.interpose import Step, World
-from demi.minimizer.certificate import Why, why_of, without
+from demi.core.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, parse_id
+from demi.core.world import Step, World
+from demi.minimizer.certificate import RemovalResult, why_of, without
 from demi.minimizer.engine import (
     Asking,
     Pass,
@@ -46,7 +46,7 @@ from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
 from demi.minimizer.passes.internals import remove_chunks
-from demi.minimizer.pipelines import Pipeline, Whys, certified
+from demi.minimizer.pipelines.default import Pipeline, Whys, certified
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
 from demi.scheduler.execute import Scripted, execute
@@ -368,7 +368,7 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
     plans = enumerate([one for one in events if one not in group] for group in groups)
     if (yield Plans(plans, fits=smaller_than(problem.best), follow=follow, ends=ends)):
         return None
-    whys: list[Why | None] = [None] * len(best.plan)
+    whys: list[RemovalResult | None] = [None] * len(best.plan)
     for number, group in enumerate(groups):
         kept = [at for at, one in zip(positions, events, strict=True) if one not in group]
         why = why_of(ends[number].trial, kept, False, whole.states, ends[number].states)

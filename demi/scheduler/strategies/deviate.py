@@ -22,12 +22,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 
-from demi.events import Event, External, Kind
-from demi.interpose import Step, World, due_of, now_of
+from demi.core.events import Event, External, Kind
+from demi.core.target import Profile
+from demi.core.world import Step, World, due_of, now_of
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken
-from demi.scheduler.strategies import RETRIES_MAX, Draws, Weights
-from demi.target import Profile
+from demi.scheduler.strategies.base import RETRIES_MAX, Draws, Weights
 
 _TIMERS: Event = (int(Kind.TIMER), -1, -1, -1)
 _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)

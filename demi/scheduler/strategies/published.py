@@ -32,14 +32,10 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-from demi.events import Event, Kind
-from demi.interpose import Step, World
-from demi.scheduler.strategies import (
-    RETRIES_MAX,
-    Draws,
-    Weights,
-)
-from demi.target import Profile
+from demi.core.events import Event, Kind
+from demi.core.target import Profile
+from demi.core.world import Step, World
+from demi.scheduler.strategies.base import RETRIES_MAX, Draws, Weights
 
 
 class RandomWalk:

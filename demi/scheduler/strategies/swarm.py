@@ -16,9 +16,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import accumulate
 from zlib import crc32
 
-from demi.events import Event
-from demi.interpose import Step, World
-from demi.scheduler.strategies import (
+from demi.core.events import Event
+from demi.core.target import Profile
+from demi.core.world import Step, World
+from demi.scheduler.strategies.base import (
     TIMER,
     Draws,
     Strategy,
@@ -27,7 +28,6 @@ from demi.scheduler.strategies import (
     weight_of,
 )
 from demi.scheduler.strategies.published import FifoOrder, SrcDstFifo
-from demi.target import Profile
 
 RAREST = 2.5  # decimal orders of magnitude
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)

@@ -6,18 +6,18 @@ input has events, and can all be tried.
 
 Everything else happens in the ordinary order: the oldest message first, then the timer that is due first.
 What the first input was about to do waits until no other message is left, so that the others may also wait
-for it, as they do for a lock.  Not here: trying all places (`demi/fuzzer/started.py`).
+for it, as they do for a lock.  Not here: trying all places (`demi/webapp/multiprocess/backend.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from demi.events import FIRST_EXTERNAL, Event, Kind
-from demi.interpose import Step, World
-from demi.scheduler.strategies import Draws
+from demi.core.events import FIRST_EXTERNAL, Event, Kind
+from demi.core.target import Profile
+from demi.core.world import Step, World
+from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.deviate import OrdinaryOrder
-from demi.target import Profile
 
 FARTHEST = 7  # a place behind up to 2, 4, 8 ... 128 events, which is drawn for each run
 

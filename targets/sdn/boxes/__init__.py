@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from demi.interpose import World
-from demi.invariant import Invariant
-from demi.target import Bug, Config, Decision, Parts, Profile, Target
+from demi.core.invariant import Invariant
+from demi.core.target import Bug, Config, Decision, Parts, Profile, Target
+from demi.core.world import World
 from demi.targets.sdn import ALLOWED
 from demi.targets.sdn import DEFAULTS as NETWORK
 from demi.targets.sdn.boxes.plan import Plan, find_plan

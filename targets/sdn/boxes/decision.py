@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import combinations
 from typing import cast
 
-from demi.errors import TargetError
-from demi.events import External, Kind, number
-from demi.interpose import World
-from demi.target import Config, Decision, Proposal
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, number
+from demi.core.target import Config, Decision, Proposal
+from demi.core.world import World
 from demi.targets.sdn.boxes.kinds import ban_of
 from demi.targets.sdn.boxes.orders import find_order
 from demi.targets.sdn.boxes.plan import Plan, Rule

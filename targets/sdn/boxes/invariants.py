@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from demi.invariant import Detail, Invariant, Memory, View
+from demi.core.invariant import Detail, Invariant, Memory, View
 from demi.targets.sdn.boxes.plan import DOCS, Rule
 from demi.targets.sdn.boxes.world import BoxView
 from demi.targets.sdn.check.fates import islands

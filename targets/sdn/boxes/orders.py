@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.targets.sdn.boxes.kinds import Fact, Packet, question
 from demi.targets.sdn.boxes.plan import Rule
 from demi.targets.sdn.boxes.saturation import Place, Saturation

@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from demi.errors import TargetError, nearest
+from demi.core.errors import TargetError, nearest
 from demi.targets.sdn.boxes.kinds import KINDS, ON_HOSTS, Box, Packet, Pairs, Settings, build
 from demi.targets.sdn.boxes.scenarios import scenario
 from demi.targets.sdn.network.topology import Topology, from_data

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.targets.sdn.boxes.kinds import Fact, Packet, answer, question
 from demi.targets.sdn.boxes.plan import Plan
 from demi.targets.sdn.check.classes import Traffic, deciding

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from demi.errors import TargetError, nearest
+from demi.core.errors import TargetError, nearest
 
 File = dict[str, Any]
 HOSTS = 8  # where none are asked for

@@ -14,8 +14,8 @@ from typing import Any
 
 import msgspec
 
-from demi.events import Event
-from demi.interpose import Step
+from demi.core.events import Event
+from demi.core.world import Step
 from demi.targets.sdn.boxes.kinds import CLIENT, ECHO, Box, Fact, answer, question, said
 from demi.targets.sdn.boxes.kinds import Packet as Datagram
 from demi.targets.sdn.boxes.plan import Plan

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from demi.invariant import Detail, Invariant, Memory, View
+from demi.core.invariant import Detail, Invariant, Memory, View
 from demi.targets.sdn.check.classes import deciding
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.check.symbols import Set, Symbols

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from demi.invariant import Detail, Invariant, Memory, View
+from demi.core.invariant import Detail, Invariant, Memory, View
 from demi.targets.sdn.view import NetworkView
 
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from demi.invariant import Detail, Invariant, Memory, View, is_quiescent
+from demi.core.invariant import Detail, Invariant, Memory, View, is_quiescent
 from demi.targets.sdn.controllers.observed import Informed
 from demi.targets.sdn.flight import control_link
 from demi.targets.sdn.network.switch import Switch

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from demi.invariant import Detail, Invariant, Memory, View
+from demi.core.invariant import Detail, Invariant, Memory, View
 from demi.targets.sdn.check.fates import Broken, Fates, Pair, Question
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.check.walk import End, Fate

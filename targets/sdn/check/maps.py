@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from demi.invariant import Detail, Memory, View
+from demi.core.invariant import Detail, Memory, View
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.network.wiring import Port, Wiring
 from demi.targets.sdn.view import NetworkView

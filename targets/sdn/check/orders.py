@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from demi.authoring.order_independence import Order, one_swap
-from demi.invariant import Detail, Memory, View
+from demi.core.invariant import Detail, Memory, View
 from demi.targets.sdn.check.eventual import at_rest
 from demi.targets.sdn.controllers.imagined import Imagined
 from demi.targets.sdn.controllers.interface import Controller

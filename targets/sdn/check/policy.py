@@ -15,10 +15,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from demi.errors import TargetError, nearest
+from demi.core.errors import TargetError, nearest
+from demi.core.text_files import read_text
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.network.topology_file import once_each
-from demi.text_files import read_text
 
 Pair = tuple[str, str]
 

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from functools import cache
 from typing import Any
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.oxm import ABSENT, DEEP, FIELDS, VLAN_PRESENT, Headers, Match
 from demi.targets.sdn.packets import ARP, ICMP, ICMPV6, IPV4, IPV6, TCP, UDP

@@ -18,7 +18,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import IO, Any
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.interpose.black_box.keeper import Keeper
 from demi.interpose.black_box.process_tree import (
     LOOK_SECONDS,
@@ -28,7 +28,7 @@ from demi.interpose.black_box.process_tree import (
     look,
     pause,
 )
-from demi.interpose.escapes import unguarded
+from demi.interpose.python.sandbox import unguarded
 from demi.targets.sdn.controllers.interface import Trouble
 from demi.targets.sdn.controllers.lines import Lines
 

@@ -23,8 +23,8 @@ from hashlib import blake2b
 from importlib import metadata
 from pathlib import Path
 
-from demi.errors import TargetError, nearest
-from demi.target import Config
+from demi.core.errors import TargetError, nearest
+from demi.core.target import Config
 from demi.targets.sdn.controllers.faucet_config import written_for
 from demi.targets.sdn.controllers.interface import Controller
 from demi.targets.sdn.network.topology import find_topology

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from demi.interpose import Step
+from demi.core.world import Step
 from demi.interpose.network.nodes import NodeDatagrams, NodePorts
 from demi.interpose.threads.host import ThreadHost
-from demi.interpose.threads.threadlets import Kernel
+from demi.interpose.threads.kernel import Kernel
 from demi.machine.lanes import LaneNet
 from demi.machine.rules import NEWEST
 from demi.machine.tcp import Address

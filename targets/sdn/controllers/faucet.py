@@ -18,7 +18,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.interpose.threads.program import Program
 from demi.targets.sdn.controllers.black_box import BlackBox
 from demi.targets.sdn.controllers.in_process import InProcess

@@ -13,11 +13,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from demi.errors import TargetError
-from demi.interpose.escapes import reading
+from demi.core.errors import TargetError
+from demi.interpose.python.sandbox import reading
 from demi.interpose.threads.host import here
+from demi.interpose.threads.kernel import kernel
 from demi.interpose.threads.program import Program
-from demi.interpose.threads.threadlets import kernel
 from demi.targets.sdn.controllers.black_box import BlackBox
 from demi.targets.sdn.controllers.in_process import InProcess
 

@@ -26,7 +26,7 @@ from itertools import count
 from math import isqrt
 from pathlib import Path
 
-from demi.errors import TargetError, nearest
+from demi.core.errors import TargetError, nearest
 from demi.targets.sdn.network.topology_file import (
     HOSTS_MAX,
     SWITCHES_MAX,

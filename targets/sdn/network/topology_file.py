@@ -16,8 +16,8 @@ import re
 from pathlib import Path
 from typing import Any
 
-from demi.errors import TargetError, nearest
-from demi.text_files import read_text
+from demi.core.errors import TargetError, nearest
+from demi.core.text_files import read_text
 
 SWITCHES_MAX, HOSTS_MAX = 200, 2000
 DPID_MAX = (1 << 64) - 1

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from demi.cli import Line, count, plural
-from demi.cli.context import CommandSession, write_file
-from demi.errors import ExitCode, UsageError, nearest
+from demi.console.session import CommandSession, write_file
+from demi.console.writer import Line
+from demi.core.errors import ExitCode, UsageError, nearest
+from demi.core.formatting import count, plural
 
 if TYPE_CHECKING:
     from demi.targets.sdn.network.topology import Topology
@@ -215,7 +216,7 @@ def _survived(asked: Asked, synthesis: Synthesis) -> int:
 
 
 def _command(asked: Asked, most: int, kind: str) -> str:
-    from demi.cli.messages import command
+    from demi.console.messages import command
 
     words = ["resilience", asked.topology.name, "--to", asked.host]
     words += ["--failures", str(most)] if most < len(asked.graph.links) else []
@@ -230,7 +231,7 @@ def _summary(
     verdict: str, code: ExitCode, asked: Asked, lines: Sequence[Line], next_commands: Sequence[str] = (),
     **data: Any,
 ) -> Any:  # fmt: skip
-    from demi.cli.messages import summary
+    from demi.console.messages import summary
 
     known = {"topology": asked.topology.name, "to": asked.host, "failures": asked.most}
     return summary(verdict, code, lines, next_commands, kind=asked.kind, **known, **data)

@@ -16,7 +16,7 @@ from functools import cached_property
 from itertools import combinations
 from math import comb
 
-from demi.errors import TargetError, nearest
+from demi.core.errors import TargetError, nearest
 from demi.targets.sdn.network.topology import Topology
 
 HOST = -1

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from demi.invariant import Detail, Memory, View
+from demi.core.invariant import Detail, Memory, View
 from demi.targets.sdn.check.fates import Broken, Fates, Pair
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.check.walk import Node

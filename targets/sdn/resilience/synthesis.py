@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from itertools import combinations, count
 from typing import Any, Protocol
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.targets.sdn.resilience.graph import HOST, Graph, bits
 
 CONFLICTS_MAX = 1_000_000

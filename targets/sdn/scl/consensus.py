@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any, cast
 
-from demi.interpose.actors import Context
+from demi.interpose.actors.node import Context
 from demi.targets.raft import messages
 from demi.targets.raft.invariants import LEADER
 from demi.targets.raft.node import RaftNode

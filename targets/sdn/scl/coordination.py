@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from demi.errors import TargetError, nearest
-from demi.target import Config
+from demi.core.errors import TargetError, nearest
+from demi.core.target import Config
 from demi.targets.sdn.controllers.interface import Controller
 from demi.targets.sdn.controllers.observed import Observed
 from demi.targets.sdn.network.switch import Switch

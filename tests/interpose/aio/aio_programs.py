@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from demi.events import Event, External, Kind
-from demi.interpose import Step
-from demi.interpose.asyncio import AsyncioWorld
+from demi.core.events import Event, External, Kind
+from demi.core.world import Step
+from demi.interpose.asyncio.world import AsyncioWorld
 
 
 def named(world: AsyncioWorld, event: Event) -> str:

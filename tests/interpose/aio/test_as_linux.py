@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 from aio_programs import run
 
-from demi.interpose.asyncio import AsyncioWorld, Service
+from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.transports import StreamTransport
+from demi.interpose.asyncio.world import AsyncioWorld
 
 NAP = 0.02  # seconds in which everything arrives
 Case = Callable[[], Awaitable[Any]]

@@ -26,15 +26,17 @@ import pytest
 from aio_programs import do, ext, run
 
 import demi
-from demi.errors import ContractError, TargetError
-from demi.events import External, Kind
+from demi.core.errors import ContractError, TargetError
+from demi.core.events import External, Kind
+from demi.core.target import Choice, Config, Profile, Target
+from demi.core.world import World
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt
-from demi.interpose import World, take_notices
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.interpose.refusals import EscapeError
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.notices import take_notices
+from demi.interpose.python.call_sites import EscapeError
 from demi.scheduler.execute import Subject
-from demi.target import Choice, Config, Profile, Target
 
 CLOCK = time.monotonic
 

@@ -16,8 +16,9 @@ from aio_programs import do, ext
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from demi.events import External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
+from demi.core.events import External, Kind
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
 from demi.machine.disk import Disk
 
 NAMES = ("/a", "/b")

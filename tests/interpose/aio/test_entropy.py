@@ -14,8 +14,9 @@ from typing import Any
 import pytest
 from aio_programs import do, ext, run
 
-from demi.events import Kind
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
+from demi.core.events import Kind
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
 
 REAL = (time.time, random.random, os.urandom, datetime.datetime, random.Random, open)
 

@@ -15,9 +15,10 @@ from aio_programs import enabled, ext
 from enumeration import final_states
 from marks import mostly_slow
 
-from demi.events import External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.interpose.framing import Lines
+from demi.core.events import External, Kind
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.framing.base import Lines
 from demi.interpose.framing.recognize import Framing
 
 EXECUTIONS_MAX = 2_000

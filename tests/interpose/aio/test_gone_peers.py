@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 from aio_programs import do, enabled, ext, run, take
 
-from demi.errors import DemiError
-from demi.events import External, Kind
-from demi.interpose import use_machine
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.interpose.framing import Lines
+from demi.core.errors import DemiError
+from demi.core.events import External, Kind
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.framing.base import Lines
 from demi.interpose.framing.recognize import Framing
+from demi.machine.rules import use_machine
 
 LINES = {7: Framing(Lines())}
 POWER_LOSS = External(Kind.INJECT, ("server",), "power_loss")

@@ -9,11 +9,12 @@ import pytest
 from systems import play
 
 import demi
-from demi.errors import TargetError
-from demi.events import External
+from demi.core.errors import TargetError
+from demi.core.events import External
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import hunt_parallel
-from demi.interpose.asyncio import AsyncioWorld, Service
+from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
 from demi.scheduler.execute import Subject
 
 pytest.importorskip("hpack")

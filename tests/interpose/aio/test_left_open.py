@@ -10,10 +10,10 @@ from pathlib import Path
 import left_open
 import pytest
 
-from demi.authoring.look import come_to_rest
-from demi.events import FIRST_EXTERNAL
-from demi.interpose.asyncio import AsyncioWorld
+from demi.core.events import FIRST_EXTERNAL
 from demi.interpose.asyncio.host import Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.webapp.inprocess.discovery import run_until_quiescent
 
 LOCKED = "database is locked"
 FREE = ["ann", "bob", "dan", "eve"]
@@ -113,7 +113,7 @@ def in_a_run(calls):
 
     world = AsyncioWorld({"api": Service(main)}, threads=True, isolate=[left_open.__name__])
     try:
-        assert come_to_rest(world) is None
+        assert run_until_quiescent(world) is None
     finally:
         world.close()
     return kept[-1]

@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 from aio_programs import do, ext
 
-from demi.errors import ContractError, TargetError
-from demi.events import Kind
-from demi.interpose import take_notices
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
+from demi.core.errors import ContractError, TargetError
+from demi.core.events import Kind
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.notices import take_notices
 
 PACKAGE = {
     "__init__.py": """

@@ -13,19 +13,20 @@ from aio_programs import do, enabled, ext, take
 from marks import one_in
 from turn_programs import PROGRAMS, Program, noted
 
-from demi.dpor import Bounds
+from demi.core.events import Kind, number
+from demi.core.events import Program as Inputs
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Profile, Target
+from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
 from demi.dpor.state_stack import Space
-from demi.events import Kind, number
-from demi.events import Program as Inputs
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.interpose.asyncio import AsyncioWorld, Host, Service
-from demi.invariant import Detail, StateInvariant
-from demi.minimizer import minimize
+from demi.interpose.asyncio.host import Host, Service
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject, record
-from demi.target import Profile, Target
 
 ENOUGH = 9  # interruptions: more than any program here has events
 

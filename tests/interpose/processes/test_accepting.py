@@ -11,8 +11,9 @@ import pytest
 
 import demi
 from demi.authoring.programs import processes_in
-from demi.interpose.processes import ProcessWorld, Server
 from demi.interpose.processes.launch import missing
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 
 pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
 HERE = Path(__file__).parent

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.events import Program
+from demi.core.events import Program
+from demi.core.target import configure
 from demi.fuzzer.fault_injection import inject
 from demi.scheduler.execute import Subject
-from demi.target import configure
 
 WEB = """
 import sys, urllib.request

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.authoring.compose_files import read_compose, read_stack
-from demi.authoring.images import program_in, server_of
 from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.published import RandomWalk
+from demi.servers.images import program_in, server_of
+from demi.webapp.multiprocess.compose import read_compose, read_stack
 
 COUNTER = r"""
 services:

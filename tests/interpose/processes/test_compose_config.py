@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.authoring.compose_config import environment_of, read_config
-from demi.authoring.variables import VariableError, filled, read_variables
+from demi.servers.compose_config import environment_of, read_config
+from demi.servers.dotenv import VariableError, filled, read_variables
 
 ENV = r"""# the shop
 A=shop # the name

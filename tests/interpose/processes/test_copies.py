@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.events import External, Kind
-from demi.interpose.processes import ProcessWorld, Server
-from demi.interpose.processes.copies import Copies
+from demi.core.events import External, Kind
+from demi.interpose.processes.fork_server import Copies
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 
 SERVER = """
 import asyncio, os, random, signal, time, uuid

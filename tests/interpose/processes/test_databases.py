@@ -10,7 +10,12 @@ from typing import Any
 import pytest
 
 import demi
-from demi.authoring.databases import (
+from demi.core.events import External, Kind
+from demi.core.target import as_target, configure
+from demi.interpose.processes.launch import missing
+from demi.interpose.processes.program import copy_data
+from demi.scheduler.execute import Subject
+from demi.servers.databases import (
     DONE,
     Data,
     DatabaseAddress,
@@ -19,11 +24,6 @@ from demi.authoring.databases import (
     installed,
     shown,
 )
-from demi.events import External, Kind
-from demi.interpose.processes.launch import missing
-from demi.interpose.processes.program import copy_data
-from demi.scheduler.execute import Subject
-from demi.target import as_target, configure
 
 pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
 

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 import demi
-from demi.events import Kind
-from demi.interpose.actors import Stream
-from demi.interpose.processes import ProcessWorld, Server
+from demi.core.events import Kind
 from demi.interpose.processes.launch import missing
-from demi.interpose.processes.program import copy_files
+from demi.interpose.processes.program import Server, copy_files
+from demi.interpose.processes.world import ProcessWorld
+from demi.interpose.random_stream import Stream
 from demi.machine.synced import SyncedFiles
 
 PROGRAM = """

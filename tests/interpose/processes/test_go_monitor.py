@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.processes import ProcessWorld, Server, go_monitor, own_answers
+from demi.interpose.processes import go_monitor, own_answers
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 
 
 def _run(folder: Path) -> tuple[list[str], int, list[object]]:

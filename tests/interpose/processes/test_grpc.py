@@ -10,10 +10,10 @@ import pytest
 from systems import play
 
 import demi
-from demi.errors import TargetError
-from demi.events import External
+from demi.core.errors import TargetError
+from demi.core.events import External
+from demi.core.target import configure
 from demi.scheduler.execute import Subject
-from demi.target import configure
 
 pytest.importorskip("hpack")
 pytest.importorskip("grpclib")

@@ -18,8 +18,9 @@ from typing import NamedTuple
 import pytest
 
 import demi
-from demi.interpose.processes import ProcessWorld, Server
 from demi.interpose.processes.launch import missing
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 
 
 class Installed(NamedTuple):

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import TargetError
-from demi.interpose.processes import ProcessWorld, Server
+from demi.core.errors import TargetError
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 
 STEPS = 100_000
 

@@ -12,16 +12,16 @@ import pytest
 
 import demi
 from demi.authoring.programs import processes_in
-from demi.dpor import Bounds
+from demi.core.errors import TargetError
+from demi.core.events import Kind, Program
+from demi.core.target import Target, configure
+from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
-from demi.errors import TargetError
-from demi.events import Kind, Program
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
-from demi.interpose.processes import ProcessWorld
 from demi.interpose.processes.launch import missing
+from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject
-from demi.target import Target, configure
 
 pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
 PYTHON = f"{sys.executable} -I -S"

@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from demi.events import External, Kind
-from demi.interpose.processes import ProcessWorld, Server, own_answers
+from demi.core.events import External, Kind
+from demi.interpose.processes import own_answers
 from demi.interpose.processes.process import Thread
+from demi.interpose.processes.program import Server
 from demi.interpose.processes.supervisor import Supervisor
+from demi.interpose.processes.world import ProcessWorld
 
 CLIENT = "bash -c 'exec 3<>/dev/tcp/{n1}/700; echo hello world >&3; sleep 1; echo again >&3'"
 

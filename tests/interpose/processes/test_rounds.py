@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.processes import ProcessWorld, Server, own_answers, rounds
-from demi.interpose.processes.calls import transfer
+from demi.interpose.processes import own_answers, rounds
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.syscalls import transfer
+from demi.interpose.processes.world import ProcessWorld
 
 
 def _run(programs: Path) -> tuple[list[object], int]:

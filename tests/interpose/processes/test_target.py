@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 import demi
-from demi.errors import TargetError
-from demi.events import External
-from demi.interpose.processes import ProcessWorld
-from demi.interpose.processes.program import words_of
+from demi.core.errors import TargetError
+from demi.core.events import External
+from demi.core.target import configure
+from demi.interpose.processes.program import split_command
 from demi.interpose.processes.supervisor import first_difference
-from demi.target import configure
+from demi.interpose.processes.world import ProcessWorld
 
 ECHO = """
 import json, sys
@@ -182,10 +182,10 @@ def test_a_paused_node_takes_no_step_and_its_time_has_passed_when_it_goes_on(
 
 
 def test_a_command_is_split_as_a_shell_does() -> None:
-    assert words_of("sh -c 'echo a; exit 3' {n1}") == ["sh", "-c", "echo a; exit 3", "{n1}"]
-    assert words_of(["a b", 1]) == ["a b", "1"]
+    assert split_command("sh -c 'echo a; exit 3' {n1}") == ["sh", "-c", "echo a; exit 3", "{n1}"]
+    assert split_command(["a b", 1]) == ["a b", "1"]
     with pytest.raises(TargetError, match="No closing quotation"):
-        words_of("sh -c 'echo")
+        split_command("sh -c 'echo")
 
 
 def test_a_mistyped_name_in_a_command_is_named() -> None:

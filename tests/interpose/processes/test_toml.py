@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.authoring.target_files import read_target
 from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.published import RandomWalk
+from demi.servers.toml_targets import read_target
 
 COUNTER = r"""
 steps = 200

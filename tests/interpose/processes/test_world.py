@@ -19,18 +19,11 @@ from typing import Any
 import pytest
 
 import demi
-from demi.events import External, Kind, Program
-from demi.interpose.framing import Lines
-from demi.interpose.processes import (
-    ProcessWorld,
-    Server,
-    launch,
-    mounts,
-    node,
-    spinning,
-    stops,
-    supervisor,
-)
+from demi.core.events import External, Kind, Program
+from demi.interpose.framing.base import Lines
+from demi.interpose.processes import launch, mounts, node, spinning, stops, supervisor
+from demi.interpose.processes.program import Server
+from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject, execute, record
 from demi.scheduler.strategies.published import RandomWalk
 

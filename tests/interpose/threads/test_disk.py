@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from demi.errors import TargetError
-from demi.events import External, Kind
-from demi.interpose.threads import ThreadsWorld
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 TEXT = """
 import fcntl, glob, os, pathlib, shutil, tempfile

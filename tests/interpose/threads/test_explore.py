@@ -14,10 +14,10 @@ import pytest
 from enumeration import final_states
 from marks import one_in
 
-from demi.events import External, Kind
-from demi.interpose.framing import Lines
-from demi.interpose.threads import ThreadsWorld
+from demi.core.events import External, Kind
+from demi.interpose.framing.base import Lines
 from demi.interpose.threads import program as held
+from demi.interpose.threads.world import ThreadsWorld
 
 EXECUTIONS_MAX = 1_500
 NODE = '''

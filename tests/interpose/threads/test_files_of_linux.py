@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from demi.events import External, Kind
-from demi.interpose.threads import ThreadsWorld
+from demi.core.events import External, Kind
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 RUNS, CALLS = 150, 30
 TEXT = '''

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import ContractError
-from demi.events import External, Kind, number
-from demi.interpose.framing import Lines
-from demi.interpose.threads import ThreadsWorld
+from demi.core.errors import ContractError
+from demi.core.events import External, Kind, number
+from demi.interpose.framing.base import Lines
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 TALKS = """
 import socket, weakref, threading

@@ -8,9 +8,9 @@ import pytest
 from systems import play
 
 import demi
-from demi.events import External
-from demi.interpose.threads import ThreadsWorld
+from demi.core.events import External
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 pytest.importorskip("hpack")
 pytest.importorskip("grpclib.server")  # loaded here already, and each node still needs its own

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 import demi
-from demi.events import External, Kind
-from demi.interpose.refusals import EscapeError
-from demi.interpose.threads import ThreadsWorld
+from demi.core.events import External, Kind
+from demi.interpose.python.call_sites import EscapeError
 from demi.interpose.threads.module_switch import _connecting
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 HEAD = """
 import sys

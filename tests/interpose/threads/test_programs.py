@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from demi.events import External, Kind
-from demi.interpose.threads import ThreadsWorld
+from demi.core.events import External, Kind
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 PROGRAMS = Path(__file__).with_name("programs.py")
 STEPS = 200  # a server goes on polling for ever

@@ -12,14 +12,14 @@ from typing import Any
 
 import pytest
 
-from demi.errors import TargetError
-from demi.interpose import process_setup
+from demi.core.errors import TargetError
 from demi.interpose.network.nodes import network_within
-from demi.interpose.refusals import EscapeError, failure_of
-from demi.interpose.threads import ThreadsWorld
+from demi.interpose.python import process_setup
+from demi.interpose.python.call_sites import EscapeError, failure_of
+from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.program import Image, Program
-from demi.interpose.threads.threadlets import Kernel
 from demi.interpose.threads.watchdog import StuckError, WallBudget
+from demi.interpose.threads.world import ThreadsWorld
 
 
 @pytest.fixture(autouse=True)

@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import Any
 
 import demi
-from demi.events import External, Kind, number
+from demi.core.events import External, Kind, number
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.interpose.threads import ThreadsWorld
 from demi.interpose.threads.program import Program
-from demi.minimizer import minimize
+from demi.interpose.threads.world import ThreadsWorld
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 
 COUNTER = '''

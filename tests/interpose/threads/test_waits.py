@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from demi.interpose.threads import ThreadsWorld
 from demi.interpose.threads.program import Program
+from demi.interpose.threads.world import ThreadsWorld
 
 DEADLOCK = "a lock, in a deadlock"
 PROGRAM = """

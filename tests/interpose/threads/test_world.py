@@ -16,15 +16,16 @@ from typing import Any
 
 import pytest
 
-from demi.errors import TargetError
-from demi.events import Event, External, Kind, number
-from demi.interpose import process_setup, use_machine
-from demi.interpose.escapes import unguarded
-from demi.interpose.framing import Lines
-from demi.interpose.threads import ThreadsWorld
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind, number
+from demi.core.invariant import Detail, View, check_all, memories
+from demi.interpose.framing.base import Lines
+from demi.interpose.python import process_setup
+from demi.interpose.python.sandbox import unguarded
 from demi.interpose.threads.module_switch import ModuleSwitch
 from demi.interpose.threads.program import Program
-from demi.invariant import Detail, View, check_all, memories
+from demi.interpose.threads.world import ThreadsWorld
+from demi.machine.rules import use_machine
 
 ROOT = Path(__file__).parents[3]
 ECHO = """

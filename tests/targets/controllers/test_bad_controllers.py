@@ -14,10 +14,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.errors import TargetError
-from demi.events import External, Kind
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
+from demi.core.invariant import check_all, memories
 from demi.interpose.threads.program import Program
-from demi.invariant import check_all, memories
 from demi.targets.sdn.check.invariants import Storm, pair_invariants
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.controllers.black_box import BlackBox

@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from demi.errors import TargetError
-from demi.events import External, Kind, number
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, number
 from demi.interpose.threads.watchdog import WallBudget
 from demi.targets.sdn.controllers.black_box import BlackBox
 from demi.targets.sdn.controllers.interface import Controller

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.targets.sdn.controllers.faucet import black_box, in_process
 from tests.targets.controllers.apps import HELLO, features, messages
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from demi.events import External, Kind, number
-from demi.target import configure
+from demi.core.events import External, Kind, number
+from demi.core.target import configure
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.check.invariants import pair_invariants
 from demi.targets.sdn.check.policy import Policy

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from demi.invariant import check_all, memories
-from demi.target import configure
+from demi.core.invariant import check_all, memories
+from demi.core.target import configure
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.check.all_headers import AllHeaders, every_packet
 from demi.targets.sdn.check.policy import Policy

@@ -5,13 +5,13 @@ from __future__ import annotations
 import psutil
 import pytest
 
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
 from demi.minimizer.model import Budget
 from demi.minimizer.oracles import minimize_repeated
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.sdn import TARGET
 
 pytest.importorskip("os_ken", reason="os-ken is an extra")

@@ -16,11 +16,11 @@ import pytest
 from work import lines_of
 
 from demi.cli.commands.decide import confirmed
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, Program, number
+from demi.core.target import Decision, Proposal, configure, judging
 from demi.dpor.explore import explore
-from demi.errors import TargetError
-from demi.events import External, Kind, Program, number
 from demi.scheduler.execute import Subject
-from demi.target import Decision, Proposal, configure, judging
 from demi.targets.sdn.boxes import TARGET, orders
 from demi.targets.sdn.boxes.plan import find_plan, read_plan
 from demi.targets.sdn.boxes.saturation import Saturation

@@ -6,8 +6,8 @@ import pytest
 from cap import CHOOSE, KEPT, NETWORKS, POLICIES, RULES, outcome, verdict
 from marks import mostly_slow
 
-from demi.errors import TargetError
-from demi.target import configure
+from demi.core.errors import TargetError
+from demi.core.target import configure
 from demi.targets.sdn import TARGET
 
 CUT_OFF = [KEPT, KEPT, CHOOSE, KEPT, CHOOSE, KEPT, CHOOSE]

@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.minimizer import minimize
 from demi.minimizer.certificate import minimality
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import configure
 from demi.targets.sdn import TARGET
-from demi.trace import Trace
+from demi.trace.model import Trace
 
 pytest.importorskip("os_ken", reason="os-ken is an extra")
 PUBLISHED = {  # inputs of STS's minimal sequence for a bug of that kind (SIGCOMM'14, table 1)

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.errors import TargetError
-from demi.events import External, Kind, number
-from demi.interpose import World
-from demi.target import configure
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, number
+from demi.core.target import configure
+from demi.core.world import World
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.world import NetworkWorld

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from demi.events import External, Kind
-from demi.invariant import Detail, Verdict, Violation
-from demi.render import render
-from demi.target import configure
+from demi.core.events import External, Kind
+from demi.core.invariant import Detail, Verdict, Violation
+from demi.core.target import configure
+from demi.render.lanes import render
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.drawing import KEY, draw
 from demi.targets.sdn.network.topology import find_topology
@@ -19,7 +19,7 @@ from demi.targets.sdn.openflow.actions import Instructions
 from demi.targets.sdn.openflow.messages import FlowMod, encode_flow_mod
 from demi.targets.sdn.openflow.oxm import make_match
 from demi.targets.sdn.world import NetworkWorld
-from demi.trace import Footer, RunHeader, Trace
+from demi.trace.model import Footer, RunHeader, Trace
 from tests.targets.sdn.toy_controller import Toy
 
 

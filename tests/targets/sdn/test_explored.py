@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from demi.causality import Causality
+from demi.core.events import External, Kind, Program, number
+from demi.core.target import Profile, Target
 from demi.dpor.explore import explore
-from demi.events import External, Kind, Program, number
 from demi.scheduler.execute import Subject, record
-from demi.target import Profile, Target
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.world import NetworkWorld
-from demi.trace import Trace
+from demi.trace.causality import Causality
 from demi.trace.codec import encode, loads
+from demi.trace.model import Trace
 from tests.targets.sdn.toy_controller import Toy
 
 CUT = External(Kind.CUT, ("s1", "s2"))

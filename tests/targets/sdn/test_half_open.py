@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from demi.events import External, Kind
+from demi.core.events import External, Kind
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.channels import HALF_OPEN_MAX
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from demi.events import External, Kind
-from demi.invariant import check_all, memories
+from demi.core.events import External, Kind
+from demi.core.invariant import check_all, memories
 from demi.targets.sdn.check.maps import ControllerMap
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.world import NetworkWorld

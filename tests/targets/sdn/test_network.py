@@ -9,15 +9,15 @@ from random import Random
 import pytest
 from toy_controller import Toy
 
-from demi.errors import TargetError
-from demi.events import Event, External, Kind
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind
+from demi.core.target import Target
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.minimizer import minimize
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import Target
 from demi.targets.sdn.check.invariants import Storm, pair_invariants
 from demi.targets.sdn.check.policy import Policy, find_policy
 from demi.targets.sdn.network.pipeline import entering

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from demi.core.target import configure
 from demi.scheduler.execute import Subject
-from demi.target import configure
 from demi.targets.sdn import TARGET
 
 pytest.importorskip("os_ken", reason="os-ken is an extra")

@@ -10,7 +10,7 @@ from pathlib import Path
 import networkx as nx
 import pytest
 
-from demi.errors import TargetError
+from demi.core.errors import TargetError
 from demi.targets.sdn.check.fates import Fates
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.network.topology import find_topology
@@ -175,8 +175,8 @@ def test_what_no_link_connects_is_not_lost() -> None:
 def test_the_groups_work_under_a_controller(tmp_path: Path) -> None:
     """os-ken installs what `demi resilience --out` wrote; `failures` walks its real groups."""
     pytest.importorskip("os_ken", reason="os-ken is an extra")
+    from demi.core.target import configure
     from demi.scheduler.execute import Subject
-    from demi.target import configure
     from demi.targets.sdn import TARGET
     from demi.targets.sdn.resilience.groups import written
 

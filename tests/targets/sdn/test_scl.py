@@ -8,9 +8,9 @@ import pytest
 from marks import mostly_slow
 from scl import ROWS, broken, cut
 
-from demi.errors import TargetError
-from demi.events import External, Kind
-from demi.target import configure
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind
+from demi.core.target import configure
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.network.switch import Switch
 from demi.targets.sdn.network.tables import content, repair

@@ -6,15 +6,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.errors import TargetError
-from demi.events import External, Kind, number
+from demi.core.errors import TargetError
+from demi.core.events import External, Kind, number
+from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.minimizer import minimize
+from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import configure
 from demi.targets.sdn import TARGET
 from demi.targets.sdn.network.topology import find_topology, without
 from demi.targets.sdn.smaller import parts, simpler

@@ -21,16 +21,16 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from demi.interpose import files
-from demi.interpose.process_setup import CPUS, random_bits
-from demi.interpose.refusals import MissingError, call_site, escape
-from demi.interpose.substitutes import StandIn, refused
+from demi.interpose.python import filesystem as files
+from demi.interpose.python.call_sites import MissingError, call_site, escape
+from demi.interpose.python.patching import StubModule, refused
+from demi.interpose.python.process_setup import CPUS, random_bits
+from demi.interpose.threads.descriptors import pipe
 from demi.interpose.threads.host import CURRENT, ThreadHost, here
-from demi.interpose.threads.stdlib import close_fd, keep
+from demi.interpose.threads.kernel import kernel
+from demi.interpose.threads.stdlib.select import close_fd, keep
 from demi.interpose.threads.stdlib.signals import end_program, signals_itself
 from demi.interpose.threads.stdlib.socket import Socket
-from demi.interpose.threads.things import pipe
-from demi.interpose.threads.threadlets import kernel
 from demi.machine import disk
 
 _NO_SSL = "an encrypted stream cannot be cut into messages"
@@ -132,9 +132,9 @@ def _get_blocking(fd: int) -> bool:
     return _is_file(fd) or here().fds[fd].timeout != 0
 
 
-def fcntl_module() -> StandIn:
+def fcntl_module() -> StubModule:
     """The substitute for `fcntl`."""
-    return StandIn(
+    return StubModule(
         "fcntl", {"fcntl": _fcntl, "ioctl": _ioctl, "flock": _lock, "lockf": _no_lock}, real_fcntl
     )
 
@@ -254,10 +254,10 @@ def os_module(environ: Mapping[str, str]) -> types.ModuleType:
     return module
 
 
-def atexit_module() -> StandIn:
+def atexit_module() -> StubModule:
     """The substitute for `atexit`: a crash runs nothing, and a run ends by a crash."""
     offers = {"register": lambda func, *args, **kwargs: func, "unregister": lambda func: None}
-    return StandIn("atexit", offers, real_atexit)
+    return StubModule("atexit", offers, real_atexit)
 
 
 class _Context:

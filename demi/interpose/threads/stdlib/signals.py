@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost, here
-from demi.interpose.threads.threadlets import kernel
+from demi.interpose.threads.kernel import kernel
 
 _SIGNAL = "a signal"
 

@@ -20,9 +20,9 @@ from typing import Any
 
 import greenlet
 
-from demi.interpose.substitutes import StandIn
+from demi.interpose.python.patching import StubModule
 from demi.interpose.threads.host import CURRENT, Task, here
-from demi.interpose.threads.threadlets import kernel
+from demi.interpose.threads.kernel import kernel
 
 
 class Fields:
@@ -146,7 +146,7 @@ def _stack_size(size: int = 0) -> int:
     return 0
 
 
-def thread_module() -> StandIn:
+def thread_module() -> StubModule:
     """The substitute for `_thread`."""
     offers = {
         "start_new_thread": start_new_thread, "start_new": start_new_thread,
@@ -162,7 +162,7 @@ def thread_module() -> StandIn:
     }  # fmt: skip
     if hasattr(_thread, "set_name"):  # from Python 3.14 on: for tools of the system
         offers["set_name"] = lambda name: None
-    return StandIn("_thread", offers, _thread)
+    return StubModule("_thread", offers, _thread)
 
 
 def _set_tstate_lock(self: Any) -> None:

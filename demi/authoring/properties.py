@@ -1,0 +1,246 @@
+"""Turn the user's decorated functions into invariants over states, transitions and histories."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, ClassVar, Protocol
+
+from demi.core.calls import CallTree
+from demi.core.errors import TargetError, raised_line
+from demi.core.invariant import (
+    Detail,
+    Memory,
+    NodeView,
+    ReadView,
+    StateInvariant,
+    View,
+)
+from demi.history.invariants import fresh, history_of, some_ended
+from demi.history.operations import INVOKE, Operation, pair
+from demi.interpose.payload import Freezer
+
+_WORD = re.compile(r"[A-Za-z_][A-Za-z0-9_.\-]*")
+
+
+class Named(Protocol):
+    """What a judgement is about: a view, or the calls of a recorded run."""
+
+    @property
+    def names(self) -> Sequence[str]: ...
+    @property
+    def touched(self) -> Sequence[int]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Property:
+    """A function of the user's that judges something, with its name and sentence.
+
+    look(...) -> None, a text, or a Detail.  place: where it is defined.
+    """
+
+    name: str
+    doc: str
+    look: Callable[..., Any]
+    place: str
+
+    def judged(self, view: Named, *subject: Any) -> Detail | None:
+        """What the function says, as a Detail.  Raises TargetError for an answer of another type."""
+        answer = self._asked(*subject)
+        if answer is None or isinstance(answer, Detail):
+            return answer
+        if isinstance(answer, str) and answer:
+            return Detail(_named_in(answer, view) or _last(view), answer)
+        raise TargetError(
+            f"the invariant {self.name} returned {answer!r}"[:200],
+            where=self.place,
+            remedy="return None while it holds, or a text (or Detail) that says what is wrong",
+        )
+
+    def _asked(self, *subject: Any) -> Any:
+        """What the function returns; an `assert` that fails in it says what is wrong."""
+        try:
+            return self.look(*subject)
+        except AssertionError as error:
+            said = str(error).strip().partition("\n")[0]
+            return said or f"this does not hold: {raised_line(error)}"
+
+    def located(self, found: Detail | None, view: View) -> Detail | None:
+        """With what the function has read: it is asked once more.  A node that the text names counts more."""
+        if found is None:
+            return None
+        reader = ReadView(view)
+        try:
+            again = self._asked(reader)
+        except Exception:  # it needs more than a view says
+            return found
+        if again is None or not reader.read:
+            return found
+        read = tuple(f"{node}.{name}" for node, name in reader.read)[-READ_MAX:]
+        if not isinstance(again, str) or _named_in(again, view):
+            return replace(found, read=read)
+        nodes = tuple(dict.fromkeys(node for node, _ in reader.read))
+        changed = tuple(node for node in found.nodes if node in nodes)
+        up = sum(view.state(node) is not None for node in range(len(view.names)))
+        # Who has not looked at all of them has stopped at the one that is wrong.
+        return replace(
+            found, nodes=changed or (nodes if len(nodes) == up else nodes[-1:]), read=read
+        )
+
+
+READ_MAX = 20  # fields that are kept of what a property has read
+
+
+def _named_in(text: str, view: Named) -> tuple[str, ...]:
+    """The nodes that a text names."""
+    words = {word.rstrip(".-") for word in _WORD.findall(text)}
+    return tuple(name for name in view.names if name in words)
+
+
+def _last(view: Named) -> tuple[str, ...]:
+    """The nodes of the last step."""
+    return tuple(view.names[node] for node in view.touched if node >= 0)
+
+
+def state_invariant(
+    judge: Property, local: bool, premise: Callable[[View], bool] | None = None
+) -> StateInvariant:
+    """A property of every reachable state, or of those where `premise` is true: look(view)."""
+
+    def look(view: View) -> Detail | None:
+        if premise is not None and not premise(view):
+            return None
+        return judge.located(judge.judged(view, view), view)
+
+    return StateInvariant(judge.name, judge.doc, look, local, premise)
+
+
+@dataclass(frozen=True, slots=True)
+class Judged:
+    """An invariant that a function of the user's decides."""
+
+    judge: Property
+
+    @property
+    def name(self) -> str:
+        """The first part of the fingerprint."""
+        return self.judge.name
+
+    @property
+    def doc(self) -> str:
+        return self.judge.doc
+
+
+@dataclass(frozen=True, slots=True)
+class Transition(Judged):
+    """A property of two consecutive states of one node: look(before, now).
+
+    before: what the node showed after the last step that it was up.  restarts: compare a node that came back
+    after a crash with what it was before the crash; otherwise it begins anew.
+    Raises TargetError where `observe` gives an object that changes, since before and now are then one.
+    """
+
+    restarts: bool = False
+    local: bool = True  # it looks at one node at a time
+
+    def start(self) -> Memory:
+        return ()
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        seen = [*memory] if memory else [None] * len(view.names)
+        for node in view.touched:
+            if node < 0:
+                continue
+            before, now = seen[node], view.state(node)
+            if now is None and self.restarts:
+                continue
+            seen[node] = now
+            if before is None or now is None:
+                continue
+            if before is now and not Freezer().immutable(now):
+                raise TargetError(
+                    f"the transition {self.name} sees one object of {view.names[node]} before and "
+                    "after a step",
+                    where=self.judge.place,
+                    remedy="let observe return a new value, for example a NamedTuple",
+                )
+            name = view.names[node]
+            detail = self.judge.judged(view, NodeView(name, before), NodeView(name, now))
+            if detail is not None:
+                return memory, detail
+        return tuple(seen), None
+
+
+@dataclass(frozen=True, slots=True)
+class Quiescence(Judged):
+    """A property of every state in which no message can arrive and no timer can fire: look(view)."""
+
+    local: bool = False
+    at_rest: ClassVar[bool] = True
+
+    def premise(self, view: View) -> bool:
+        """See `Conditional`."""
+        return view.quiescent()
+
+    def start(self) -> Memory:
+        return None
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        view.ask_every_step()
+        if not view.quiescent():
+            return memory, None
+        return memory, self.judge.located(self.judge.judged(view, view), view)
+
+
+@dataclass(frozen=True, slots=True)
+class ObservedHistory(Judged):
+    """A property of the clients' operations so far: look(operations), whenever one has ended.
+
+    The operations come from the `Journal` that a node shows as `history`; those that have not ended are among
+    them.
+    """
+
+    local: bool = False
+
+    def premise(self, view: View) -> bool:
+        """See `Conditional`."""
+        return some_ended(view)
+
+    def start(self) -> Memory:
+        return (), ()
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        progress, known = memory
+        progress, new = fresh(view, progress, history_of)
+        if not new:
+            return (memory if progress is memory[0] else (progress, known)), None
+        known = (*known, *(event for _, event in new))
+        if all(event.type == INVOKE for _, event in new):
+            return (progress, known), None
+        operations: list[Operation] = pair(known)
+        return (progress, known), self.judge.judged(view, operations)
+
+
+@dataclass(frozen=True, slots=True)
+class CallProperty(Judged):
+    """A property of the calls between services so far: look(calls), whenever something happened to one."""
+
+    local: bool = False
+
+    def premise(self, view: View) -> bool:
+        """See `Conditional`."""
+        return len(view.calls) > 0
+
+    def start(self) -> Memory:
+        return 0
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        calls = view.calls
+        if calls.moment == memory:
+            return memory, None
+        return calls.moment, self.judge.judged(view, calls)
+
+    def judged(self, calls: CallTree) -> Detail | None:
+        """What is wrong with the calls of a recorded run, which has no view."""
+        return self.judge.judged(calls, calls)

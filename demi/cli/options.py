@@ -1,0 +1,121 @@
+"""Define the command-line options that several commands share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from demi.core.errors import UsageError, nearest
+from demi.core.target import Target
+from demi.engine.loader import target_names
+from demi.engine.settings import DEFAULTS, renamed_option
+
+TraceFile = Annotated[
+    Path, typer.Argument(help="A trace file, .jsonl or .jsonl.gz.", metavar="TRACE")
+]
+
+TargetOption = Annotated[
+    str,
+    typer.Option("--target", help="The target, where the name in the trace does not identify it."),
+]
+
+Sets = Annotated[
+    list[str] | None,
+    typer.Option("--set", help="Change a setting of the target: KEY=VALUE; repeatable."),
+]
+
+Times = Annotated[
+    str | None, typer.Option("--max-time", help="Stop after 30s, 2m or 1h [no limit].")
+]
+
+Only = Annotated[
+    list[str] | None,
+    typer.Option("--invariant", help="Check this invariant only; repeatable.", metavar="NAME"),
+]
+
+Ignored = Annotated[
+    list[str] | None,
+    typer.Option("--ignore", help="Do not check this invariant; repeatable.", metavar="NAME"),
+]
+
+TargetName = Annotated[
+    str,
+    typer.Argument(
+        help="A name, module:ATTRIBUTE or file.py.", metavar="TARGET", autocompletion=target_names
+    ),
+]
+
+Strategy = Annotated[
+    str | None,
+    typer.Option(
+        help="How events are chosen: mixed, swarm, random, srcdstfifo, pct, pos, deviate, switch"
+        " or fifo [the target's]."
+    ),
+]
+
+Depth = Annotated[
+    int | None,
+    typer.Option(
+        help=f"The bug depth that pct looks for; for deviate, the most deviations [{DEFAULTS.depth}]."
+    ),
+]
+
+Bug = Annotated[str, typer.Option(help='Switch a known bug on; "none" switches all off.')]
+
+Minimize = Annotated[
+    bool | None, typer.Option("--minimize/--no-minimize", help="Minimize what was found [yes].")
+]
+
+Out = Annotated[str | None, typer.Option(help=f"The folder for traces [{DEFAULTS.out}].")]
+
+On = Annotated[
+    str | None,
+    typer.Option(
+        "--on", help="Use the cluster whose scheduler has this address.", metavar="ADDRESS"
+    ),
+]
+
+FullScreen = Annotated[
+    bool,
+    typer.Option(
+        "--ui", help="Show progress on the full screen; q closes it, and the search goes on."
+    ),
+]
+
+
+def own_options(context: typer.Context, target: Target) -> list[str]:
+    """The words that the command did not know, as `KEY=VALUE`.  Raises UsageError."""
+    known = {name.replace("_", "-"): name for name in target.defaults}
+    options = [*_options(context), *(f"--{option}" for option in known)]
+    words, sets = list(context.args), []
+    while words:
+        word = words.pop(0)
+        if not word.startswith("--"):
+            raise UsageError(f"{word!r} is not expected here", remedy="options are --NAME VALUE")
+        option, equals, value = word[2:].partition("=")
+        name = known.get(option)
+        if name is None:
+            raise UsageError(
+                f"no option --{option}, and {target.name} has no such setting",
+                remedy=renamed_option(option) or nearest(f"--{option}", options),
+            )
+        if not equals:
+            value = _value(option, target.defaults[name], words, options)
+        sets.append(f"{name}={value}")
+    return sets
+
+
+def _value(option: str, default: object, words: list[str], options: Sequence[str]) -> str:
+    """The next word, which may be options of somebody else's; a flag may do without."""
+    if words and words[0].partition("=")[0] not in options:
+        return words.pop(0)
+    if isinstance(default, bool):
+        return "true"
+    raise UsageError(f"--{option} wants a value", remedy=f"the default is {default!r}")
+
+
+def _options(context: typer.Context) -> Sequence[str]:
+    return [name for param in context.command.params for name in param.opts if name[:2] == "--"]

@@ -1,0 +1,485 @@
+"""Invariants, violations and verdicts: what "wrong" means, checked at the start and after every step.
+
+An invariant keeps what it remembers between steps in an immutable *memory* value that
+it returns, so that a search may restore any earlier point.  A violation is identified by its *fingerprint*,
+kind and role ("ElectionSafety"), never by node names or message text, so that minimizing neither changes to
+another bug nor refuses a symmetric one.
+
+Worlds show a node as a mapping, an object, a dataclass or a named tuple, and an invariant should not depend
+on which; so a field is asked for as an attribute (`view["n1"].term`, `for node in view`), and a name that
+does not exist is an error with the nearest name instead of a value that is silently absent.
+
+Not here: what a node shows (`observe` of its world), linearizability of histories (`demi/history`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Any, NamedTuple, Protocol, runtime_checkable
+
+from demi.core.calls import CallTree
+from demi.core.errors import TargetError, nearest, user_line
+from demi.core.events import FIRST_EXTERNAL, Event
+
+CRASH = "crash"
+"""The name of the built-in invariant that no handler raises."""
+
+
+@dataclass(frozen=True, slots=True)
+class Detail:
+    """Why an invariant does not hold.
+
+    key: role part of the fingerprint (empty when the invariant has one way to fail); must not name
+    nodes or values.  nodes: the nodes involved.  text: one line for people.
+    loop: how many of the last steps a run can repeat for ever, 0 where that is not what is wrong.
+    read: what the property had read when it failed, `n1.term`, the last one last; empty where unknown.
+    rows: the same as the text, at length: (word, what was asked, what was answered).
+    """
+
+    nodes: tuple[str, ...]
+    text: str
+    key: str = ""
+    loop: int = 0
+    read: tuple[str, ...] = field(default=(), compare=False)
+    rows: tuple[tuple[str, str, str], ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Violation:
+    """A broken invariant after step `step` (the index of the last event, from 0)."""
+
+    invariant: str
+    detail: Detail
+    step: int
+
+    @property
+    def fingerprint(self) -> str:
+        """`ElectionSafety` or `crash/KeyError@on_message:5f21`: equal for the same bug elsewhere."""
+        return f"{self.invariant}/{self.detail.key}" if self.detail.key else self.invariant
+
+
+def as_columns(rows: Sequence[tuple[str, str, str]], width: int = 0) -> list[str]:
+    """The rows of a `Detail` below each other, as lines of at most so many cells, 0 for any."""
+    left = max((len(asked) for _, asked, told in rows if told), default=0)
+    if width:
+        most = max((len(told) for _, _, told in rows), default=0)
+        left = min(left, max(width - WORD - 2 - most, LEFT))
+    lines = []
+    for word, asked, told in rows:
+        text = f"{_cut(asked, left) if told and width else asked:<{left}}  {told}".rstrip()
+        lines.append(_cut(f"{word:<{WORD}}{text}", width or len(text) + WORD))
+    return lines
+
+
+WORD, LEFT = 10, 40  # cells of the first column, and of the second one at least
+
+
+def _cut(text: str, width: int) -> str:
+    return text if len(text) <= width else text[: width - 1] + "…"
+
+
+def same_bug(recorded: str, seen: str) -> bool:
+    """Is a violation the one that a trace names?  recorded, seen: fingerprints.
+
+    Older traces name a crash without its line, which any line of that function then is.
+    """
+    return recorded == seen or (
+        recorded.startswith(CRASH + "/") and ":" not in recorded and seen.startswith(recorded + ":")
+    )
+
+
+class Verdict(StrEnum):
+    """What a run or a search says; never just true or false.  Each is equal to its text."""
+
+    VIOLATED = "violated"
+    NOT_FOUND = "not found within the budget"
+    EXHAUSTED = "exhausted"
+    DIVERGED = "diverged"
+
+    @property
+    def of_run(self) -> str:
+        """The same for a single run: one that breaks nothing is a passing run."""
+        return "no violation" if self is Verdict.NOT_FOUND else self.value
+
+
+def violation_to_json(violation: Violation) -> dict[str, Any]:
+    """The footer form; see docs/trace-format.md."""
+    detail = violation.detail
+    loop = {"loop": detail.loop} if detail.loop else {}
+    read = {"read": list(detail.read)} if detail.read else {}
+    rows = {"rows": [list(row) for row in detail.rows]} if detail.rows else {}
+    return {
+        "invariant": violation.invariant,
+        "key": violation.detail.key,
+        "step": violation.step,
+        "nodes": list(violation.detail.nodes),
+        "text": violation.detail.text,
+        **loop,
+        **read,
+        **rows,
+    }
+
+
+def violation_from_json(data: Mapping[str, Any]) -> Violation:
+    """The inverse of `violation_to_json`."""
+    detail = Detail(
+        tuple(data["nodes"]), str(data["text"]), str(data["key"]), int(data.get("loop", 0)),
+        tuple(map(str, data.get("read", ()))),
+        tuple((str(word), str(asked), str(told)) for word, asked, told in data.get("rows", ())),
+    )  # fmt: skip
+    return Violation(str(data["invariant"]), detail, int(data["step"]))
+
+
+Duty = tuple[int, int, int, str]
+"""What goes on in a system: messages of one type on one link, one timer, or one repair."""
+
+
+class Moment(NamedTuple):
+    """A state of a world, and how it came about, for properties of runs that never end.
+
+    due: what may happen and, if it stays possible, sooner or later does: messages, timers, and the restart
+    or heal that belongs to a fault; other inputs and faults need not come.  taken: what the last step was.
+    state: a digest of all, b"" where it was not asked for; from equal states a run can go on alike.
+    """
+
+    due: tuple[Duty, ...]
+    taken: Duty
+    state: bytes
+
+
+class NoField(TargetError, AttributeError):
+    """A node does not show a field; `hasattr(node, FIELD)` is false, and `getattr` returns its default."""
+
+
+class NodeView:
+    """What a node shows now.  It is false while the node is down or starts, and then has no fields.
+
+    `node.name` is the node's name; `node.FIELD` and `node["FIELD"]` are what it shows, the second also for a
+    field that is called `name`, for a key that is no word, and for a position in a tuple.
+    Raises TargetError for a field that the node does not show, or while it is down.
+    """
+
+    __slots__ = ("_name", "_state")
+
+    def __init__(self, name: str, state: Any) -> None:
+        self._name = name
+        self._state = state
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    def __bool__(self) -> bool:
+        return self._state is not None
+
+    def __getattr__(self, field: str) -> Any:
+        if field.startswith("__"):  # asked by Python itself (copy, pickle), not by an invariant
+            raise AttributeError(field)
+        state = self._up(field)
+        if isinstance(state, Mapping):
+            if field in state:
+                return state[field]
+        elif hasattr(state, field):
+            return getattr(state, field)
+        raise self._unknown(field, state)
+
+    def __getitem__(self, key: Any) -> Any:
+        state = self._up(key)
+        if isinstance(state, Mapping):
+            if key in state:
+                return state[key]
+        elif isinstance(key, str):
+            if hasattr(state, key):
+                return getattr(state, key)
+        elif isinstance(state, Sequence) and key in range(-len(state), len(state)):
+            return state[key]
+        raise self._unknown(key, state)
+
+    def __repr__(self) -> str:
+        return f"<{self._name} {self._state!r}>" if self else f"<{self._name} down>"
+
+    def _up(self, field: object) -> Any:
+        if self._state is None:
+            raise NoField(
+                f"{field!r} of {self._name} was read while {self._name} is not up",
+                where=user_line(),
+                remedy=f'test `if view["{self._name}"]` first; `for node in view` passes over nodes '
+                "that are down or still start",
+            )
+        return self._state
+
+    def _unknown(self, field: object, state: Any) -> NoField:
+        known = _fields(state)
+        remedy = (
+            f"{nearest(str(field), known)}; what a property or method computes, @target.observe can show"
+            if known
+            else "a node shows the attributes of self, a service those of what it returns or of host.state:"
+            " set them before it first waits"
+        )
+        yet = "" if known else " yet"
+        return NoField(
+            f"{self._name} shows no field {field!r}{yet}", where=user_line(), remedy=remedy
+        )
+
+
+class View:
+    """What invariants see of a world; one persistent object per run, valid until the next step.
+
+    names: of the nodes, which other methods know by their index.  touched: indices of the nodes that the last
+    step may have changed; before the first step, of all.  Worlds inherit it.
+    """
+
+    __slots__ = ()
+
+    names: Sequence[str]
+    touched: Sequence[int]
+
+    def state(self, node: int) -> Any:
+        """What the target's `observe` says of a node now; None while it is down or not started."""
+        raise NotImplementedError
+
+    def __getitem__(self, name: str) -> NodeView:
+        """A node by name: `view["n1"].term`.  Raises TargetError for a name that no node has."""
+        names = self.names
+        if name not in names:
+            raise TargetError(
+                f"no node {name!r}", where=user_line(), remedy=nearest(str(name), list(names))
+            )
+        return NodeView(name, self.state(names.index(name)))
+
+    def __iter__(self) -> Iterator[NodeView]:
+        """The nodes that are up, in the order of `names`."""
+        for node, name in enumerate(self.names):
+            state = self.state(node)
+            if state is not None:
+                yield NodeView(name, state)
+
+    def quiescent(self) -> bool:
+        """Can nothing happen now by itself: no message arrive, no timer fire?
+
+        Raises TargetError in a world that does not say.
+        """
+        raise TargetError(
+            "this world does not say when nothing can happen any more",
+            remedy="check the invariant after every step instead",
+        )
+
+    @property
+    def calls(self) -> CallTree:
+        """The calls between services so far.  Raises TargetError in a world that knows of none."""
+        raise TargetError(
+            "this world does not know which request causes which",
+            where=user_line(),
+            remedy="calls are known between services that speak HTTP/1.1",
+        )
+
+    def moment(self, whole: bool = True) -> Moment | None:
+        """This state as a `Moment`; None in a world that cannot say whether it was there before.
+
+        whole: with the digest of the state, which takes as long as some steps.
+        """
+        return None
+
+    def asks_every_step(self) -> bool:
+        """Does somebody watch for quiescence, as far as is known?"""
+        return True
+
+    def ask_every_step(self) -> None:
+        """From now on a step that changes nothing of what its node shows counts as touching it, too.
+
+        What watches for quiescence needs that: the step that reaches it may change nothing else.
+        """
+
+
+class _ReadNode(NodeView):
+    """A `NodeView` that notes which fields are read."""
+
+    __slots__ = ("_read",)
+
+    def __init__(self, name: str, state: Any, read: dict[tuple[str, str], None]) -> None:
+        super().__init__(name, state)
+        self._read = read
+
+    def _up(self, field: object) -> Any:
+        key = self._name, str(field)
+        self._read.pop(key, None)  # the last one last
+        self._read[key] = None
+        return super()._up(field)
+
+
+class ReadView(View):
+    """A view that notes what is read.  read: (node, field), in order."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self.names, self.touched = view.names, view.touched
+        self.read: dict[tuple[str, str], None] = {}
+
+    def state(self, node: int) -> Any:
+        return self._view.state(node)
+
+    def __getitem__(self, name: str) -> NodeView:
+        found = self._view[name]
+        return _ReadNode(found._name, found._state, self.read)
+
+    def __iter__(self) -> Iterator[NodeView]:
+        for node in self._view:
+            yield _ReadNode(node._name, node._state, self.read)
+
+    def quiescent(self) -> bool:
+        return self._view.quiescent()
+
+    @property
+    def calls(self) -> CallTree:
+        return self._view.calls
+
+    def moment(self, whole: bool = True) -> Moment | None:
+        return self._view.moment(whole)
+
+
+def is_quiescent(enabled: Sequence[Event]) -> bool:
+    """Is no message or timer among the enabled events?  What only the outside does does not count."""
+    return not enabled or enabled[0][0] >= FIRST_EXTERNAL
+
+
+def _fields(state: Any) -> list[str]:
+    if isinstance(state, Mapping):
+        return [str(key) for key in state]
+    named = getattr(state, "_fields", None) or [
+        *getattr(state, "__dict__", ()),
+        *getattr(type(state), "__slots__", ()),
+    ]
+    return [name for name in named if not name.startswith("_")]
+
+
+Memory = Any
+
+
+class Invariant(Protocol):
+    """A property of every reachable state.
+
+    name: CamelCase, the first part of the fingerprint.  doc: one line.
+    """
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def doc(self) -> str: ...
+
+    def start(self) -> Memory:
+        """The memory of a run without steps; immutable."""
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Look at the touched nodes; return the new memory and, when broken, why.
+
+        Called at the start, and after every step that touched a node.
+        """
+
+
+@runtime_checkable
+class Symmetric(Protocol):
+    """An invariant that does not tell nodes apart and can say what it remembers of renamed ones."""
+
+    def permuted(self, memory: Memory, where: Sequence[int]) -> Memory:
+        """The memory if node i were node `where[i]`."""
+
+
+@runtime_checkable
+class Local(Protocol):
+    """An invariant that says whether one order of independent steps shows all it can see.
+
+    local: it looks at one node at a time, or at what nodes ever were (two leaders of a term, ever),
+    never at what several nodes are at one moment.
+    """
+
+    local: bool
+
+
+@runtime_checkable
+class Conditional(Protocol):
+    """An invariant that says when it has something to judge, so that a hunt can tell that it never had.
+
+    premise(view): is it so now?  None: always.
+    """
+
+    @property
+    def premise(self) -> Callable[[View], bool] | None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class StateInvariant:
+    """An invariant without memory from a plain function `look(view) -> Detail | None`.
+
+    local: see `Local`.  premise: see `Conditional`.
+    """
+
+    name: str
+    doc: str
+    look: Callable[[View], Detail | None]
+    local: bool = False
+    premise: Callable[[View], bool] | None = None
+
+    def start(self) -> Memory:
+        return None
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        return memory, self.look(view)
+
+    def permuted(self, memory: Memory, where: Sequence[int]) -> Memory:
+        """See `Symmetric`."""
+        return memory
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A handler raised: the node is down from here on.
+
+    where: function and line, never a path.  function: where it was raised.  line: a short digest of the text
+    of the program's own line, "" where there is none; unlike its number it survives edits elsewhere.
+    """
+
+    node: str
+    error: str
+    where: str
+    message: str
+    function: str = ""
+    line: str = ""
+
+    def detail(self) -> Detail:
+        """As the violation of kind `crash`."""
+        where = "" if self.where.startswith("?") else f" in {self.where}"
+        text = f"{self.node} raised {self.error}{where}: {self.message}"
+        place = f"{self.function}:{self.line}" if self.line else self.function
+        return Detail((self.node,), text, f"{self.error}@{place}")
+
+
+def memories(invariants: Sequence[Invariant]) -> list[Memory]:
+    """The starting memories of several invariants."""
+    return [invariant.start() for invariant in invariants]
+
+
+def check_start(
+    invariants: Sequence[Invariant], view: View
+) -> tuple[list[Memory], Violation | None]:
+    """Check the starting state: the memories from there on, and what is broken before any step."""
+    memory = memories(invariants)
+    return memory, check_all(invariants, view, memory, 0)
+
+
+def check_all(
+    invariants: Sequence[Invariant], view: View, memory: list[Memory], step: int
+) -> Violation | None:
+    """Check each invariant in order, updating `memory` in place; the first broken one wins.
+
+    A step that touched no node shows an invariant nothing new, so nobody is asked.
+    """
+    if not view.touched:
+        return None
+    for position, invariant in enumerate(invariants):
+        memory[position], detail = invariant.check(view, memory[position])
+        if detail is not None:
+            return Violation(invariant.name, detail, step)
+    return None

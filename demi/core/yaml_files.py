@@ -1,0 +1,111 @@
+"""YAML as the tools of today read it: version 1.2, where `yes`, `no` and `12:30` are texts.
+
+PyYAML reads version 1.1, in which a country `NO` is false and an hour is a number of minutes.  So plain words
+get their types from the core schema of YAML 1.2 (https://yaml.org/spec/1.2.2/#103-core-schema).  Dates are
+texts; `<<` still merges tables, as Compose has it.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from typing import Any, NamedTuple
+
+from demi.core.errors import DemiError, TraceError
+
+_CORE = {  # tag -> what a plain word of it looks like, and how it may begin
+    "null": (r"~|null|Null|NULL|", ["~", "n", "N", ""]),
+    "bool": (r"true|True|TRUE|false|False|FALSE", list("tTfF")),
+    "int": (r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+", list("-+0123456789")),
+    "float": (
+        r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?|[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)",
+        list("-+0123456789."),
+    ),
+    "merge": (r"<<", ["<"]),
+}
+
+
+_COMPOSE = {
+    **_CORE,
+    "int": (r"[-+]?[0-9][0-9_]*|0o[0-7]+|0x[0-9a-fA-F]+|0b[01]+", list("-+0123456789")),
+    "timestamp": (r"\d{4}-\d\d?-\d\d?(?:(?:[Tt]|[ \t]+)\d.*)?", list("0123456789")),
+}
+"""Compose also reads dates, and numbers as version 1.1 writes them: `0755` is octal."""
+
+
+class Tagged(NamedTuple):
+    """A value with a tag of Compose: `!reset` or `!override`."""
+
+    tag: str
+    value: Any
+
+
+@functools.cache
+def _loader(compose: bool) -> Any:
+    import yaml
+
+    class Loader(yaml.SafeLoader):  # type: ignore[misc]
+        """The types of YAML 1.2."""
+
+        yaml_implicit_resolvers: Any = {}  # noqa: RUF012 - as PyYAML has it
+
+    for name, (words, first) in (_COMPOSE if compose else _CORE).items():
+        tag = f"tag:yaml.org,2002:{name}"
+        Loader.add_implicit_resolver(tag, re.compile(rf"(?:{words})\Z"), first)
+    Loader.add_constructor("tag:yaml.org,2002:int", _old_whole if compose else _whole)
+    for tag in ("!reset", "!override") if compose else ():
+        Loader.add_constructor(tag, functools.partial(_tagged, tag))
+    return Loader
+
+
+def _whole(loader: Any, node: Any) -> int:
+    text = loader.construct_scalar(node)
+    return int(text, 0) if text[:2] in ("0o", "0x") else int(text)
+
+
+def _old_whole(loader: Any, node: Any) -> int:
+    text = loader.construct_scalar(node).replace("_", "")
+    octal = re.fullmatch(r"([-+]?)0([0-7]+)", text)
+    if octal is not None:
+        return int(octal[1] + octal[2], 8)
+    return int(text, 0) if text[:2] in ("0o", "0x", "0b") else int(text)
+
+
+def _tagged(tag: str, loader: Any, node: Any) -> Tagged:
+    plain = {"scalar": loader.construct_scalar, "sequence": loader.construct_sequence}
+    if node.id == "mapping":
+        return Tagged(tag, loader.construct_mapping(node, deep=True))
+    return Tagged(tag, None if node.value in ("", "null", "~") else plain[node.id](node))
+
+
+def read_yaml(
+    text: str,
+    where: str,
+    kind: type[DemiError] = TraceError,
+    remedy: str = "",
+    *,
+    compose: bool = False,
+) -> tuple[Any, Any]:
+    """What a document says, and the tree of its nodes, which know their lines.
+
+    compose: with the tags of Docker Compose, and the older forms of numbers that it still reads.
+    Raises `kind` with the line of what is wrong, or where PyYAML is missing, with a remedy for that.
+    """
+    try:
+        import yaml
+    except ImportError:
+        install = "pip install 'demi-debugger[compose]'"
+        remedy = f"{install}, {remedy}" if remedy else install
+        raise kind("YAML needs PyYAML", where=where, remedy=remedy) from None
+    try:
+        loader = _loader(compose)(text)
+        tree = loader.get_single_node()
+        content = None if tree is None else loader.construct_document(tree)
+    except yaml.YAMLError as error:
+        mark = getattr(error, "problem_mark", None)
+        problem = getattr(error, "problem", None) or error
+        place = f"{where}:{mark.line + 1}" if mark else where
+        raise kind(f"this is no YAML: {problem}", where=place) from None
+    except RecursionError:
+        raise kind("nested too deeply", where=where) from None
+    return content, tree

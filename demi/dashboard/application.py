@@ -1,0 +1,404 @@
+"""The pages: one function for each address.
+
+Pages are templates that escape every text, so a text of a trace cannot become markup by
+being forgotten; and a trace is shown by its exported page, under a policy that lets it ask for nothing.
+
+Each runs in a thread of its own, so reading a long trace delays no other page.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qs, urlencode
+
+import msgspec
+from jinja2 import Environment, PackageLoader, StrictUndefined
+from starlette.applications import Starlette
+from starlette.concurrency import run_in_threadpool
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
+from starlette.routing import Route
+
+from demi.console.hunt_store import target_option
+from demi.core.errors import DemiError, StoreError, TraceError, UsageError
+from demi.dashboard.hunts import Asker, Hunts, Watched
+from demi.export import html
+from demi.export.html import write_small
+from demi.export.steps import Source
+from demi.store import findings as table
+from demi.store.database import Store, campaigns, exists, open_store
+from demi.trace.codec import load, trace_files
+from demi.trace.model import Trace
+
+PAGE_ROWS = 50  # findings on one page
+SEEN_MAX = 100  # sightings and hunts that are listed
+TEXT_MAX = 10_000  # characters of a note
+LISTED_MAX = 2_000_000  # bytes of a trace that the list looks into
+BODY_MAX = 100_000  # bytes of a form
+LOOK_SECONDS = 1.0  # between two looks for news
+SANDBOX = (  # a run may be saved as a picture
+    "sandbox allow-scripts allow-downloads; default-src 'none'; img-src data:;"
+    " style-src 'unsafe-inline'; script-src 'unsafe-inline'"
+)
+FOREVER = {"cache-control": "private, max-age=31536000, immutable"}  # what is named by its digest
+STATUS = {UsageError: 404, TraceError: 404, StoreError: 503}
+
+
+@dataclass
+class Site:
+    """What is served.  root: of the project.  store: the folder of findings.  traces: that of traces.
+
+    closing: is the server about to end?
+    """
+
+    root: Path
+    store: Path
+    traces: Path
+    hunts: Hunts
+    watched: Watched
+    asker: Asker
+    token: str = ""
+    closing: Callable[[], bool] = lambda: False
+    pages: Environment = field(init=False)
+
+    def __post_init__(self) -> None:
+        loader = PackageLoader("demi.dashboard", "pages")
+        self.pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
+        self.pages.filters["day"] = lambda at: time.strftime("%Y-%m-%d %H:%M", time.gmtime(at))
+
+    @contextmanager
+    def findings(self) -> Iterator[Store]:
+        """The database, which is made where there is none."""
+        with open_store(self.store) as store:
+            yield store
+
+    def page(self, name: str, **values: Any) -> HTMLResponse:
+        text = self.pages.get_template(f"{name}.html").render(project=self.root.name, **values)
+        return HTMLResponse(text)
+
+    def run(self, name: str) -> tuple[Path, str]:
+        """The file and the `--target` of a run: the number of a finding, `instead-N`, or a trace file.
+
+        Raises DemiError.
+        """
+        if name.isascii() and name.isdigit():
+            with self.findings() as store:
+                one = table.finding(store, int(name[:9]))
+            return one.trace, "".join(target_option(one, self.store.parent, self.root)[1:])
+        other = re.fullmatch(r"instead-(\d{1,6})", name)
+        if other and 0 < int(other[1]) <= len(self.asker.runs):
+            return self.asker.runs[int(other[1]) - 1][0], ""
+        file = self.traces / name
+        if name.endswith((".jsonl", ".jsonl.gz")) and file.resolve().is_relative_to(
+            self.traces.resolve()
+        ):
+            return file, ""
+        raise UsageError(f"no run {name!r}", remedy="the number of a finding, or a trace file")
+
+
+Form = dict[str, str]
+Page = Callable[[Site, Request], Response]
+Change = Callable[[Site, Request, Form], Response]
+
+
+def create(site: Site) -> Starlette:
+
+    def shown(answer: Page) -> Callable[[Request], Response]:
+        return lambda request: answer(site, request)
+
+    def changed(answer: Change) -> Callable[[Request], Awaitable[Response]]:
+        async def later(request: Request) -> Response:
+            given = await form(request)
+            return await run_in_threadpool(answer, site, request, given)
+
+        return later
+
+    async def told(request: Request) -> Response:
+        return StreamingResponse(news(site, request), media_type="text/event-stream")
+
+    routes = [
+        *(Route(path, shown(answer)) for path, answer in PAGES.items()),
+        *(Route(path, changed(answer), methods=["POST"]) for path, answer in CHANGES.items()),
+        Route("/news", told),
+    ]
+    handlers: Any = {DemiError: lambda request, error: failed(site, error)}
+    return Starlette(routes=routes, exception_handlers=handlers)
+
+
+def failed(site: Site, error: DemiError) -> Response:
+    """What is wrong, where, and what to do next."""
+    page = site.page("error", title="Not possible", error=error)
+    page.status_code = STATUS.get(type(error), 400)
+    return page
+
+
+async def form(request: Request) -> Form:
+    """The fields of a form.  Raises UsageError for one that is too long."""
+    body = b""
+    async for part in request.stream():
+        body += part
+        if len(body) > BODY_MAX:
+            raise UsageError(f"a form may have {BODY_MAX} bytes", remedy="say it in fewer words")
+    return {name: values[0] for name, values in parse_qs(body.decode("utf-8", "replace")).items()}
+
+
+def back(path: str) -> Response:
+    """The answer to a change: see what is there now."""
+    return RedirectResponse(path, 303)
+
+
+# ---- findings
+
+
+def findings(site: Site, request: Request) -> Response:
+    """The list, the newest first."""
+    asked = request.query_params
+    wanted = table.FindingFilter(
+        asked.get("target", ""), asked.get("state", ""), asked.get("words", "")
+    )
+    number = asked.get("page", "1")
+    page = int(number[:6]) if number.isascii() and number.isdigit() else 1
+    with site.findings() as store:
+        found = table.selected(store, wanted, PAGE_ROWS, PAGE_ROWS * (max(1, page) - 1))
+        counts = table.counts(store, wanted)
+        names = table.targets(store)
+
+    def address(**changed: object) -> str:
+        chosen = {"target": wanted.target, "state": wanted.state, "words": wanted.words, **changed}
+        return "/?" + urlencode({name: value for name, value in chosen.items() if value})
+
+    total = counts.get(wanted.state, 0) if wanted.state else sum(counts.values())
+    return site.page(
+        "findings", title="Findings", found=found, counts=counts, targets=names, wanted=wanted,
+        page=page, pages=-(-total // PAGE_ROWS), total=total, address=address,
+    )  # fmt: skip
+
+
+def finding(site: Site, request: Request) -> Response:
+    number = request.path_params["number"]
+    with site.findings() as store:
+        one = table.finding(store, number)
+        seen = table.sightings(store, one, SEEN_MAX)
+        notes = table.notes(store, number)
+    target = " ".join(target_option(one, site.store.parent, site.root))
+    return site.page(
+        "finding", title=f"Finding {number}", one=one, seen=seen, notes=notes, target=target,
+        link=one.link if one.link.startswith(("https://", "http://")) else "",
+    )  # fmt: skip
+
+
+def mark(site: Site, request: Request, given: Form) -> Response:
+    """Somebody knows of it, or no longer."""
+    number = request.path_params["number"]
+    with site.findings() as store:
+        table.mark(store, number, given.get("known") == "yes", given.get("link", "")[:TEXT_MAX])
+    return back(f"/findings/{number}")
+
+
+def note(site: Site, request: Request, given: Form) -> Response:
+    """Somebody has something to say."""
+    number = request.path_params["number"]
+    text = given.get("text", "").strip()[:TEXT_MAX]
+    if text:
+        with site.findings() as store:
+            table.add_note(store, number, text, int(time.time()))
+    return back(f"/findings/{number}")
+
+
+def small(site: Site, request: Request) -> Response:
+    """The drawing of a minimized run.  Its name is the digest of the run, so it never changes."""
+    trace = load(site.store / table.TRACES / f"{request.path_params['name']}.jsonl")
+    return Response(write_small(trace), media_type="image/svg+xml", headers=FOREVER)
+
+
+# ---- runs
+
+
+def traces(site: Site, request: Request) -> Response:
+    """The files of the project."""
+    try:
+        files = trace_files(".", site.traces) if site.traces.is_dir() else []
+    except UsageError:
+        files = []
+    listed = []
+    for file in files:
+        with suppress(OSError):  # it has just gone
+            told = file.stat()
+            name = str(file.relative_to(site.traces))
+            listed.append((name, int(told.st_mtime), *_told(file, told.st_mtime_ns, told.st_size)))
+    listed.sort(key=lambda one: (-one[1], one[0]))
+    return site.page("traces", title="Traces", listed=listed, folder=site.traces.name)
+
+
+@lru_cache(maxsize=4096)
+def _told(file: Path, changed: int, size: int) -> tuple[str, str]:
+    """The violation of a trace and how many events it has; a long one is not read for a list."""
+    if size > LISTED_MAX:
+        return "", f"{size / 1e6:.1f} MB"
+    try:
+        trace = load(file)
+    except DemiError as error:
+        return f"cannot be read: {error.what}", ""
+    found = trace.violation
+    return (f"{found.fingerprint}: {found.detail.text}" if found else "no violation"), str(
+        len(trace)
+    )
+
+
+def opened(site: Site, name: str) -> Source:
+    """A run with its name.  Raises DemiError, also for a file that has gone."""
+    path, _ = site.run(name)
+    other = re.fullmatch(r"instead-(\d+)", name)
+    if other:
+        return Source(load(path), f"with {site.asker.runs[int(other[1]) - 1][1]}")
+    return Source(load(path), f"finding {name}" if name.isdigit() else name)
+
+
+def run(site: Site, request: Request) -> Response:
+    """The exported page."""
+    text = html.write(opened(site, request.path_params["name"]))
+    return HTMLResponse(text, headers={"content-security-policy": SANDBOX})
+
+
+def runs(site: Site, request: Request) -> Response:
+    """The exported page of two runs."""
+    left, right = (opened(site, name) for name in _two(request))
+    return HTMLResponse(html.compare(left, right), headers={"content-security-policy": SANDBOX})
+
+
+def _two(request: Request) -> list[str]:
+    """The names of two runs.  Raises UsageError."""
+    names = [name for name in request.query_params.getlist("run") if name]
+    if len(names) != 2:
+        raise UsageError(
+            f"a comparison needs two runs, not {len(names)}",
+            remedy="choose two in the list of findings or of traces",
+        )
+    return names
+
+
+def compare(site: Site, request: Request) -> Response:
+    """Two runs side by side, within the site."""
+    left, right = (opened(site, name) for name in _two(request))
+    ends = [_ending(source.trace) for source in (left, right)]
+    return site.page(
+        "compare", title=f"{left.name} and {right.name}", ends=ends, names=(left.name, right.name),
+        address="/runs?" + urlencode([("run", name) for name in _two(request)]),
+    )  # fmt: skip
+
+
+def _ending(trace: Trace) -> str:
+    found = trace.violation
+    return f"violates {found.fingerprint}" if found else "has no violation"
+
+
+def view(site: Site, request: Request) -> Response:
+    """A run within the site, with what could have happened instead."""
+    name = request.path_params["name"]
+    return site.page("trace", title=opened(site, name).name, run=name)
+
+
+def instead(site: Site, request: Request, given: Form) -> Response:
+    """What could happen in place of a step; with an event, the address at which both runs are compared."""
+    name, step, event = given.get("run", ""), given.get("step", ""), given.get("event", "")
+    path, target = site.run(name)
+    if not (step.isascii() and step.isdigit()):
+        raise UsageError(f"no step {step!r}", remedy="a number from 1")
+    seed = load(path).header.hash_seed
+    answer = site.asker.ask(path, int(step[:9]), target, seed, event)
+    told: dict[str, Any] = {"events": answer.events, "problem": answer.problem}
+    if answer.path:
+        other = f"instead-{len(site.asker.runs)}"
+        told["compare"] = "/compare?" + urlencode([("run", name), ("run", other)])
+    return Response(msgspec.json.encode(told), media_type="application/json")
+
+
+# ---- hunts
+
+
+def hunts(site: Site, request: Request) -> Response:
+    """Those that run, those that were started here, and earlier ones."""
+    with site.findings() as store:
+        earlier = campaigns(store, SEEN_MAX)
+    return site.page(
+        "hunts", title="Hunts", started=site.hunts.started[::-1], earlier=earlier,
+        names=site.hunts.names,
+    )  # fmt: skip
+
+
+def start(site: Site, request: Request, given: Form) -> Response:
+    """A new hunt."""
+    site.hunts.start(given.get("target", "").strip(), given)
+    return back("/hunts")
+
+
+def stop(site: Site, request: Request, given: Form) -> Response:
+    """End a hunt that was started here."""
+    site.hunts.stop(request.path_params["number"])
+    return back("/hunts")
+
+
+async def news(site: Site, request: Request) -> AsyncIterator[bytes]:
+    """Server-sent events: the hunts that run, and how many findings there are, whenever that changes."""
+    last = b""
+    while not site.closing() and not await request.is_disconnected():
+        now = msgspec.json.encode(await run_in_threadpool(standing, site))
+        if now != last:
+            yield b"data: " + now + b"\n\n"
+            last = now
+        await asyncio.sleep(LOOK_SECONDS)
+
+
+def standing(site: Site) -> dict[str, Any]:
+    """What the pages are told when it changes."""
+    count = 0
+    if exists(site.store):
+        with site.findings() as store:
+            count = int(store.rows("SELECT COALESCE(MAX(id), 0) FROM findings")[0][0])
+    started = [{"number": one.number, "state": one.state} for one in site.hunts.started]
+    return {"newest": count, "hunts": site.watched.now(), "started": started}
+
+
+# ---- files
+
+STYLES = (html.PAGE / "colours.css", Path(__file__).with_name("pages") / "site.css")
+SCRIPT = Path(__file__).with_name("pages") / "site.js"
+
+
+def style(site: Site, request: Request) -> Response:
+    """The colours are those of an exported page."""
+    return Response("".join(one.read_text("utf-8") for one in STYLES), media_type="text/css")
+
+
+def script(site: Site, request: Request) -> Response:
+    return Response(SCRIPT.read_text("utf-8"), media_type="text/javascript")
+
+
+PAGES: dict[str, Page] = {
+    "/": findings,
+    "/findings/{number:int}": finding,
+    "/small/{name}.svg": small,
+    "/traces": traces,
+    "/traces/{name:path}": view,
+    "/run/{name:path}": run,
+    "/runs": runs,
+    "/compare": compare,
+    "/hunts": hunts,
+    "/site.css": style,
+    "/site.js": script,
+}
+CHANGES: dict[str, Change] = {
+    "/findings/{number:int}/mark": mark,
+    "/findings/{number:int}/notes": note,
+    "/instead": instead,
+    "/hunts/start": start,
+    "/hunts/{number:int}/stop": stop,
+}

@@ -1,0 +1,128 @@
+"""Define the bounds of an exploration, and decide which events stay within them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, fields
+from typing import Any
+
+from demi.core.errors import UsageError
+from demi.core.events import Event, Kind
+from demi.dpor.dependence import kind_of
+
+TIMER, CRASH, DROP = int(Kind.TIMER), int(Kind.CRASH), int(Kind.DROP)
+
+
+@dataclass(frozen=True, slots=True)
+class Bounds:
+    """None: no bound.  steps: length of a run.  delays: see `algorithms.py`.  crashes, drops, timers: of
+    these events in one run.  timers_per_node: firings at any one node in one run.  interruptions: events that
+    come between two turns of a node (`interpose/asyncio/timers.py`); None: a node is at rest when something
+    comes.
+    """
+
+    steps: int | None = None
+    delays: int | None = None
+    crashes: int | None = None
+    drops: int | None = None
+    timers: int | None = None
+    timers_per_node: int | None = None
+    interruptions: int | None = None
+
+    def __post_init__(self) -> None:
+        for one in fields(self):
+            value = getattr(self, one.name)
+            if value is not None and value < 0:
+                raise UsageError(f"the bound {one.name} may not be negative")
+
+    def __str__(self) -> str:
+        """`steps 40, timers 2`; "none" without bounds."""
+        named = [(one.name, getattr(self, one.name)) for one in fields(self)]
+        text = ", ".join([f"{name} {value}" for name, value in named if value is not None])
+        return text or "none"
+
+    def budgets(self) -> frozenset[int]:
+        """The kinds of event whose total is bounded."""
+        totals = ((CRASH, self.crashes), (DROP, self.drops), (TIMER, self.timers))
+        return frozenset([kind for kind, value in totals if value is not None])
+
+
+def shares(total: int, nodes: int) -> list[tuple[int, ...]]:
+    """Every way to share a total among nodes, all at one node first."""
+    found: list[tuple[int, ...]] = [()]
+    for _ in range(nodes - 1):
+        found = [(*one, more) for one in found for more in range(total - sum(one) + 1)]
+    whole = [(*one, total - sum(one)) for one in found]
+    return sorted(whole, key=lambda one: (sum(count > 0 for count in one), one))
+
+
+class Gate:
+    """Disables events that exceed a bound; `bit` collects the bounds that disabled something.
+
+    over_budget: what the last `passed` disabled because a total is used up.
+    """
+
+    def __init__(self, bounds: Bounds, nodes: int) -> None:
+        self._limits = {
+            kind: (value, name)
+            for kind, value, name in (
+                (CRASH, bounds.crashes, "crashes"),
+                (DROP, bounds.drops, "drops"),
+                (TIMER, bounds.timers, "timers"),
+            )
+            if value is not None
+        }
+        self._per_node = bounds.timers_per_node
+        self._counts: dict[int, int] = {}
+        self._fired: tuple[int, ...] = (0,) * nodes
+        self._nodes = nodes
+        self.active = bool(self._limits) or self._per_node is not None
+        self.bit: set[str] = set()
+        self.over_budget: list[Event] = []
+
+    def reset(self) -> None:
+        """A run begins."""
+        self._counts = dict.fromkeys(self._limits, 0)
+        self._fired = (0,) * self._nodes
+
+    def passed(self, enabled: Sequence[Event]) -> list[Event]:
+        """What may still happen."""
+        over = {kind for kind, (most, _) in self._limits.items() if self._counts[kind] >= most}
+        kept = []
+        self.over_budget = []
+        for event in enabled:
+            kind = kind_of(event)
+            if kind in over:
+                self.bit.add(self._limits[kind][1])
+                self.over_budget.append(event)
+            elif kind == TIMER and self._per_node is not None and (
+                self._fired[event[1]] >= self._per_node
+            ):  # fmt: skip
+                self.bit.add("timers_per_node")
+            else:
+                kept.append(event)
+        return kept
+
+    def took(self, event: Event) -> None:
+        kind, node = kind_of(event), event[1]
+        if kind in self._counts:
+            self._counts[kind] += 1
+        if kind == TIMER and self._per_node is not None:
+            fired = self._fired
+            self._fired = (*fired[:node], fired[node] + 1, *fired[node + 1 :])
+
+    def save(self) -> object:
+        """Immutable copy of the counters."""
+        return tuple(self._counts.items()), self._fired
+
+    def counters(self, where: Sequence[int]) -> tuple[tuple[int, ...], ...]:
+        """The counters as numbers, if node i were node `where[i]`."""
+        fired = [0] * self._nodes
+        for node, count in enumerate(self._fired):
+            fired[where[node]] = count
+        totals = [self._counts[kind] for kind in sorted(self._counts)]
+        return tuple(totals), tuple(fired)
+
+    def load(self, saved: Any) -> None:
+        counts, self._fired = saved
+        self._counts = dict(counts)

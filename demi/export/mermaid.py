@@ -1,0 +1,61 @@
+"""Write a trace as a Mermaid sequence diagram."""
+
+from __future__ import annotations
+
+from demi.core.events import Kind
+from demi.core.quoting import mermaid
+from demi.export.steps import ExportedStep, Source, lanes, steps, title, violated
+
+MERMAID_MAX = 150  # renderers refuse or freeze beyond some hundred arrows
+
+TEXT_MAX = 120  # characters beside an arrow
+
+
+def write_mermaid(source: Source) -> str:
+    """The diagram, the violation as a note under the failing step."""
+    trace = source.trace
+    shown = steps(trace)
+    hidden = max(0, len(shown) - MERMAID_MAX)
+    names = lanes(trace)
+    column = {name: f"p{at}" for at, name in enumerate(names)}
+    rows = [f"%% {_mermaid_text(title(source))}", "sequenceDiagram"]
+    rows += [f"    participant {column[name]} as {_mermaid_text(name)}" for name in names]
+    across = ",".join(dict.fromkeys((column[names[0]], column[names[-1]]))) if names else ""
+    if hidden:
+        rows.append(f"    Note over {across}: {hidden} earlier events are left out")
+    for step in shown[hidden:]:
+        row = _row(step, column)
+        if not step.violates:
+            rows.append(f"    {row}")
+            continue
+        guilty = [column[node] for node in _guilty(source, column)] or [column[step.node]]
+        ends = ",".join(dict.fromkeys((guilty[0], guilty[-1])))
+        rows += [
+            "    rect rgb(255, 214, 214)",
+            f"        {row}",
+            f"        Note over {ends}: {_mermaid_text(violated(trace))}",
+            "    end",
+        ]
+    return "\n".join(rows) + "\n"
+
+
+def _row(step: ExportedStep, column: dict[str, str]) -> str:
+    here = column[step.node]
+    detail = "; ".join(step.changes)
+    if step.kind == Kind.DELIVER:
+        arrow = "--x" if step.trouble.startswith("lost:") else "->>"
+        said = f"{step.label} {detail or step.payload}".strip()
+        return f"{column[step.sender]}{arrow}{here}: {step.number}. {_mermaid_text(said)}"
+    said = " ".join(part for part in (step.words, detail, step.trouble) if part)
+    return f"Note over {here}: {step.number}. {_mermaid_text(said)}"
+
+
+def _guilty(source: Source, column: dict[str, str]) -> list[str]:
+    found = source.trace.violation
+    named = found.detail.nodes if found else ()
+    return sorted((n for n in named if n in column), key=lambda name: int(column[name][1:]))
+
+
+def _mermaid_text(text: str) -> str:
+    short = text if len(text) <= TEXT_MAX else text[: TEXT_MAX - 1] + "…"
+    return mermaid(short)

@@ -1,0 +1,56 @@
+"""List the export formats, including those that other packages add through entry points."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from demi.core.quoting import visible_lines
+from demi.core.target import find
+from demi.export import html
+from demi.export.chrome import write_chrome
+from demi.export.dot import write_dot
+from demi.export.junit import write_junit
+from demi.export.mermaid import write_mermaid
+from demi.export.otlp import write_otlp
+from demi.export.sarif import write_sarif
+from demi.export.shiviz import write_shiviz
+from demi.export.steps import Source, picture
+
+GROUP = "demi.exporters"  # of the entry points by which other packages add formats
+
+
+@dataclass(frozen=True, slots=True)
+class Format:
+    """suffix: of a file in this format.  doc: one line, what reads it.
+
+    write: the whole text.  Whatever a format makes of the strings of a trace, all of it is visible here.
+    """
+
+    suffix: str
+    doc: str
+    write: Callable[[Source], str]
+
+    def __post_init__(self) -> None:
+        written = self.write
+        object.__setattr__(self, "write", lambda source: visible_lines(written(source)))
+
+
+FORMATS: dict[str, Format] = {
+    "shiviz": Format(".log", "a log for ShiViz, original and minimized side by side", write_shiviz),
+    "mermaid": Format(".mmd", "a sequence diagram for Markdown and wikis", write_mermaid),
+    "html": Format(".html", "one page with a space-time diagram, readable offline", html.write),
+    "svg": Format(".svg", "the space-time diagram as a picture", html.write_svg),
+    "chrome": Format(".json", "a timeline for Perfetto and chrome://tracing", write_chrome),
+    "otlp": Format(".jsonl", "OpenTelemetry spans of steps and calls, one JSON line", write_otlp),
+    "dot": Format(".dot", "the happens-before graph for Graphviz", write_dot),
+    "text": Format(".txt", "the lanes as plain text", picture),
+    "junit": Format(".xml", "a test result for CI services", write_junit),
+    "sarif": Format(".sarif", "a finding for code scanning services", write_sarif),
+}
+
+
+def find_format(name: str) -> Format:
+    """A format of demi, or one that another package adds.  Raises UsageError naming the nearest match."""
+    found: Format = find(FORMATS, GROUP, name, "format", "--to")
+    return found

@@ -1,0 +1,258 @@
+"""A run for other people: a report for a ticket, in Markdown, and a regression test for pytest.
+
+A reader asks in this order: what is wrong, what does it look like, how did each guilty
+node get there, is every step needed, how do I see it myself; so that is the order.
+
+The way of a node is its own steps in the causal past of the violation, each with the step that caused
+it; nothing is inferred beyond happens-before.  Foreign text stands in code spans whose fence is longer than
+any run of backticks in it, so nothing in it is markup, a mention or a link.
+
+An emitted test has the ids and payloads of the events, which are enough to ask the same question of corrected
+code.  Not here: other tools' formats, and a page to click through (`demi/export`).
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Sequence
+
+from demi.core.quoting import longest_fence, markdown, markup, visible_lines
+from demi.export.steps import ExportedStep, Source, reversals, steps
+from demi.minimizer.certificate import ONE_MINIMAL, minimality
+from demi.render.call_tree import call_rows
+from demi.render.cells import brief, safe
+from demi.render.lanes import render
+from demi.render.outline import Outline, outline
+from demi.trace.causality import Causality, members
+from demi.trace.model import Trace, original_text
+
+CELLS = 100  # columns of the picture: what a ticket shows without scrolling
+
+PICTURE_MAX = 40  # steps of the picture: one screen
+
+STEPS_MAX = 200  # rows of the table; a longer trace wants minimizing, not reading
+
+
+def report(sources: Sequence[Source], target: str = "") -> str:
+    """An overview of several traces, then a part for each.  target: `--target` for its commands."""
+    told = []
+    if len(sources) > 1:
+        told.append(f"# {len(sources)} traces")
+        told.append(_table(("trace", "target", "result", "events"), map(_row, sources)))
+    for source in sources:
+        told += _part(source, target)
+    return visible_lines("\n\n".join(told) + "\n")
+
+
+def summary(sources: Sequence[Source], target: str = "") -> str:
+    """What the page of a CI job shows: a line for each violation, with its picture folded below it."""
+    bad = [source for source in sources if source.trace.violation is not None]
+    if not bad:
+        return "demi: no violation was recorded. This is not a proof.\n"
+    told = [f"### demi: {len(bad)} violation{'' if len(bad) == 1 else 's'}"]
+    for source in bad:
+        trace, found = source.trace, source.trace.violation
+        assert found is not None  # they were chosen for it
+        head = f"<b>{markup(found.fingerprint)}</b> in {markup(trace.header.target)}"
+        told += [
+            f"<details><summary>{head}: {markup(safe(found.detail.text))}, {len(trace)} events</summary>",
+            _fenced(_picture(trace)),
+            _fenced(_commands(source, target), "console"),
+            "</details>",
+        ]
+    return visible_lines("\n\n".join(told) + "\n")
+
+
+# ---- Markdown: blocks are texts, with one empty line between them
+
+
+def _fenced(text: str, language: str = "text") -> str:
+    """Lines that keep their columns."""
+    fence = "`" * max(3, longest_fence(text) + 1)
+    return f"{fence}{language}\n{text}\n{fence}"
+
+
+def _items(items: Iterable[str]) -> str:
+    return "\n".join([f"- {item}" for item in items])
+
+
+def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    cells = [[cell.replace("|", "\\|") for cell in row] for row in rows]
+    return "\n".join([f"| {' | '.join(line)} |" for line in [head, ["---"] * len(head), *cells]])
+
+
+# ---- what is wrong
+
+
+def _row(source: Source) -> Sequence[str]:
+    trace = source.trace
+    system, result = markdown(trace.header.target), markdown(_result(trace))
+    return markdown(source.name), system, result, str(len(trace))
+
+
+def _result(trace: Trace) -> str:
+    if trace.violation is not None:
+        return safe(trace.violation.fingerprint)
+    return trace.footer.verdict.of_run if trace.footer else "interrupted"
+
+
+def _part(source: Source, target: str) -> list[str]:
+    trace = source.trace
+    order = Causality(trace)
+    shown = steps(trace, order)
+    return [
+        f"# {markdown(trace.header.target)}: {markdown(_result(trace))}",
+        *_wrong(trace),
+        _facts(trace),
+        "## In one screen",
+        _fenced(_picture(trace)),
+        *_calls(trace),
+        *_ways(trace, order, shown),
+        *_races(trace),
+        "## The steps",
+        *_steps(shown, outline(trace)),
+        *_certificate(trace, shown),
+        "## Reproduce it",
+        _fenced(_commands(source, target), "console"),
+    ]
+
+
+def _wrong(trace: Trace) -> list[str]:
+    found = trace.violation
+    if found is None:
+        return ["The run shows no violation."]
+    said = [
+        f"{markdown(safe(found.detail.text, scan=2000))}, at step {found.step + 1} of {len(trace)}."
+    ]
+    before = original_text(trace.header, found)
+    if before:
+        said.append(
+            f"The run that it was minimized from said: {markdown(safe(before, scan=2000))}."
+        )
+    return said
+
+
+def _facts(trace: Trace) -> str:
+    header = trace.header
+    text = (
+        f"{len(trace)} events, {trace.externals} from outside, {len(header.nodes)} nodes; "
+        f"network {markdown(header.network)}, timers {markdown(header.timers)}"
+    )
+    if header.target_version:
+        text += f", release {markdown(header.target_version)}"
+    for key, value in header.settings.items():
+        text += f", {markdown(f'{safe(key)}={brief(value, 60)}')}"
+    if header.parent:
+        text += f"; minimized from {markdown(header.parent)} ({safe(minimality(trace))})"
+    if any(":chunk#" in entry.id for entry in trace):
+        text += ". No framing is known for what is called `chunk`: it is one write"
+    return f"{text}."
+
+
+def _picture(trace: Trace) -> str:
+    long = len(trace) > PICTURE_MAX and trace.chosen is None  # else the outline is short
+    first = len(trace) - PICTURE_MAX + 1 if long else None
+    return "\n".join(line.rstrip() for line in render(trace, CELLS, first=first))
+
+
+def _calls(trace: Trace) -> list[str]:
+    """Which request caused which, where the trace has calls."""
+    lines = [row.text for row in call_rows(trace, CELLS)]
+    return ["## The calls", _fenced("\n".join(lines))] if lines else []
+
+
+# ---- how it came to it
+
+
+def _ways(trace: Trace, order: Causality, shown: list[ExportedStep]) -> list[str]:
+    """For each guilty node its steps in the past of the violation, then how their ends relate."""
+    found = trace.violation
+    if found is None or not shown:
+        return []
+    told = ["## How it happened"]
+    ends: list[ExportedStep] = []
+    for node in found.detail.nodes:
+        own = [step for step in shown if step.node == node]
+        if node not in order.nodes or not own:
+            continue
+        end = next((step for step in reversed(own) if step.changes), own[-1])
+        past = {*members(order.past(end.number - 1)), end.number - 1}
+        ends.append(end)
+        told.append(f"### {markdown(node)}")
+        told.append(_items([_sentence(one, shown) for one in own if one.number - 1 in past]))
+    if len(ends) == 2:
+        told.append(_related(order, ends[0], ends[1]))
+    return told if len(told) > 1 else []
+
+
+def _sentence(step: ExportedStep, shown: list[ExportedStep]) -> str:
+    text = f"step {step.number}: {markdown(step.words)}"
+    if step.sender and step.sent is not None:
+        text += f", sent in step {step.sent + 1} ({markdown(shown[step.sent].words)})"
+    return "; ".join([text, *_changes(step)])
+
+
+def _changes(step: ExportedStep) -> list[str]:
+    return [markdown(text) for text in (*step.changes, step.trouble) if text]
+
+
+def _related(order: Causality, one: ExportedStep, other: ExportedStep) -> str:
+    a, b = sorted((one, other), key=lambda step: step.number)
+    ends = f"Step {a.number} of {markdown(a.node)} and step {b.number} of {markdown(b.node)}"
+    if order.concurrent(a.number - 1, b.number - 1):
+        return f"{ends} are concurrent: neither could know of the other."
+    if a.node == b.node:
+        return f"{ends} follow each other on one node."
+    return f"{ends}: the first could influence the second."
+
+
+def _races(trace: Trace) -> list[str]:
+    """The single reversals after which the violation is gone, where the trace tells of them."""
+    items = []
+    for race in reversals(trace):
+        gone = f"; {race.absent} of the events cannot happen then" if race.absent else ""
+        order = f"{markdown(race.second)} before {markdown(race.first)} at {markdown(race.node)}"
+        items.append(f"{order}: {markdown(race.result)}{gone}")
+    return ["## What would have avoided it", _items(items)] if items else []
+
+
+# ---- the steps
+
+
+def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
+    hidden, repeated = max(0, len(shown) - STEPS_MAX), lines.repeated
+    shortened = repeated or lines.connections
+    rows = [
+        (
+            f"{step.number}{' VIOLATED' if step.violates else ''}",
+            markdown(step.id),
+            markdown(step.payload),
+            markdown(repeated[step.number])
+            if step.number in repeated
+            else "; ".join(_changes(step)),
+        )
+        for step in shown[hidden:]
+        if not shortened or step.number in lines.steps
+    ]
+    note = [f"{hidden} earlier steps are left out."] if hidden else []
+    note += ["Steps that only open or end a connection are left out."] * lines.connections
+    return [*note, _table(("step", "event", "content", "what changed"), rows)]
+
+
+def _certificate(trace: Trace, shown: list[ExportedStep]) -> list[str]:
+    told = [markdown(step.why) for step in shown[-STEPS_MAX:] if step.why]
+    if not told:
+        return []
+    sure = minimality(trace) == ONE_MINIMAL
+    head = "Each event was removed alone once:" if sure else "What happens without one event:"
+    return ["## Why each event is needed", head, _items(told)]
+
+
+def _commands(source: Source, target: str) -> str:
+    name = shlex.quote(safe(source.name))
+    words = f" --target {shlex.quote(safe(target))}" if target else ""
+    lines = [f"demi view {name}", f"demi replay {name}{words}"]
+    if not source.trace.header.parent and source.trace.violation is not None:
+        lines.append(f"demi minimize {name}{words}")
+    lines.append(f"demi export {name} --to html -o trace.html")
+    return "\n".join(f"$ {line}" for line in lines)

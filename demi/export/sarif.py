@@ -1,0 +1,61 @@
+"""Write the violation of a trace as a SARIF result, for code scanning tools."""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote
+
+import msgspec
+
+from demi.export.steps import ExportedStep, Source, steps, violated
+from demi.render.cells import safe
+
+SCHEMA = "https://json.schemastore.org/sarif-2.1.0.json"
+
+
+def write_sarif(source: Source) -> str:
+    """SARIF 2.1.0: one log with one run; it has a result if the trace ends in a violation.
+
+    Its events are the steps of a code flow, so a service shows the whole counterexample beside the finding.
+    """
+    found = source.trace.violation
+    rules: list[dict[str, Any]] = []
+    results: list[dict[str, Any]] = []
+    if found is not None:
+        rule = safe(found.fingerprint)
+        rules.append({"id": rule, "shortDescription": {"text": f"The invariant {rule} holds."}})
+        results.append(_result(source, rule))
+    version = safe(source.trace.header.tool) or "unknown"
+    driver = {"name": "demi", "version": version, "rules": rules}
+    run = {"tool": {"driver": driver}, "columnKind": "unicodeCodePoints", "results": results}
+    log = {"$schema": SCHEMA, "version": "2.1.0", "runs": [run]}
+    return msgspec.json.format(msgspec.json.encode(log), indent=1).decode() + "\n"
+
+
+def _result(source: Source, rule: str) -> dict[str, Any]:
+    place = {"physicalLocation": _place(source)}
+    flow = [_event(step, place) for step in steps(source.trace)]
+    return {
+        "ruleId": rule,
+        "ruleIndex": 0,
+        "level": "error",
+        "message": {"text": f"{violated(source.trace)}, after {len(flow)} events"},
+        "locations": [place],
+        "partialFingerprints": {"invariant/v1": rule},
+        "codeFlows": [{"threadFlows": [{"locations": flow}]}],
+    }
+
+
+def _event(step: ExportedStep, place: dict[str, Any]) -> dict[str, Any]:
+    text = f"{step.node}: {step.text}"
+    return {
+        "executionOrder": step.number,
+        "importance": "essential" if step.violates else "important",
+        "location": {**place, "message": {"text": text}},
+    }
+
+
+def _place(source: Source) -> dict[str, Any]:
+    """The file of the trace, which knows no lines of the system's code; services want a line."""
+    uri = quote(safe(source.name))
+    return {"artifactLocation": {"uri": uri}, "region": {"startLine": 1}}

@@ -1,0 +1,90 @@
+"""Convert the result of a hunt to and from JSON data, so that the hunt can be resumed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from demi.core.errors import ContractError, UsageError
+from demi.core.invariant import violation_from_json, violation_to_json
+from demi.core.world import Reply
+from demi.fuzzer.diagnostics import RunStats
+from demi.fuzzer.results import FoundRun, HuntResult, RefusedRuns
+from demi.interpose.python.call_sites import EscapeError, MissingError
+
+_ERRORS = {kind.__name__: kind for kind in (ContractError, EscapeError, MissingError)}
+
+
+def to_data(result: HuntResult) -> dict[str, Any]:
+    """A settled result for a JSON file."""
+    activity = result.activity
+    return {
+        "runs": result.runs, "steps": result.steps, "others": result.others, "ends": result.ends,
+        "notices": list(result.notices),
+        "found": [
+            {
+                "number": one.number, "seed": one.seed, "steps": one.steps,
+                "violation": violation_to_json(one.violation),
+            }
+            for one in result.found
+        ],
+        "refused": [
+            {
+                "kind": type(one.error).__name__, "what": one.error.what, "where": one.error.where,
+                "remedy": one.error.remedy, "count": one.count, "number": one.number,
+            }
+            for one in result.refused
+        ],
+        "activity": {
+            "runs": activity.runs, "logged": activity.logged, "vacuous": activity.vacuous,
+            "silent": activity.silent, "owed": activity.owed,
+            "possible": [[*what, count] for what, count in activity.possible.items()],
+            "happened": [[*what, count] for what, count in activity.happened.items()],
+            "states": [[*one] for one in activity.states.items()],
+            "ways": [[*one] for one in activity.ways.items()], "answers": activity.answers,
+            "restless": activity.restless, "chose": activity.chose, "failed": activity.failed,
+            "empty": activity.empty, "words": activity.words, "waited": activity.waited,
+            "replies": [[*one, count] for one, count in activity.replies.items()],
+            "out_of_reach": activity.out_of_reach,
+        },
+    }  # fmt: skip
+
+
+def from_data(data: Mapping[str, Any]) -> HuntResult:
+    """The same result.  Raises UsageError for data of another shape."""
+    try:
+        activity = data["activity"]
+        return HuntResult(
+            int(data["runs"]), int(data["steps"]), tuple(map(_found, data["found"])),
+            dict(data["others"]), refused=tuple(map(_refused, data["refused"])),
+            notices=tuple(data["notices"]), ends=dict(data["ends"]),
+            activity=RunStats(
+                int(activity["runs"]),
+                {(kind, name): int(count) for kind, name, count in activity["possible"]},
+                {(kind, name): int(count) for kind, name, count in activity["happened"]},
+                dict(activity["logged"]), dict(activity["vacuous"]),
+                {int(state): int(first) for state, first in activity["states"]},
+                dict(activity.get("silent", {})), dict(activity.get("owed", {})),
+                int(activity.get("restless", 0)), int(activity.get("chose", 1)),
+                {int(way): int(count) for way, count in activity.get("ways", ())},
+                dict(activity.get("answers", {})), int(activity.get("failed", 0)),
+                dict(activity.get("empty", {})), dict(activity.get("words", {})),
+                {Reply(*one): int(count) for *one, count in activity.get("replies", ())},
+                dict(activity.get("out_of_reach", {})), float(activity.get("waited", 0)),
+            ),
+        )  # fmt: skip
+    except (KeyError, TypeError, ValueError) as error:
+        raise UsageError(
+            f"what was kept of the hunt is damaged: {type(error).__name__}", remedy="start it anew"
+        ) from None
+
+
+def _found(data: Mapping[str, Any]) -> FoundRun:
+    violation = violation_from_json(data["violation"])
+    return FoundRun(int(data["number"]), int(data["seed"]), violation, int(data["steps"]))
+
+
+def _refused(data: Mapping[str, Any]) -> RefusedRuns:
+    kind = _ERRORS.get(data["kind"], ContractError)
+    error = kind(data["what"], where=data["where"], remedy=data["remedy"])
+    return RefusedRuns(error, int(data["count"]), int(data["number"]))

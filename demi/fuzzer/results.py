@@ -1,0 +1,314 @@
+"""Define the results of fuzzing runs, and merge the results of several workers in order."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field, replace
+
+from demi.core.errors import ContractError, DemiError
+from demi.core.invariant import Violation
+from demi.fuzzer.diagnostics import Inconclusive, RunStats, combined
+from demi.scheduler.outcome import ExitReason
+from demi.trace.model import Trace
+
+LOOK_RUNS = 32  # behind these, a hunt that cannot find anything ends
+
+REFUSED_MAX = 20  # runs in a row that end in an error: the target does not work, more will not help
+
+
+@dataclass(frozen=True, slots=True)
+class FoundRun:
+    """A violating run: its number in the hunt, its seed, and what broke.
+
+    trace: where it follows a run of an earlier hunt, and not from the number.
+    """
+
+    number: int
+    seed: int
+    violation: Violation
+    steps: int
+    trace: Trace | None = None
+
+
+@dataclass(slots=True)
+class Block:
+    """The outcome of runs first..done-1 of a block first..last-1.
+
+    sizes, ends: steps of each run, and why it ended (None: in an error).  others: run numbers and
+    fingerprints.  error: what run `done` raised.
+    refused: run numbers and what the program was refused there.
+    activity: run numbers and what happened there, of the runs that are in the sample.
+    classes, states: hashes that are new to this process, if they are counted.
+    notices: run numbers and what came up there first in this process.  seconds: that it took.
+    whole: with so many runs everything is tried once; 0 where there is no such number.
+    unfinished: what happened in run `done`, for which there was no time.
+    """
+
+    first: int
+    last: int
+    done: int
+    sizes: list[int] = field(default_factory=list)
+    ends: list[ExitReason | None] = field(default_factory=list)
+    activity: list[tuple[int, RunStats]] = field(default_factory=list)
+    found: list[FoundRun] = field(default_factory=list)
+    others: list[tuple[int, str]] = field(default_factory=list)
+    refused: list[tuple[int, ContractError]] = field(default_factory=list)
+    error: DemiError | None = None
+    notices: list[tuple[int, str]] = field(default_factory=list)
+    classes: list[int] = field(default_factory=list)
+    states: list[int] = field(default_factory=list)
+    seconds: float = 0.0
+    whole: int = 0
+    unfinished: RunStats | None = None
+
+    @property
+    def settled(self) -> bool:
+        """Nothing of it is left to run."""
+        return self.done >= self.last or self.error is not None
+
+
+@dataclass(frozen=True, slots=True)
+class HuntProgress:
+    """A hunt in between: runs finished, steps taken, violations.
+
+    classes, states: how many different ones were seen; 0 unless they are counted.
+    """
+
+    runs: int
+    steps: int
+    found: tuple[FoundRun, ...] = ()
+    classes: int = 0
+    states: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class RefusedRuns:
+    """Runs that ended in one error of the program: how many, and the first of them."""
+
+    error: ContractError
+    count: int
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class HuntResult:
+    """runs: all runs 0..runs-1 finished, in `steps` steps.  found: violations kept, by run number.
+
+    others: fingerprints that were not wanted, or all of them where one of each was, with how often.
+    interrupted: Ctrl-C ended it.
+    refused: what runs ended in that the program made impossible; gave_up: too many of those in a row.
+    error: what ended it after something was found.  notices: what the worlds had to say, sorted.
+    ends: why runs ended -> how many.  activity: what happened in a sample of them.
+    blind: why more such runs show nothing, where that is so.
+    """
+
+    runs: int
+    steps: int
+    found: tuple[FoundRun, ...]
+    others: dict[str, int]
+    interrupted: bool = False
+    timed_out: bool = False
+    refused: tuple[RefusedRuns, ...] = ()
+    gave_up: bool = False
+    error: DemiError | None = None
+    notices: tuple[str, ...] = ()
+    ends: dict[str, int] = field(default_factory=dict, compare=False)
+    activity: RunStats = field(default_factory=RunStats, compare=False)
+    blind: Inconclusive | None = field(default=None, compare=False)
+
+    @property
+    def lost(self) -> int:
+        """How many runs ended in an error."""
+        return sum(one.count for one in self.refused)
+
+
+NOTHING = HuntResult(0, 0, (), {})
+
+
+class BlockTally:
+    """Collects blocks in any order and says what is settled.  before: of the runs that were made already.
+
+    late: the time was up before all runs were made.
+    look: end behind `LOOK_RUNS` runs if these show that no more can find anything.
+    """
+
+    def __init__(
+        self, runs: int, keep: int, each: bool = False, before: HuntResult = NOTHING,
+        look: bool = False,
+    ) -> None:  # fmt: skip
+        self.runs = runs
+        self._look = look and not before.runs
+        self._blind = False
+        self.keep = keep
+        self.late = False
+        self._each = each
+        self._before = before
+        self.next = before.runs
+        self.steps = before.steps
+        self.ran = before.runs
+        self.blocks: list[Block] = []
+        self._classes: set[int] = set()
+        self._states: set[int] = set()
+        self._limit = runs
+        self._row = 0  # where too many refused runs in a row end; 0 for nowhere
+
+    def add(self, block: Block) -> None:
+        """A block came back."""
+        self.blocks.append(block)
+        self.steps += sum(block.sizes)
+        self.ran += block.done - block.first
+        if block.whole:
+            self._limit = min(self._limit, block.whole)
+        self._classes.update(block.classes)
+        self._states.update(block.states)
+        if self._look and self._end() >= LOOK_RUNS:
+            self._look = False
+            self._blind = self._activity(LOOK_RUNS).blind is not None
+            self._limit = min(self._limit, LOOK_RUNS) if self._blind else self._limit
+        if block.found or block.error is not None or block.refused:
+            found = self._found()
+            enough = [found[self.keep - 1].number + 1] if len(found) >= self.keep else []
+            failed = [b.done for b in self.blocks if b.error]
+            self._row = row_end([number for number, _ in self._refused()])
+            early = [LOOK_RUNS] if self._blind else []
+            row = [self._row] if self._row else []
+            self._limit = min([self.runs, *early, *enough, *failed, *row])
+
+    def so_far(self) -> HuntProgress:
+        """What there is to tell in between."""
+        found = tuple(self._found()[: self.keep])
+        return HuntProgress(self.ran, self.steps, found, len(self._classes), len(self._states))
+
+    def limit(self) -> int:
+        """No run from this number on can change the answer."""
+        return self._limit
+
+    def error(self) -> DemiError | None:
+        """What ended the hunt, unless enough was found before."""
+        failed = [block for block in self.blocks if block.error and block.done <= self._limit]
+        found = self._found()
+        if not failed or (len(found) >= self.keep and found[self.keep - 1].number < self._limit):
+            return None
+        return min(failed, key=lambda block: block.done).error
+
+    def result(self, *, interrupted: bool, timed_out: bool) -> HuntResult:
+        """The answer over the runs 0..n-1 without a gap (an interrupt may leave gaps above)."""
+        return self._up_to(min(self._end(), self.limit()), interrupted, timed_out)
+
+    def settled(self) -> HuntResult:
+        """The answer over the runs made so far without a gap, from which another hunt can go on."""
+        end = min(self._end(), self.limit())
+        refused = {number for number, _ in self._refused()}
+        while end - 1 in refused:  # so that a row of them is seen whole
+            end -= 1
+        return self._up_to(end, False, False)
+
+    def _end(self) -> int:
+        """All runs below this one were made."""
+        end = self._before.runs
+        for block in sorted(self.blocks, key=lambda one: one.first):
+            if block.first > end:
+                break
+            end = max(end, block.done)
+        return end
+
+    def _up_to(self, limit: int, interrupted: bool, timed_out: bool) -> HuntResult:
+        """Of the runs below a limit, which were all made."""
+        early = interrupted or timed_out  # then what was found beyond a gap is kept as well
+        kept = [f for f in self._found() if early or f.number < limit]
+        others: dict[str, int] = {}
+        seen = sorted(one for block in self.blocks for one in block.others)
+        for name in [name for number, name in seen if number < limit]:
+            others[name] = others.get(name, 0) + 1
+        steps = sum(sum(block.sizes[: max(0, limit - block.first)]) for block in self.blocks)
+        ends = Counter(
+            end.value
+            for block in self.blocks
+            for end in block.ends[: max(0, limit - block.first)]
+            if end is not None
+        )
+        begun = [one.unfinished for one in self.blocks if one.unfinished is not None]
+        activity = begun[0] if begun and not limit else self._activity(limit)
+        told = {
+            text
+            for block in self.blocks
+            for number, text in block.notices
+            if number < limit or (number == block.done and block.error)
+        }
+        later = HuntResult(
+            limit, steps, tuple(kept[: self.keep]), others, interrupted, timed_out,
+            grouped([one for one in self._refused() if one[0] < limit]), 0 < self._row == limit,
+            notices=tuple(sorted(told)), ends=dict(sorted(ends.items())),
+            activity=activity, blind=activity.blind,
+        )  # fmt: skip
+        return joined(self._before, later) if self._before.runs else later
+
+    def _activity(self, limit: int) -> RunStats:
+        """What happened in the runs below a limit."""
+        seen = [one for block in self.blocks for one in block.activity if one[0] < limit]
+        return combined(activity for _, activity in sorted(seen, key=_number))
+
+    def _refused(self) -> list[tuple[int, ContractError]]:
+        return sorted((r for b in self.blocks for r in b.refused), key=lambda one: one[0])
+
+    def _found(self) -> list[FoundRun]:
+        found = sorted((f for b in self.blocks for f in b.found), key=lambda f: f.number)
+        found = [*self._before.found, *found]
+        if not self._each:
+            return found
+        first: dict[str, FoundRun] = {}
+        for one in found:
+            first.setdefault(one.violation.fingerprint, one)
+        return list(first.values())
+
+
+def _number(one: tuple[int, RunStats]) -> int:
+    return one[0]
+
+
+def row_end(numbers: list[int]) -> int:
+    """The run behind the first REFUSED_MAX that follow one another; 0 without such a row."""
+    length = 0
+    for at, number in enumerate(numbers):
+        length = length + 1 if at and numbers[at - 1] == number - 1 else 1
+        if length >= REFUSED_MAX:
+            return number + 1
+    return 0
+
+
+def joined(before: HuntResult, later: HuntResult) -> HuntResult:
+    """The answer over all runs, of a hunt that went on.  `later` has the violations of both."""
+
+    def added(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
+        return dict(sorted((Counter(one) + Counter(other)).items()))
+
+    refused = {(type(one.error).__name__, one.error.where): one for one in before.refused}
+    for one in later.refused:
+        key = type(one.error).__name__, one.error.where
+        first = refused.get(key, replace(one, count=0))
+        refused[key] = replace(first, count=first.count + one.count)
+    activity = combined([before.activity, later.activity])
+    return replace(
+        later,
+        blind=activity.blind,
+        steps=before.steps + later.steps,
+        others=added(before.others, later.others),
+        refused=tuple(refused.values()),
+        notices=tuple(sorted({*before.notices, *later.notices})),
+        ends=added(before.ends, later.ends),
+        activity=activity,
+    )
+
+
+def grouped(refused: list[tuple[int, ContractError]]) -> tuple[RefusedRuns, ...]:
+    """One for each kind of error and place in the program, in the order of their first runs."""
+    groups: dict[tuple[str, str], RefusedRuns] = {}
+    for number, error in refused:
+        key = type(error).__name__, error.where
+        known = groups.get(key)
+        groups[key] = (
+            RefusedRuns(error, 1, number)
+            if known is None
+            else RefusedRuns(known.error, known.count + 1, known.number)
+        )
+    return tuple(groups.values())

@@ -1,0 +1,315 @@
+"""Recordings of HTTP requests (HAR 1.2, as browsers, mitmproxy and Playwright save them).
+
+What a service made up in an answer (a token, a uuid, the number of a row) stands in later requests.  When
+started afresh, it makes up others, so each request says under `made` where such a word comes from; see
+`demi/importers/http_session.py`.
+
+`demi import` makes messages of them, whatever they are; only who sends them again needs them whole.
+
+Not here: judging them (`demi/history/request_history.py`).
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from urllib.parse import parse_qsl, urlsplit
+
+from demi.core.errors import TraceError
+from demi.history.request_history import AnsweredRequest
+from demi.history.serial import HttpResult
+from demi.importers.http_session import NAMED, WORD, HttpSession, WordPlace, words
+from demi.importers.json_formats import read_json
+from demi.importers.recording import ImportedRecording, Notes, reason
+from demi.importers.spans import SERVER, Span, messages
+
+_BEGIN = re.compile(r'\s*\{\s*"log"\s*:\s*\{')
+_OWN = re.compile(
+    r":|(host|connection|content-length|content-type|accept-encoding|te|expect)$|transfer-"
+)
+"""Headers of one connection or body, which the client that repeats a request writes itself."""
+_FORMS = {"application/x-www-form-urlencoded": "form", "multipart/form-data": "multipart"}
+MILLISECOND = timedelta(milliseconds=1)
+
+
+def is_archive(text: str) -> bool:
+    """Does a file that begins so hold recorded HTTP requests?"""
+    return _BEGIN.match(text) is not None
+
+
+def read_archive(text: str) -> tuple[list[AnsweredRequest], float]:
+    """The requests in the order in which they were sent, and when the first one was: seconds since 1970.
+
+    Raises TraceError where one cannot be sent again, has no
+    time or no content, or where the requests went to several servers.
+    """
+    notes = Notes()
+    [value, *_] = read_json(text, notes)
+    log = value.get("log") if isinstance(value, Mapping) else None
+    entries = log.get("entries") if isinstance(log, Mapping) else None
+    if not isinstance(entries, list) or not entries:
+        raise TraceError("there is no HTTP request in it")
+    if not notes.whole:
+        raise TraceError(
+            notes[0], remedy="record it again; requests that are missing may explain others"
+        )
+    timed = []
+    for number, entry in enumerate(entries, 1):
+        try:
+            timed.append((*_times(entry, number), number, entry))
+        except (AttributeError, KeyError, TypeError, ValueError, OverflowError) as error:
+            raise TraceError(f"request {number} is not as in a HAR file: {reason(error)}") from None
+    servers = sorted({urlsplit(str(one[3]["request"]["url"])).netloc for one in timed})
+    if len(servers) > 1:
+        what = f"requests to {len(servers)} servers: {', '.join(servers)}"
+        raise TraceError(what[:300], remedy="keep those of one service")
+    timed.sort(key=lambda one: one[:3])
+    begin = timed[0][0] - MILLISECOND  # as 0 means never
+    said, found = _MadeUp(), []
+    for at, (sent, answered, number, entry) in enumerate(timed):
+        try:
+            request = _request(entry["request"])
+            answer, headers = _answer(entry, request)
+            status = int(entry["response"]["status"])
+        except (AttributeError, KeyError, TypeError, ValueError) as error:
+            raise TraceError(f"request {number} is not as in a HAR file: {reason(error)}") from None
+        request |= {"at": at, "made": said.of(request, sent)}
+        request["operation"] = f"{request['method']} {_template(request)}"
+        said.add(request, answer, headers, answered)
+        begun, ended = (
+            round((one - begin) / timedelta(microseconds=1)) for one in (sent, answered)
+        )
+        told = HttpResult(
+            request["operation"],
+            status,
+            answer,
+            begun,
+            ended if status > 0 else 0,
+            as_asked(request),
+        )
+        found.append(AnsweredRequest(request, told))
+    return found, timed[0][0].timestamp()
+
+
+def read_har(text: str) -> ImportedRecording:
+    """The requests as calls from outside.  Raises TraceError where there is none."""
+    notes = Notes()
+    [value, *_] = read_json(text, notes)
+    log = value.get("log") if isinstance(value, Mapping) else None
+    entries = log.get("entries") if isinstance(log, Mapping) else None
+    spans = []
+    for number, entry in enumerate(entries if isinstance(entries, list) else (), 1):
+        try:
+            spans.append(_span(entry, number))
+        except TraceError as error:
+            notes.add(f"{error.what}; it is left out")
+        except (AttributeError, KeyError, TypeError, ValueError, OverflowError) as error:
+            notes.add(f"request {number} is left out: {reason(error)}")
+    if not spans:
+        raise notes.nothing("HTTP request")
+    return messages(spans, notes)
+
+
+def _span(entry: Mapping[str, Any], number: int) -> Span:
+    sent, answered = _times(entry, number)
+    asked, said = entry["request"], entry["response"]
+    url, status = urlsplit(str(asked["url"])), int(said["status"])
+    facts = {"http.method": str(asked["method"]).upper(), "url.path": url.path or "/"}
+    start, end = ((one - BEGIN) // timedelta(microseconds=1) * 1000 for one in (sent, answered))
+    return Span(
+        ("", str(number)), None, url.netloc or "service", "", SERVER, start, end, f"request {number}",
+        facts | ({"http.status_code": status} if status > 0 else {}), status <= 0,
+        asked=_content(asked.get("postData")), answered=_content(said.get("content")),
+    )  # fmt: skip
+
+
+BEGIN = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def _content(recorded: Any) -> dict[str, Any]:
+    """`{"body": ...}` as JSON or text; {} where none was recorded."""
+    text = recorded.get("text") if isinstance(recorded, Mapping) else None
+    if not text or recorded.get("encoding"):
+        return {}
+    try:
+        return {"body": json.loads(text)}
+    except ValueError:
+        return {"body": text}
+
+
+def as_asked(request: Mapping[str, Any]) -> str:
+    """A request for people.  Of long names that a service made up, they see the beginning."""
+    body = f" {json.dumps(request['body'], ensure_ascii=False)}" if "body" in request else ""
+    whole = f"{request['method']} {request['path']}{body}"
+    return re.sub(r"(?=[\w-]*\d)([\w-]{6})[\w-]{14,}", r"\1…", whole)
+
+
+def _times(entry: Mapping[str, Any], number: int) -> tuple[datetime, datetime]:
+    """When it was sent, and when its answer was there at the latest."""
+    begin, lasted = entry.get("startedDateTime"), entry.get("time")
+    if (
+        not isinstance(begin, str)
+        or isinstance(lasted, bool)
+        or not isinstance(lasted, int | float)
+        or lasted < 0
+    ):
+        raise TraceError(
+            f"request {number} has no time, so nobody knows which were answered before it",
+            remedy="each entry needs `startedDateTime` and `time`, as browsers and mitmproxy write them",
+        )  # fmt: skip
+    sent = datetime.fromisoformat(begin)
+    sent = sent if sent.tzinfo else sent.replace(tzinfo=UTC)
+    coarse = re.search(r"\.\d{4}", begin) is None  # a beginning may have been cut to milliseconds
+    return sent, sent + timedelta(milliseconds=lasted) + (MILLISECOND if coarse else timedelta())
+
+
+def _request(asked: Mapping[str, Any]) -> dict[str, Any]:
+    url = urlsplit(asked["url"])
+    method, path = asked["method"].upper(), url.path or "/"
+    request: dict[str, Any] = {
+        "method": method,
+        "path": f"{path}?{url.query}" if url.query else path,
+        "headers": {"host": url.netloc}
+        | {
+            name.lower(): " ".join(value.split())
+            for name, value in _headers(asked)
+            if not _OWN.match(name.lower())
+        },
+    }
+    sent = asked.get("postData") or {}
+    text, kind = (
+        sent.get("text") or "",
+        str(sent.get("mimeType") or "").partition(";")[0].strip().lower(),
+    )
+    if kind in _FORMS:
+        pairs = [(one["name"], one.get("value", "")) for one in sent.get("params") or ()]
+        if not pairs and kind == "multipart/form-data" and text:
+            raise TraceError(f"the form of {method} {path} is recorded without its fields")
+        request["body"], request["form"] = dict(pairs or parse_qsl(text, True)), _FORMS[kind]
+    elif text:
+        try:
+            request["body"] = json.loads(text)
+        except ValueError:
+            what = f"{method} {path} sends {kind or 'something'} that is neither JSON nor a form"
+            raise TraceError(
+                what, remedy="leave out that request if nothing depends on it"
+            ) from None
+    return request
+
+
+def _template(request: Mapping[str, Any]) -> str:
+    """The path, with `{id}` for numbers and for what an answer had made up."""
+    path = request["path"].partition("?")[0]
+    for *where, nth in reversed(request["made"]):
+        if where == ["path"] and nth < len(words(path)):
+            begin, end = [one.span() for one in re.finditer(WORD, path)][nth]
+            path = f"{path[:begin]}{{id}}{path[end:]}"
+    return re.sub(r"(?<=/)\d+(?=/|$)", "{id}", path)
+
+
+def _headers(message: Mapping[str, Any]) -> list[tuple[str, str]]:
+    return [(str(one["name"]), str(one["value"])) for one in message.get("headers") or ()]
+
+
+def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[Any, dict[str, str]]:
+    """Its content, as a `Conversation` gives it, and its headers."""
+    said = entry["response"]
+    content = said.get("content") or {}
+    text = content.get("text")
+    if text is None and (content.get("size") or 0) > 0 and request["method"] != "HEAD":
+        raise TraceError(
+            f"the answer to {request['method']} {request['path']} is recorded without its content",
+            remedy="save the recording with content",
+        )
+    body = (text or "").encode()
+    if content.get("encoding") == "base64":
+        try:
+            body = base64.b64decode(body, validate=True)
+        except binascii.Error as error:
+            raise ValueError(f"its content is no base64: {error}") from None
+    headers: dict[str, str] = {}
+    for given, value in _headers(said):
+        name = given.lower()
+        headers[name] = f"{headers[name]}\n{value}" if name in headers else value
+    return HttpSession().heard(request, int(said["status"]), headers, body), headers
+
+
+class _MadeUp:
+    """What a service has made up in its answers so far: long words with a digit, and numbers of rows."""
+
+    def __init__(self) -> None:
+        self._words: dict[str, tuple[datetime, WordPlace]] = {}
+        self._numbers: dict[tuple[str, str], list[tuple[datetime, WordPlace]]] = {}
+        self._asked: set[str] = set()
+
+    def of(self, request: Mapping[str, Any], sent: datetime) -> list[list[WordPlace]]:
+        """Where such words are in a request, and where the answer has them that made them up before."""
+        found: list[list[WordPlace]] = []
+        parts = {name: request[name] for name in ("path", "headers", "body") if name in request}
+        for path, value in leaves(parts):
+            there = [] if isinstance(value, bool) else words(str(value))
+            for nth, word in enumerate(there):
+                place = self._place(word, _thing(path, there, nth), sent)
+                if place is not None:
+                    found.append([[*path, nth], place])
+            self._asked.update(there)
+        return found
+
+    def _place(self, word: str, thing: str, sent: datetime) -> WordPlace | None:
+        if word in self._words:
+            answered, place = self._words[word]
+            return place if answered <= sent else None
+        rows = self._numbers.get((thing, word), ())
+        return next((place for answered, place in reversed(rows) if answered <= sent), None)
+
+    def add(
+        self, request: Mapping[str, Any], answer: Any, headers: Mapping[str, str], answered: datetime
+    ) -> None:  # fmt: skip
+        """An answer was given."""
+        told = {name: headers[name] for name in ("set-cookie", "location") if name in headers}
+        asked = [one for one in words(request["operation"])[1:] if one != "id"]
+        for path, value in leaves({"headers": told, "body": answer}):
+            if isinstance(value, bool):
+                continue
+            for nth, word in enumerate(words(str(value))):
+                place = [request["at"], *path, nth]
+                if len(word) >= LONG and re.search(r"\d", word) and word not in self._asked:
+                    self._words.setdefault(word, (answered, place))
+                elif (
+                    word.isdecimal() and request["method"] == "POST" and NAMED.search(str(path[-1]))
+                ):
+                    thing = _thing(path, [], 0) or (_stem(asked[-1]) if asked else "")
+                    self._numbers.setdefault((thing, word), []).append((answered, place))
+
+
+LONG = 8  # letters and digits, from which on a word is no name that people give
+
+
+def _thing(path: Sequence[Any], there: Sequence[str], nth: int) -> str:
+    """Of what a number is one: `item` in `/items/3`, `?item_id=3` and `{"item_id": 3}`."""
+    if path == ("path",):
+        before = there[nth - 1] if nth else ""
+        return _stem(re.sub(NAMED, "", before) or before)
+    name = str(path[-1])
+    return _stem(re.sub(NAMED, "", name)) if path[0] == "body" and NAMED.search(name) else ""
+
+
+def _stem(word: str) -> str:
+    return word.lower().rstrip("s")
+
+
+def leaves(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any, ...], Any]]:
+    """All texts and numbers of a JSON value, with their paths."""
+    if isinstance(value, Mapping):
+        for name, one in value.items():
+            yield from leaves(one, (*path, name))
+    elif isinstance(value, list):
+        for at, one in enumerate(value):
+            yield from leaves(one, (*path, at))
+    elif value is not None:
+        yield path, value

@@ -1,0 +1,381 @@
+"""Recordings in JSON: spans of OpenTelemetry and Jaeger, and timelines for Perfetto and chrome://tracing.
+
+A file that was cut off is whole up to its last comma; what is open there has only to be
+closed.  What is there is read, and what is missing is named.
+
+What demi itself has exported has the id of each event among its attributes (in OTLP also links to its causes;
+the spans of calls that stand beside them are for other tools).  Not here: what spans mean (`spans.py`).
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import msgspec
+
+from demi.core.errors import TraceError
+from demi.core.text_files import lines_of
+from demi.importers.recording import ImportedRecording, Notes, SeenMessage, is_event_id, reason
+from demi.importers.spans import CLIENT, CONSUMER, INTERNAL, PRODUCER, SERVER, Span, messages
+
+_CLOSE = {"{": "}", "[": "]"}
+
+
+def read_json(text: str, notes: Notes) -> list[Any]:
+    """The value of the text, or those of its lines.
+
+    notes: gets what could not be read.  Raises TraceError where there is nothing to read at all.
+    """
+    try:
+        return [msgspec.json.decode(text)]
+    except (msgspec.DecodeError, RecursionError):
+        pass
+    lines = [(number, line) for number, line in lines_of(text) if line.strip()]
+    found = []
+    for number, line in lines:
+        try:
+            found.append(msgspec.json.decode(line))
+        except (msgspec.DecodeError, RecursionError) as error:
+            if not found and number == lines[0][0]:
+                break  # one value over many lines
+            notes.add(f"line {number} is left out: it is not JSON ({error})")
+    return found or [_cut_off(text, notes)]
+
+
+def _cut_off(text: str, notes: Notes) -> Any:
+    """The value up to the last whole part of it."""
+    open_: list[str] = []
+    best: tuple[int, str] | None = None
+    quoted = escaped = False
+    for at, character in enumerate(text):
+        if quoted:
+            if escaped:
+                escaped = False
+            elif character == "\\":
+                escaped = True
+            elif character == '"':
+                quoted = False
+        elif character == '"':
+            quoted = True
+        elif character in "{[":
+            open_.append(_CLOSE[character])
+        elif character in "}]":
+            if not open_ or open_.pop() != character:
+                break
+            best = at + 1, "".join(reversed(open_))
+    if best is not None:
+        end, closing = best
+        try:
+            value = msgspec.json.decode(text[:end] + closing)
+        except (msgspec.DecodeError, RecursionError):
+            pass
+        else:
+            line = text.count("\n", 0, end) + 1
+            notes.whole = False
+            notes.add(f"the file ends within a value; what stands behind line {line} is left out")
+            return value
+    raise no_json(text)
+
+
+def no_json(text: str) -> TraceError:
+    """The error for a text that is no JSON, with its line."""
+    try:
+        msgspec.json.decode(text)
+    except msgspec.DecodeError as error:
+        at = re.search(r"\(byte (\d+)\)", str(error))
+        before = text.encode("utf-8", "replace")[: int(at[1])] if at else b""
+        line = before.count(b"\n")
+        said = text.split("\n")[line].strip()[:40]
+        where = f"line {line + 1}" if at else ""
+        what = f"not JSON: {str(error).partition(' (')[0].removeprefix('JSON is malformed: ')} in {said!r}"
+        return TraceError(what, where=where, remedy="correct that line")
+    except RecursionError:
+        return TraceError("nested too deeply")
+    return TraceError("not JSON")
+
+
+KINDS = (INTERNAL, INTERNAL, SERVER, CLIENT, PRODUCER, CONSUMER)
+_NAMES = {"UNSPECIFIED": INTERNAL, **{kind.upper(): kind for kind in KINDS}}
+ERROR = (2, "STATUS_CODE_ERROR")
+OWN, CALL = "demi.id", "demi.call"  # of a step and of a call that demi exported
+
+
+def read_otlp(text: str) -> ImportedRecording:
+    """OTLP/JSON (opentelemetry-proto 1.x): one object, or one a line as the collector's file exporter writes;
+    also as version 3 of Jaeger's API answers, in `result`, and as Tempo does, with `batches`.
+
+    Raises TraceError where no span is in it.
+    """
+    notes = Notes()
+    spans = list(_otlp_spans(read_json(text, notes), notes))
+    if not spans:
+        raise notes.nothing("span")
+    steps = [one for one in spans if OWN in one[0].facts]
+    if steps and all(OWN in span.facts or CALL in span.facts for span, _ in spans):
+        return _exported(steps, notes)
+    return messages([span for span, _ in spans], notes)
+
+
+def _otlp_spans(values: list[Any], notes: Notes) -> Iterator[tuple[Span, Mapping[str, Any]]]:
+    for line, answer in enumerate(values, 1):
+        value = _of(answer, "result") or _of(answer, "trace") or answer
+        for resource in [*_list(value, "resourceSpans"), *_list(value, "batches")]:
+            facts = attributes(_of(resource, "resource"))
+            service = str(facts.get("service.name") or "unknown")
+            for scope in [
+                *_list(resource, "scopeSpans"),
+                *_list(resource, "instrumentationLibrarySpans"),
+            ]:
+                for number, raw in enumerate(_list(scope, "spans"), 1):
+                    where = (
+                        f"{f'line {line}, ' if len(values) > 1 else ''}span {number} of {service}"
+                    )
+                    try:
+                        yield _otlp_span(raw, service, where, notes), raw
+                    except (KeyError, TypeError, ValueError) as error:
+                        notes.add(f"{where} is left out: {reason(error)}")
+
+
+def _otlp_span(raw: Mapping[str, Any], service: str, where: str, notes: Notes) -> Span:
+    trace, parent = str(raw.get("traceId", "")), raw.get("parentSpanId")
+    links = _list(raw, "links")
+    above = (trace, str(parent)) if parent else None
+    if above is None and links:  # a consumer of a batch has links only
+        above = str(links[0]["traceId"]), str(links[0]["spanId"])
+    return Span(
+        key=(trace, str(raw["spanId"])),
+        parent=above,
+        service=service,
+        name=str(raw.get("name", "")),
+        kind=_kind(raw.get("kind", 0), where, notes),
+        start=int(raw["startTimeUnixNano"]),
+        end=int(raw.get("endTimeUnixNano") or raw["startTimeUnixNano"]),
+        where=where,
+        facts=attributes(raw),
+        failed=_of(raw, "status").get("code") in ERROR,
+        said=tuple(_otlp_event(event) for event in _list(raw, "events")),
+    )
+
+
+def _kind(given: Any, where: str, notes: Notes) -> str:
+    """By its number or its name; a later version may have more of them."""
+    given = int(given) if isinstance(given, float) and given.is_integer() else given
+    told = str(given).upper().removeprefix("SPAN_KIND_")
+    if told.isascii() and told.isdecimal() and int(told) < len(KINDS):
+        return KINDS[int(told)]
+    if told not in _NAMES:
+        notes.add(f"{where} has the unknown kind {given!r}; it is taken for internal work")
+    return _NAMES.get(told, INTERNAL)
+
+
+def _otlp_event(event: Mapping[str, Any]) -> str:
+    facts = attributes(event)
+    told = [str(facts[key]) for key in ("exception.type", "exception.message") if key in facts]
+    return " ".join([str(event.get("name", "")), *told])
+
+
+def _list(value: Any, key: str) -> list[Any]:
+    found = value.get(key) if isinstance(value, Mapping) else None
+    return found if isinstance(found, list) else []
+
+
+def _of(value: Any, key: str) -> Mapping[str, Any]:
+    found = value.get(key) if isinstance(value, Mapping) else None
+    return found if isinstance(found, Mapping) else {}
+
+
+def attributes(raw: Mapping[str, Any]) -> dict[str, Any]:
+    """Key -> plain value; lists and maps as they are written."""
+    return {
+        str(one.get("key", "")): next(iter(_of(one, "value").values()), None)
+        for one in _list(raw, "attributes")
+        if isinstance(one, Mapping)
+    }
+
+
+def _exported(spans: list[tuple[Span, Mapping[str, Any]]], notes: Notes) -> ImportedRecording:
+    """What demi wrote, in the order of its steps."""
+    spans = sorted(spans, key=lambda one: one[0].start)
+    at = {span.key: index for index, (span, _) in enumerate(spans)}
+    events = []
+    for span, raw in spans:
+        facts = span.facts
+        given = str(facts[OWN])
+        links = [at.get((str(one["traceId"]), str(one["spanId"]))) for one in _list(raw, "links")]
+        sender = str(facts.get("demi.sender", ""))
+        known = [i for i in links if i is not None]
+        fitting = [i for i in known if spans[i][0].service == (sender or span.service)]
+        fitting = fitting or [i for i in known if spans[i][0].facts.get("demi.kind") == "inject"]
+        events.append(
+            SeenMessage(
+                span.service, span.name, sender, max(fitting, default=None),
+                _message(facts), id=given if is_event_id(given) else "",
+                violation=next((one.removeprefix("VIOLATED ") for one in span.said if one), ""),
+                undelivered=_ids(facts, "demi.undelivered"), lost=_ids(facts, "demi.lost"),
+                fell=facts.get("demi.fell") is True,
+            )
+        )  # fmt: skip
+    return ImportedRecording(events, notes.told, notes.whole)
+
+
+def _message(facts: Mapping[str, Any]) -> Any:
+    """Of a call as it was, so that it has its place in the tree; of others what people read."""
+    try:
+        return json.loads(facts["demi.message"])
+    except (KeyError, TypeError, ValueError):
+        return facts.get("demi.payload")
+
+
+def _ids(facts: Mapping[str, Any], key: str) -> tuple[str, ...]:
+    """A list of event ids; what is none is left out."""
+    told = [
+        one.get("stringValue")
+        for one in _list(facts.get(key), "values")
+        if isinstance(one, Mapping)
+    ]
+    return tuple(one for one in told if isinstance(one, str) and is_event_id(one))
+
+
+US = 1000  # nanoseconds
+
+
+def read_jaeger(text: str) -> ImportedRecording:
+    """As its query service gives them: `{"data": [{"traceID", "spans", "processes"}]}`.
+
+    Raises TraceError where no span is in it.
+    """
+    notes = Notes()
+    spans: list[Span] = []
+    for value in read_json(text, notes):
+        data = value.get("data", [value]) if isinstance(value, Mapping) else value
+        for trace in data if isinstance(data, list) else [data]:
+            spans += _jaeger_spans(trace, notes)
+    if not spans:
+        raise notes.nothing("span")
+    return messages(spans, notes)
+
+
+def _jaeger_spans(trace: Any, notes: Notes) -> Iterator[Span]:
+    raws = trace.get("spans") if isinstance(trace, Mapping) else None
+    processes = trace.get("processes") or {} if isinstance(trace, Mapping) else {}
+    for number, raw in enumerate(raws if isinstance(raws, list) else [], 1):
+        where = f"span {number} of trace {str(trace.get('traceID', ''))[:16]}"
+        try:
+            yield _jaeger_span(raw, processes, where, notes)
+        except (KeyError, TypeError, ValueError, AttributeError) as error:
+            notes.add(f"{where} is left out: {reason(error)}")
+
+
+def _jaeger_span(
+    raw: Mapping[str, Any], processes: Mapping[str, Any], where: str, notes: Notes
+) -> Span:
+    trace = str(raw.get("traceID", ""))
+    process = raw.get("process") or processes.get(str(raw.get("processID")))
+    if process is None:
+        notes.add(f"{where} names process {raw.get('processID')!r}, which is not in the file")
+    facts = {str(tag["key"]): tag.get("value") for tag in raw.get("tags") or []}
+    above = [
+        (str(one.get("traceID", trace)), str(one["spanID"])) for one in raw.get("references") or []
+    ]
+    if raw.get("parentSpanID"):  # as older versions have it
+        above.append((trace, str(raw["parentSpanID"])))
+    start = int(raw["startTime"]) * US
+    return Span(
+        key=(trace, str(raw["spanID"])),
+        parent=above[0] if above else None,
+        service=str((process or {}).get("serviceName") or raw.get("processID") or "unknown"),
+        name=str(raw.get("operationName", "")),
+        kind=str(facts.get("span.kind") or INTERNAL),
+        start=start,
+        end=start + int(raw.get("duration", 0)) * US,
+        where=where,
+        facts=facts,
+        failed=facts.get("error") in (True, "true"),
+        said=tuple(_jaeger_log(log) for log in raw.get("logs") or []),
+    )
+
+
+def _jaeger_log(log: Mapping[str, Any]) -> str:
+    return " ".join(f"{one['key']}={one.get('value')}" for one in log.get("fields") or [])
+
+
+Thread = tuple[Any, Any]
+
+
+def read_chrome(text: str) -> ImportedRecording:
+    """The Trace Event Format: threads are nodes, slices are events, and flows are messages between them.
+
+    Raises TraceError where no slice is in it.
+    """
+    notes = Notes()
+    [value, *_] = read_json(text, notes)
+    raws = value.get("traceEvents") if isinstance(value, Mapping) else value
+    events = [one for one in raws if isinstance(one, Mapping)] if isinstance(raws, list) else []
+    slices = sorted(
+        (one for one in events if one.get("ph") in ("X", "B", "i") and _time(one) is not None),
+        key=lambda one: _time(one) or 0,
+    )
+    if not slices:
+        raise notes.nothing("slice")
+    names = {
+        _thread(one): str(one.get("args", {}).get("name"))
+        for one in events
+        if one.get("ph") == "M" and one.get("name") == "thread_name"
+    }
+    causes = _flows(events, slices, notes)
+    nodes = [names.get(_thread(one), f"thread-{one.get('tid')}") for one in slices]
+    seen = []
+    for at, one in enumerate(slices):
+        told = one.get("args")
+        args = told if isinstance(told, Mapping) else {}
+        cause, own = causes.get(at), str(args.get("id", ""))
+        seen.append(
+            SeenMessage(
+                nodes[at], str(one.get("name", "")),
+                nodes[cause] if cause is not None and nodes[cause] != nodes[at] else "",
+                cause, args.get("payload") if is_event_id(own) else args or None,
+                id=own if is_event_id(own) else "",
+                violation=str(args.get("violation", "")).removeprefix("VIOLATED "),
+            )
+        )  # fmt: skip
+    return ImportedRecording(seen, notes.told, notes.whole)
+
+
+def _time(one: Mapping[str, Any]) -> float | None:
+    found = one.get("ts")
+    return float(found) if isinstance(found, int | float) else None
+
+
+def _thread(one: Mapping[str, Any]) -> Thread:
+    return one.get("pid"), one.get("tid")
+
+
+def _flows(
+    events: list[Mapping[str, Any]], slices: list[Mapping[str, Any]], notes: Notes
+) -> dict[int, int]:
+    """Slice -> the slice that led to it."""
+    rows: dict[Thread, list[tuple[float, int]]] = {}
+    for at, one in enumerate(slices):
+        rows.setdefault(_thread(one), []).append((_time(one) or 0, at))
+
+    def around(one: Mapping[str, Any]) -> int | None:
+        row = rows.get(_thread(one), [])
+        place = bisect_right(row, (_time(one) or 0, len(slices)))
+        return row[place - 1][1] if place else None
+
+    begun = {(one.get("cat"), one.get("id")): one for one in events if one.get("ph") == "s"}
+    found = {}
+    for one in events:
+        if one.get("ph") != "f":
+            continue
+        start = begun.get((one.get("cat"), one.get("id")))
+        cause, effect = around(start) if start else None, around(one)
+        if cause is None or effect is None or cause >= effect:
+            notes.add(f"flow {one.get('id')} has no beginning, or ends before it")
+        else:
+            found[effect] = cause
+    return found

@@ -1,0 +1,329 @@
+"""Recordings as lines of text: logs with vector clocks (ShiViz), logs of Maelstrom, histories of Jepsen.
+
+What an event's clock knows of another host, and its predecessor's did not, came with a
+message, and from the latest of the events so learned of (Fidge 1988; Mattern 1988).  A history has two
+orders: of the operations of one client, and which had ended before which began; that of its lines is the
+second.
+
+Not here: the text of a history (`demi/history/readers.py`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from demi.core.errors import TraceError
+from demi.core.text_files import lines_of
+from demi.history.edn import read_forms
+from demi.history.operations import FAIL, INFO, INVOKE, OK, ClientEvent
+from demi.history.readers import read_history
+from demi.importers.recording import ImportedRecording, Notes, SeenMessage, is_event_id, reason
+
+_CLOCK = re.compile(r'\{\s*"[^"{}]*"\s*:[^{}]*\}')
+_PATTERN = re.compile(r"\(\?<\w+>")
+_EXECUTION = re.compile(r"=== .* ===")
+Place = tuple[str, int]
+"""A host, and the how-many of its events, from 1."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Logged:
+    """line: where its clock stands."""
+
+    host: str
+    clock: Mapping[str, int]
+    text: str
+    line: int
+
+
+def read_shiviz(text: str) -> ImportedRecording:
+    """Events with vector clocks, as GoVector and demi write them, in text or JSON Lines.
+
+        (?<event>.*)\\n(?<host>\\S*) (?<clock>{.*})          the pattern that ShiViz splits the log by
+        gets hello
+        bob {"alice": 2, "bob": 2}
+
+    The pattern is a stranger's and is not run; it only says where the text of an event is: on the line of its
+    clock, before it, which is ShiViz's default, or behind it, as GoVector writes.  Without a pattern, a log
+    whose first line has no clock has the text before.
+    Where a log holds several executions, the last one is read.  Raises TraceError where no event is in it.
+    """
+    notes = Notes()
+    lines = text.split("\n")
+    starts = [at for at, line in enumerate(lines) if _EXECUTION.fullmatch(line)]
+    if len(starts) > 1:
+        notes.add(f"{len(starts)} executions; the last one, from line {starts[-1] + 1}, is read")
+    first = starts[-1] + 1 if starts else 0
+    made = _from_json if lines and lines[0].startswith("{") else _from_text
+    logged = list(made(lines, first, notes))
+    if not logged:
+        raise notes.nothing("event with a vector clock", 'as in alice {"alice": 1}')
+    return ImportedRecording(_caused(logged, notes), notes.told)
+
+
+def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
+    pattern = next((line for line in lines[:2] if _PATTERN.search(line)), "")
+    body = [line for line in lines[first:] if line.strip() and not _PATTERN.search(line)]
+    before = bool(body) and not _CLOCK.search(body[0])
+    event, clock = pattern.find("?<event>"), pattern.find("?<clock>")
+    if event >= 0 and clock >= 0:
+        before = event < clock
+    beside = event >= 0 and "\\n" not in pattern[min(event, clock) : max(event, clock)]
+    text = ""
+    for at in range(first, len(lines)):
+        line = lines[at]
+        match = _CLOCK.search(line)
+        if match is None or _PATTERN.search(line):
+            if line.strip() and not _PATTERN.search(line):
+                text = line
+            continue
+        try:
+            clock_found = msgspec.json.decode(match[0], type=dict[str, int])
+        except msgspec.DecodeError:
+            notes.add(f"line {at + 1}: {match[0][:40]} is no vector clock; the event is left out")
+            continue
+        host, left, right = _host(line[: match.start()], line[match.end() :], clock_found)
+        behind = lines[at + 1] if at + 1 < len(lines) else ""
+        said = (left if before else right) or right or left if beside else right
+        yield _Logged(host, clock_found, said or (text if before else behind), at + 1)
+
+
+def _host(left: str, right: str, clock: Mapping[str, int]) -> tuple[str, str, str]:
+    """Whose clock it is, and what else the line says before and behind it.
+
+    It is the nearest name that the clock knows.  GoVector and the default pattern have it just before; others
+    have it within a word, as in akka://shop/user/node0, or behind.
+    """
+    for word in reversed(left.split()):
+        bare = word if word in clock else word.strip("[]()<>:,;|")
+        if bare in clock:
+            return bare, "".join(left.rsplit(word, 1)).strip(), right.strip()
+    inside = [(left.rfind(name), name) for name in clock if name in left]
+    behind = [word for word in right.split() if word in clock]
+    alone = [*clock] if len(clock) == 1 else []
+    host = (
+        max(inside)[1] if inside else next(iter([*behind, *alone, *left.split()[-1:]]), "unknown")
+    )
+    return host, left.strip(), right.strip()
+
+
+def _from_json(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
+    for at in range(first, len(lines)):
+        try:
+            one: Any = msgspec.json.decode(lines[at])
+            clock = msgspec.convert(one["clock"], dict[str, int])
+            yield _Logged(str(one["host"]), clock, str(one.get("event", "")), at + 1)
+        except (msgspec.MsgspecError, KeyError, TypeError, AttributeError) as error:
+            notes.add(f"line {at + 1} is left out: {reason(error)}")
+
+
+def _caused(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
+    """The events, each behind its causes."""
+    places: dict[Place, _Logged] = {}
+    for one in logged:
+        place = one.host, one.clock.get(one.host, 0)
+        if place in places or not place[1]:
+            notes.add(f"line {one.line}: the clock of {one.host} does not advance; left out")
+        else:
+            places[place] = one
+    made: dict[Place, int] = {}
+    events: list[SeenMessage] = []
+    for place in _in_order(places):
+        one, learned = places[place], _learned(place, places)
+        if place[1] > 1 and (one.host, place[1] - 1) not in places:
+            notes.add(f"line {one.line}: event {place[1] - 1} of {one.host} is missing")
+        sender = _latest(learned, places)
+        if sender is not None and sender not in places:
+            notes.add(
+                f"line {one.line}: event {sender[1]} of {sender[0]}, which sent this, is missing"
+            )
+        made[place] = len(events)
+        events.append(_seen(one, sender, made))
+    return events
+
+
+def _in_order(places: Mapping[Place, _Logged]) -> list[Place]:
+    """As in the file, but for events that stand there before their causes."""
+    when: dict[Place, tuple[int, int]] = {}
+    for place, one in sorted(places.items(), key=lambda item: sum(item[1].clock.values())):
+        causes = [(one.host, place[1] - 1), *_learned(place, places)]
+        latest = max([one.line, *(when[cause][0] for cause in causes if cause in when)])
+        when[place] = latest, sum(one.clock.values())
+    return sorted(when, key=lambda place: when[place])
+
+
+def _learned(place: Place, places: Mapping[Place, _Logged]) -> list[Place]:
+    """The events of other hosts of which this one is the first here to know."""
+    host, count = place
+    before = places.get((host, count - 1))
+    known = before.clock if before else {}
+    return [
+        (other, heard)
+        for other, heard in places[place].clock.items()
+        if other != host and heard > known.get(other, 0)
+    ]
+
+
+def _latest(learned: list[Place], places: Mapping[Place, _Logged]) -> Place | None:
+    """Of several events that were heard of, the one that knew of the others."""
+    known = [place for place in learned if place in places]
+    whole = [(sum(places[place].clock.values()), place) for place in known]
+    return max(whole)[1] if whole else (learned[0] if learned else None)
+
+
+def _seen(one: _Logged, sender: Place | None, made: Mapping[Place, int]) -> SeenMessage:
+    """What demi wrote begins with the id of the event, and two blanks."""
+    own, _, rest = one.text.partition("  ")
+    own = own if is_event_id(own) else ""
+    _, broken, violation = one.text.partition("VIOLATED ")
+    return SeenMessage(
+        one.host,
+        one.text,
+        sender[0] if sender else "",
+        made.get(sender) if sender else made.get((one.host, one.clock[one.host] - 1)),
+        (rest or None) if own else None,
+        id=own,
+        violation=violation if own and broken else "",
+    )
+
+
+_MESSAGE = re.compile(r"\{(?=[^\n]*:src )(?=[^\n]*:dest )[^\n]*")
+_RECEIVED = re.compile(r"\s:recv\s")
+_CLIENT = re.compile(r"c\d+")
+_NO_OPERATION = ("init", "topology")
+_UNKNOWN = (0, 13)  # the error codes that leave open whether the operation happened
+Message = Mapping[str, Any]
+
+
+def read_maelstrom(text: str) -> ImportedRecording:
+    """Messages as `{:id 4, :src "n1", :dest "c2", :body {...}}`, one a line.
+
+    `--log-net-send` and `--log-net-recv` put each message into `jepsen.log`, once when it is sent and once
+    when it arrives.  Clients are called c0, c1, ...: what they ask and are told is also kept as a history.
+    Raises TraceError where no message is in it.
+    """
+    notes = Notes()
+    lines = list(_messages(text, notes))
+    if not lines:
+        raise notes.nothing("message", "run Maelstrom with --log-net-send --log-net-recv")
+    received = any(arrived for _, arrived, _ in lines)
+    arriving = [one for one in lines if one[1] or not received]
+    if received:
+        _tell_lost(lines, notes)
+    events: list[SeenMessage] = []
+    last: dict[str, int] = {}
+    asked: dict[tuple[str, Any], Message] = {}
+    for _, _, message in arriving:
+        source, target, body = str(message["src"]), str(message["dest"]), message["body"]
+        if _CLIENT.fullmatch(source) and body.get("type") not in _NO_OPERATION:
+            asked[source, body.get("msg_id")] = body
+            begun = _operation(source, body, INVOKE, _argument(body))
+            events.append(SeenMessage(source, str(body.get("type")), given=True, delta=begun))
+            last[source] = len(events) - 1
+        begins = asked.pop((target, body.get("in_reply_to")), None)
+        delta = {} if begins is None else _ended(target, begins, body)
+        events.append(
+            SeenMessage(target, str(body.get("type")), source, last.get(source), body, delta=delta)
+        )
+        last[target] = len(events) - 1
+    return ImportedRecording(events, notes.told)
+
+
+def _messages(text: str, notes: Notes) -> Iterator[tuple[int, bool, Message]]:
+    """(line, has it arrived?, the message)."""
+    for number, line in lines_of(text):
+        found = _MESSAGE.search(line)
+        if found is None:
+            continue
+        try:
+            [(_, message)] = read_forms(found[0], 1)
+            if not isinstance(message["body"], dict):
+                raise TraceError("it has no body")
+        except (TraceError, KeyError, TypeError, ValueError) as error:
+            notes.add(f"line {number} is left out: {getattr(error, 'what', error)}")
+        else:
+            yield number, _RECEIVED.search(line) is not None, message
+
+
+def _tell_lost(lines: list[tuple[int, bool, Message]], notes: Notes) -> None:
+    arrived = {message.get("id") for _, received, message in lines if received}
+    sent = [message for _, received, message in lines if not received]
+    lost = sum(message.get("id") not in arrived for message in sent)
+    if lost:
+        notes.add(f"{lost} of {len(sent)} messages were sent and never arrived")
+
+
+def _argument(body: Message) -> Any:
+    if body.get("type") == "cas":
+        return [body.get("from"), body.get("to")]
+    return _value(body)
+
+
+def _value(body: Message) -> Any:
+    return next(
+        (body[key] for key in ("txn", "value", "element", "delta", "message") if key in body), None
+    )
+
+
+def _ended(client: str, begun: Message, body: Message) -> dict[str, Any]:
+    if body.get("type") != "error":
+        return _operation(client, begun, OK, _value(body))
+    return _operation(client, begun, INFO if body.get("code") in _UNKNOWN else FAIL, None)
+
+
+def _operation(client: str, begun: Message, kind: str, value: Any) -> dict[str, Any]:
+    """One more event of the history that a client shows, as a `Journal` does."""
+    event = {
+        "process": client, "type": kind, "f": str(begun.get("type")), "value": value,
+        "key": begun.get("key"), "at": 0,
+    }  # fmt: skip
+    return {"history": {"+": [event]}}
+
+
+SYSTEM = "system"
+
+
+def read_jepsen(text: str) -> ImportedRecording:
+    """Each client is a node, and what it asks is a system that nobody recorded; EDN, its log or JSON Lines.
+
+    Raises TraceError where no operation is in it.
+    """
+    notes = Notes()
+    events = _readable(text, notes)
+    if not events:
+        raise notes.nothing("operation")
+    seen: list[SeenMessage] = []
+    last: dict[str, int] = {}
+    for one in events:
+        shown = one._asdict() | {"process": ""}
+        delta = {"history": {"+": [shown]}}
+        node = one.process if not one.process[:1].isdecimal() else f"c{one.process}"
+        begins = one.type == INVOKE
+        label = one.f if begins else f"{one.type} {one.f}"
+        sender = "" if begins else SYSTEM
+        seen.append(SeenMessage(node, label, sender, last.get(node), one.value, begins, delta))
+        last[node] = len(seen) - 1
+    return ImportedRecording(seen, notes.told, not notes)
+
+
+def _readable(text: str, notes: Notes) -> list[ClientEvent]:
+    """The events up to the first line that cannot be read."""
+    while True:
+        try:
+            return read_history(text)
+        except TraceError as error:
+            place = re.search(r"line (\d+)", error.where)
+            lines = text.split("\n")
+            bad = int(place[1]) if place else 0
+            if text.lstrip().startswith("[") and bad <= 1:  # a vector that is not closed
+                text = text.lstrip()[1:]
+                continue
+            if bad <= 1:
+                raise
+            notes.add(f"line {bad}: {error.what}; the file is read up to there")
+            text = "\n".join(lines[: bad - 1])

@@ -1,0 +1,240 @@
+"""A model of a service, as readable Python, from what it was seen to answer and from its OpenAPI document.
+
+A model that allows exactly what was seen is easy to write down and is checked from then on
+(`ModelTooSmall`, `spurious`), so it need not be clever; it has to be so plain that whoever knows the service
+sees what is wrong with it.
+
+An answer is written with the values of its request where they are equal in all recordings, with constants
+where it never changed, and with `demi.some(...)` where it varied.  A state is written only where it explains
+an answer: that the same value was asked for before.  Otherwise all outcomes of a route are always possible.
+
+Not here: what a model means (`interpose/service_model.py`), documents (`openapi.py`), recordings
+(`__init__.py`).
+"""
+
+from __future__ import annotations
+
+import keyword
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from demi.core.errors import UsageError
+from demi.core.events import Kind, parse_id
+from demi.importers.openapi import Api
+from demi.importers.skeleton import literal, remark
+from demi.trace.model import Entry, Trace
+
+_REQUEST = re.compile(r"([A-Z]{3,12}) (/[^?]*)")
+_ANSWER = re.compile(r"(\d{3}) (.*)")
+_VARIES = re.compile(r"(?!v\d+$).*[\d%]")  # of a part of a path, but for versions
+OK = range(200, 300)
+
+
+@dataclass(slots=True)
+class RecordedAnswer:
+    """One that was seen.  request: values by name.  before: earlier requests of the route that succeeded.
+
+    status: 0 until there is one.  heard: its caller got it, and its body is recorded.
+    """
+
+    route: str
+    label: str
+    request: Mapping[str, Any]
+    status: int = 0
+    heard: bool = False
+    body: Any = None
+    before: tuple[Mapping[str, Any], ...] = ()
+
+
+@dataclass(slots=True)
+class ModelRoute:
+    """name: as in `POST /pay/*`.  seen: answers in order.  documented: status -> an example of its body."""
+
+    name: str
+    documented: Mapping[int, Any] = field(default_factory=dict)
+    seen: list[RecordedAnswer] = field(default_factory=list)
+
+
+def learn(service: str, traces: Sequence[Trace], apis: Sequence[Api], sources: str) -> str:
+    """The text of a module with the model.  Raises UsageError where nothing is known of the service."""
+    routes = {name: ModelRoute(name, found) for api in apis for name, found in api.routes.items()}
+    callees: set[str] = set()
+    for trace in traces:
+        callees |= _observe(routes, service, trace)
+    if not routes:
+        known = f"it has calls of {', '.join(sorted(callees))}" if callees else "it has no calls"
+        raise UsageError(
+            f"no answer of {service!r} is known: {known}", where=sources,
+            remedy="--service names a node that is called",
+        )  # fmt: skip
+    found = sorted(routes.values(), key=lambda route: route.name.count("*"))  # `/me` before `/*`
+    notes = [f"# left out: {' '.join(note.split())}" for api in apis for note in api.notes]
+    return "\n".join([*_module(service, found, sources), *(["\n"] if notes else []), *notes, ""])
+
+
+# ---- what was seen
+
+
+def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[str]:
+    """Add the answers of the service in a trace; who is called there."""
+    asked: dict[str, RecordedAnswer] = {}
+    done: list[RecordedAnswer] = []
+    callees = set()
+    by_faults = {one for entry in trace if entry.is_external for one in entry.out}
+    for entry in trace:
+        call = entry.msg.get("call") if isinstance(entry.msg, dict) else None
+        if isinstance(call, str) and entry.name.kind is Kind.DELIVER:
+            label = entry.name.label
+            if match := _REQUEST.match(label):
+                callees.add(entry.name.node)
+                if entry.name.node == service:
+                    route = _route(routes, match[1], match[2])
+                    asked.setdefault(call, RecordedAnswer(route, label, _values(entry)))
+            elif (match := _ANSWER.match(label)) and call in asked and entry.id not in by_faults:
+                answer, status = asked[call], int(match[1])
+                if answer.status in (0, status):  # another one is not the service's
+                    del asked[call]
+                    _answered(done, answer, status)
+                    answer.heard = entry.msg.keys() > {"call"}
+                    answer.body = entry.msg.get("body")
+        for name in map(parse_id, () if entry.is_external else entry.out):
+            if name.peer == service and (match := _ANSWER.match(name.label)):
+                said = match[2]
+                waiting = [one for one in asked.values() if one.label == said and not one.status]
+                if waiting:
+                    _answered(done, waiting[0], int(match[1]))
+    for answer in done:
+        routes.setdefault(answer.route, ModelRoute(answer.route)).seen.append(answer)
+    return callees
+
+
+def _answered(done: list[RecordedAnswer], answer: RecordedAnswer, status: int) -> None:
+    """The service has decided what it answers; the caller may hear it later, or never."""
+    if answer.status:
+        return
+    earlier = [one for one in done if one.route == answer.route and one.status in OK]
+    answer.status, answer.before = status, tuple(one.request for one in earlier)
+    done.append(answer)
+
+
+def _route(routes: Mapping[str, ModelRoute], method: str, path: str) -> str:
+    """The documented route of a request, or one in which parts like `7` and `o-1f` may vary."""
+    for name in sorted(routes, key=lambda name: name.count("*")):
+        known = "[^/]*".join(map(re.escape, name.split("*")))
+        if re.fullmatch(known, f"{method} {path}"):
+            return name
+    return f"{method} {'/'.join('*' if _VARIES.match(part) else part for part in path.split('/'))}"
+
+
+def _values(entry: Entry) -> Mapping[str, Any]:
+    body = entry.msg.get("body")
+    return body if isinstance(body, dict) else {}
+
+
+# ---- the module
+
+
+def _module(service: str, routes: Sequence[ModelRoute], sources: str) -> Iterator[str]:
+    name = re.sub(r"\W", "_", service)
+    if not name.isidentifier() or keyword.iskeyword(name) or name == "demi":
+        name = f"service_{name}"
+    count = sum(len(route.seen) for route in routes)
+    keys = {route.name: _key(route) for route in routes}
+    known = f"{count} answer{'s' * (count != 1)} in {sources}" if count else sources
+    yield f'"""A model of {remark(service)}, from {remark(known)}.'
+    yield ""
+    yield "It allows what was seen or documented.  Correct it where it says too much or too little: demi"
+    yield "compares it with the service whenever that runs."
+    yield ""
+    yield f'    demi.services(..., models={{"{remark(service)}": {name}}})'
+    yield '"""'
+    yield ""
+    yield "import demi"
+    yield ""
+    if any(keys.values()):
+        yield f"{name} = demi.ServiceModel(frozenset())  # (route, value) of requests that succeeded"
+    else:
+        yield f"{name} = demi.ServiceModel()"
+    for route in routes:
+        yield from _function(name, route, keys[route.name])
+
+
+def _function(model: str, route: ModelRoute, key: str) -> Iterator[str]:
+    words = route.name.lower().replace("*", "one")
+    yield f"\n\n@{model}.answers({literal(route.name)})"
+    yield f"def {re.sub(r'[^a-z0-9]+', '_', words).strip('_')}(state, request):"
+    if not key:
+        yield from _outcomes(route, route.seen, "state", 4)
+        return
+    yield f"    key = {literal(route.name)}, request[{literal(key)}]"
+    yield "    if key in state:"
+    yield from _outcomes(route, [one for one in route.seen if _again(one, key)], "state", 8)
+    yield "    else:"
+    yield from _outcomes(
+        route, [one for one in route.seen if not _again(one, key)], "state | {key}", 8
+    )
+
+
+def _key(route: ModelRoute) -> str:
+    """The value of which it matters whether it was asked for before; "" where none explains the answers."""
+    for name in sorted({name for one in route.seen for name in one.request}):
+        statuses = {
+            again: {one.status for one in route.seen if _again(one, name) == again}
+            for again in (False, True)
+        }
+        plain = all(isinstance(one.request.get(name), str | int) for one in route.seen)
+        if plain and all(len(found) == 1 for found in statuses.values()):
+            return name if statuses[False] != statuses[True] else ""
+    return ""
+
+
+def _again(one: RecordedAnswer, name: str) -> bool:
+    return any(earlier.get(name) == one.request.get(name) for earlier in one.before)
+
+
+def _outcomes(
+    route: ModelRoute, seen: Sequence[RecordedAnswer], state: str, indent: int
+) -> Iterator[str]:
+    """A line for each status, those that were seen most first."""
+    counts = {one.status: sum(one.status == other.status for other in seen) for one in seen}
+    for status, count in sorted(counts.items(), key=lambda item: (-item[1], item[0])):
+        body = _body([one for one in seen if one.status == status])
+        after = state if status in OK else "state"
+        times = f"{count} times" if count > 1 else "once"
+        if not any(one.heard for one in seen if one.status == status):
+            times += ", its body is not recorded"
+        yield f"{' ' * indent}yield {status}, {body}, {after}  # seen {times}"
+    for status, example in sorted(route.documented.items()):
+        if all(one.status != status for one in route.seen):
+            body = "None" if example is None else f"demi.some({example!r})"
+            yield f"{' ' * indent}yield {status}, {body}, state  # documented, not seen"
+
+
+def _body(alike: Sequence[RecordedAnswer]) -> str:
+    """The body of answers with one status, with what comes from the request."""
+    heard = [one for one in alike if one.heard]
+    bodies = [one.body for one in heard]
+    if bodies and all(
+        isinstance(body, dict) and body.keys() == bodies[0].keys() for body in bodies
+    ):
+        return (
+            "{" + ", ".join(f"{literal(name)}: {_value(name, heard)}" for name in bodies[0]) + "}"
+        )
+    if all(body == bodies[0] for body in bodies):
+        return repr(bodies[0]) if bodies else "None"
+    return f"demi.some({next(body for body in bodies if body is not None)!r})"
+
+
+def _value(name: str, alike: Sequence[RecordedAnswer]) -> str:
+    values = [one.body[name] for one in alike]
+    asked = {asked for one in alike for asked in one.request}
+    for given in sorted(asked, key=lambda one: (one != name, one)):
+        if all(type(value) in (str, int) for value in values) and all(
+            one.request.get(given) == one.body[name] for one in alike
+        ):
+            return f"request[{literal(given)}]"
+    if len(values) > 1 and all(value == values[0] for value in values):
+        return repr(values[0])
+    return f"demi.some({values[0]!r})"

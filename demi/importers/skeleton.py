@@ -1,0 +1,313 @@
+"""A target made from a recording: its services, their routes, and the calls that each route makes.
+
+A tree of calls says of each route which others it calls, in which order, and, where contents
+were recorded, what is said; that is a program whose every handler is still to be thought through, and which
+runs at once.
+
+A call that follows the same one, which had failed, is a retry, and is written as one.
+
+A call that failed there fails more often in a hunt, which so looks near what happened.
+
+The property that it begins with is what a recording can say: no request causes more calls than it did there,
+where a call and its retries are one.  A retry may arrive only if the call before it did not.  So a retry of
+what was carried out, and whose answer was lost, is found at once, also in the recording itself.
+
+Not here: state, and what an answer depends on.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Set
+from dataclasses import dataclass, field
+from typing import Any
+
+from demi.core.errors import UsageError
+from demi.core.events import Kind
+from demi.trace.model import Entry, Trace
+
+_ANSWER = re.compile(r"\d{3} ")
+_HTTP = re.compile(r"(GET|POST|PUT|DELETE|PATCH|HEAD|OPTIONS) (/[^?]*)")
+_GIVEN = re.compile(r"\d|%")  # what varies in a path
+_NOT_SAID = ("call", "method", "path", "status", "headers")
+
+
+@dataclass(slots=True)
+class Made:
+    """A call that a handler makes.  tries: how often, until one is answered."""
+
+    service: str
+    method: str
+    path: str
+    body: Any
+    tries: int = 1
+
+    @property
+    def route(self) -> tuple[str, str]:
+        return self.service, f"{self.method} {self.path}"
+
+
+@dataclass(slots=True)
+class Route:
+    """calls: those that one request made, in their order.
+
+    answer: one that was given.  most: callee's route -> the most calls of it that one request made.
+    """
+
+    service: str
+    method: str
+    path: str
+    body: Any = None
+    answer: Any = None
+    calls: list[Made] = field(default_factory=list)
+    most: dict[tuple[str, str], int] = field(default_factory=dict)
+
+    @property
+    def name(self) -> str:
+        return f"{self.method} {self.path}"
+
+    @property
+    def function(self) -> str:
+        words = re.sub(r"[^A-Za-z0-9]+", "_", f"{self.method.lower()}{self.path}").strip("_")
+        return words or "root"
+
+
+def literal(text: str) -> str:
+    """A text of a recording as Python: whatever it says, it stays a text."""
+    written = repr(text)
+    return written if '"' in written else f'"{written[1:-1]}"'
+
+
+def remark(text: str) -> str:
+    return " ".join(text.split()).replace("\\", "/").replace('"', "'")
+
+
+FAILED = "500"
+Asked = tuple[str, str, str, str, Any]
+"""Caller, service, method, path, content."""
+
+
+def skeleton(trace: Trace, file: str, source: str) -> str:
+    """The text of `file`.  source: the recording.  Raises UsageError where it has no calls."""
+    asked, answers = _calls(trace)
+    if not asked:
+        raise UsageError(
+            "the recording has no calls between services",
+            where=source,
+            remedy="demi init writes a target to begin with",
+        )
+    routes = _routes(asked, answers)
+    services = sorted({route.service for route in routes.values()})
+    clients = sorted({caller for caller, *_ in asked.values()} - set(services))
+    failed = {asked[call][:2] for call in asked if call not in answers}
+    return "\n".join(_text(routes, services, clients, failed, file, source)) + "\n"
+
+
+def _calls(trace: Trace) -> tuple[dict[str, Asked], dict[str, Any]]:
+    """Id of a call -> who asked whom for what; and -> its answer, unless it failed."""
+    asked: dict[str, Asked] = {}
+    answers: dict[str, Any] = {}
+    for entry in trace:
+        call = entry.msg.get("call") if isinstance(entry.msg, dict) else None
+        if not isinstance(call, str) or entry.name.kind is not Kind.DELIVER:
+            continue
+        if _ANSWER.match(entry.name.label):
+            if entry.name.label < FAILED:
+                answers.setdefault(call, _said(entry))
+        else:
+            method, path = _place(entry.name.label)
+            asked.setdefault(call, (entry.name.peer, entry.name.node, method, path, _said(entry)))
+    return asked, answers
+
+
+def _place(label: str) -> tuple[str, str]:
+    """Method and path; what varies in a path has a name."""
+    match = _HTTP.match(label)
+    method, path = match.groups() if match else ("POST", "/" + re.sub(r"\W+", "_", label))
+    parts = path.split("/")
+    return method, "/".join(
+        f"{{part{at}}}" if _GIVEN.search(part) else part for at, part in enumerate(parts)
+    )
+
+
+def _said(entry: Entry) -> Any:
+    """The content of a message, where it was recorded."""
+    said = {key: value for key, value in entry.msg.items() if key not in _NOT_SAID}
+    return said.get("body", said.get("data", said or None))
+
+
+def _routes(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[tuple[str, str], Route]:
+    routes: dict[tuple[str, str], Route] = {}
+    children = _children(asked, answers)
+    for call, (_, service, method, path, body) in asked.items():
+        route = routes.setdefault((service, f"{method} {path}"), Route(service, method, path, body))
+        route.answer = route.answer if route.answer is not None else answers.get(call)
+        calls = children.get(call, [])
+        if len(calls) > len(route.calls):
+            route.calls = calls
+        for callee in sorted({one.route for one in calls}):
+            count = sum(one.route == callee for one in calls)
+            route.most[callee] = max(count, route.most.get(callee, 0))
+    return routes
+
+
+def _children(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[str, list[Made]]:
+    """Id of a call -> the calls that it made, in their order; retries are put together."""
+    children: dict[str, list[Made]] = {}
+    failed: set[str] = set()  # calls of which the last call so far has failed
+    for call in sorted(asked, key=_place_of):
+        _, service, method, path, body = asked[call]
+        parent, made = call.rpartition("/")[0], Made(service, method, path, body)
+        row = children.setdefault(parent, [])
+        if parent in failed and row[-1].route == made.route:
+            row[-1].tries += 1
+        else:
+            row.append(made)
+        failed.discard(parent)
+        if call not in answers:
+            failed.add(parent)
+    return children
+
+
+def _place_of(call: str) -> tuple[str, tuple[int, ...]]:
+    """Its place in the tree; siblings are in the order in which they were made."""
+    name, *numbers = call.split("/")
+    return name, tuple(map(int, numbers))
+
+
+def _text(
+    routes: Mapping[tuple[str, str], Route],
+    services: list[str],
+    clients: list[str],
+    failed: Set[tuple[str, str]],
+    file: str,
+    source: str,
+) -> Iterator[str]:
+    """failed: caller and service of calls that had no good answer; the hunt looks there first."""
+    yield _HEAD.format(source=remark(source), file=remark(file))
+    for service in services:
+        mine = [route for route in routes.values() if route.service == service]
+        yield f"\nclass {_class(service)}(Service):"
+        for route in mine:
+            yield from _handler(route)
+        yield "    async def start(self):"
+        yield "        await self.serve({"
+        yield from (f"            {literal(route.name)}: self.{route.function}," for route in mine)
+        yield "        })\n"
+    yield "\nMOST = {  # (service, its route, callee, its route): calls for one request, without retries"
+    for (service, name), route in routes.items():
+        for (callee, theirs), count in route.most.items():
+            yield f"    {(service, _any(name), callee, _any(theirs))!r}: {count},"
+    yield "}"
+    nodes = [f"{literal(name)}: {_class(name)}.run" for name in services]
+    nodes += [f"{literal(name)}: None" for name in clients or ["client"]]
+    name = re.sub(r"\W", "_", file.removesuffix(".py"))
+    yield f'target = demi.services(\n    "{name}",\n    {{'
+    yield from (f"        {node}," for node in nodes)
+    yield "    },\n    life=20.0,\n)"
+    for pair in sorted(
+        {
+            (route.service, callee)
+            for route in routes.values()
+            for callee in {one.service for one in route.calls}
+        }
+    ):
+        weight, why = (1.0, "  # as in the recording") if pair in failed else (0.2, "")
+        yield f'target.fault("fail_after", {", ".join(map(literal, pair))}, weight={weight}){why}'
+    yield from _inputs(routes, clients or ["client"])
+    yield _TAIL
+
+
+def _class(service: str) -> str:
+    name = "".join(word.capitalize() for word in re.split(r"[^A-Za-z0-9]+", service))
+    return name if name.isidentifier() else f"Service{name}"
+
+
+def _handler(route: Route) -> Iterator[str]:
+    yield f"    async def {route.function}(self, request):"
+    if route.body is not None:
+        yield f"        # asked with {route.body!r}"[:100]
+    for one in route.calls:
+        more = f", tries={one.tries}" if one.tries > 1 else ""
+        place = ", ".join(map(literal, (one.method, one.service, _filled(one.path))))
+        yield f"        await self.call({place}, {one.body!r}{more})"
+    yield f"        return web.json_response({route.answer!r})\n"
+
+
+def _any(route: str) -> str:
+    """A route as properties of calls name it."""
+    return re.sub(r"\{\w+\}", "*", route)
+
+
+def _filled(path: str) -> str:
+    return re.sub(r"\{\w+\}", "1", path)
+
+
+def _inputs(routes: Mapping[tuple[str, str], Route], clients: list[str]) -> Iterator[str]:
+    called = {key for route in routes.values() for key in route.most}
+    for key, route in routes.items():
+        if key not in called:
+            nodes = ", ".join(map(literal, clients))
+            yield f"\n\n@target.input({nodes})"
+            yield f"async def {re.sub(r'[^A-Za-z0-9]', '_', route.service)}_{route.function}():"
+            place = ", ".join(map(literal, (route.method, route.service, _filled(route.path))))
+            yield f"    await Service().call({place}, {route.body!r})"
+
+
+_HEAD = '''"""The services and calls of {source}, to be filled in.
+
+    demi fuzz {file}
+
+Each handler makes the calls that were recorded, in their order, and gives an answer that was recorded.
+Write into it what your service does, or put your own service in its place.
+"""
+
+import aiohttp
+from aiohttp import web
+
+import demi
+
+PORT = 8000
+
+
+class Service:
+    @classmethod
+    async def run(cls, host):
+        host.state = cls()
+        await host.state.start()
+
+    async def serve(self, routes):
+        app = web.Application()
+        for route, handler in routes.items():
+            method, path = route.split()
+            app.router.add_route(method, path, handler)
+        runner = web.AppRunner(app, access_log=None)
+        await runner.setup()
+        await web.TCPSite(runner, "0.0.0.0", PORT).start()
+
+    async def call(self, method, service, path, body=None, tries=1):
+        """The answer, or None where there was none."""
+        url = f"http://{{service}}:{{PORT}}{{path}}"
+        for _ in range(tries):
+            try:
+                async with aiohttp.request(method, url, json=body) as answer:
+                    if answer.status < 500:
+                        return await answer.json()
+            except aiohttp.ClientError:
+                pass
+        return None
+'''
+_TAIL = '''
+
+@target.calls
+def no_call_is_repeated(calls):
+    """No request causes more calls than in the recording, where a call and its retries are one."""
+    for (service, asked, callee, route), most in MOST.items():
+        for request in calls(asked):
+            made = [
+                one for one in calls(route)
+                if one.parent is request and one.server == callee and one.served
+            ]
+            if request.server == service and len(made) > most:
+                return f"{callee} got {route} {len(made)} times for one request: {made[-1].way}"
+    return None'''

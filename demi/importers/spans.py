@@ -1,0 +1,223 @@
+"""Spans of distributed tracing as messages between services.
+
+A span whose parent belongs to another service is a request that arrived, and its end is the
+answer; so the tree of spans is the tree of calls that demi shows of services that it runs itself.
+
+Clocks of machines differ.  A request that seems to arrive before it was sent is moved into the span of its
+caller, with everything below it, as Jaeger's clock-skew adjuster does: the time on the way is taken to be the
+same in both directions.  Not here: the files (`json_formats.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from demi.importers.recording import ImportedRecording, Notes, SeenMessage
+
+INTERNAL, SERVER, CLIENT = "internal", "server", "client"
+PRODUCER, CONSUMER = "producer", "consumer"
+OUTSIDE = "outside"  # who calls where nobody recorded it
+NOBODY = "/"  # the call within which an answer is sent that the server did not give
+_METHOD = ("http.request.method", "http.method")
+_PATH = ("url.path", "http.target", "http.route")
+_STATUS = ("http.response.status_code", "http.status_code")
+_PEER = (
+    "peer.service", "server.address", "net.peer.name", "db.system.name", "db.system",
+    "messaging.destination.name", "messaging.system",
+)  # fmt: skip
+MS = 1_000_000  # nanoseconds
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """key: (trace, span).  parent: the same of its parent, None for a root.  start, end: nanoseconds.
+
+    failed: it ended in an error.  said: its events, as lines.  where: its place in the file.
+    asked, answered: `{"body": ...}` of the request and its answer, where that was recorded.
+    """
+
+    key: tuple[str, str]
+    parent: tuple[str, str] | None
+    service: str
+    name: str
+    kind: str
+    start: int
+    end: int
+    where: str
+    facts: Mapping[str, Any] = field(default_factory=dict)
+    failed: bool = False
+    said: tuple[str, ...] = ()
+    asked: Mapping[str, Any] = field(default_factory=dict)
+    answered: Mapping[str, Any] = field(default_factory=dict)
+
+    def fact(self, names: Iterable[str]) -> str:
+        """The first of these attributes that it has."""
+        return next((str(self.facts[name]) for name in names if self.facts.get(name)), "")
+
+    @property
+    def label(self) -> str:
+        """`POST /buy`, or its name."""
+        method, path = self.fact(_METHOD), self.fact(_PATH)
+        return f"{method} {path}" if method and path else self.name
+
+    @property
+    def status(self) -> str:
+        """How it ended, as HTTP says it; where it did not speak HTTP, 200 or 500; "" without an answer."""
+        told = self.fact(_STATUS)
+        if len(told) == 3 and told.isdecimal():
+            return told
+        if self.failed:
+            return "" if self.fact(_METHOD) else "500"
+        return "200"
+
+    def status_for(self, caller: Span | None) -> str:
+        """The same as its caller saw it: an answer may be lost on its way, or another one come instead."""
+        if caller is None or caller.kind != CLIENT:
+            return self.status
+        if caller.fact(_STATUS):
+            return caller.status
+        return "" if caller.failed and not self.failed else self.status
+
+
+@dataclass(frozen=True, slots=True)
+class _Happening:
+    """when: sorts them.  within: the sender's call.  inside: that in which the node then is."""
+
+    when: tuple[int, ...]
+    seen: SeenMessage
+    within: str
+    inside: str
+
+
+def messages(spans: Sequence[Span], notes: Notes) -> ImportedRecording:
+    happened = sorted(_Tree(spans, notes).walk(), key=lambda one: one.when)
+    last: dict[tuple[str, str], int] = {}
+    events: list[SeenMessage] = []
+    for at, one in enumerate(happened):
+        cause = last.get((one.seen.sender or one.seen.node, one.within))
+        last[one.seen.node, one.inside] = at
+        events.append(replace(one.seen, cause=cause))
+    return ImportedRecording(events, notes.told, notes.whole)
+
+
+@dataclass(frozen=True, slots=True)
+class _Visit:
+    """A span to look at.  call: in which its parent was.  shift: by how much its parent was moved."""
+
+    span: Span
+    parent: Span | None
+    call: str
+    shift: int
+
+
+class _Tree:
+    """Spans by parent; each is looked at after its parent, and answered after its children."""
+
+    def __init__(self, spans: Sequence[Span], notes: Notes) -> None:
+        self._notes = notes
+        self._known = {span.key: span for span in spans}
+        if len(self._known) < len(spans):
+            twice = len(spans) - len(self._known)
+            notes.add(f"{twice} spans are there twice; the last of each counts")
+        self._children: dict[tuple[str, str] | None, list[Span]] = {}
+        for span in self._known.values():
+            parent = span.parent
+            if parent is not None and parent not in self._known:
+                notes.add(f"{span.where}: the parent of {span.name!r} is not in the file")
+                parent = None
+            self._children.setdefault(parent, []).append(span)
+        for row in self._children.values():
+            row.sort(key=lambda span: (span.start, span.key))
+        self._calls: dict[str, int] = {}  # a call or a caller -> how many calls it made
+        self._order = 0
+
+    def walk(self) -> Iterator[_Happening]:
+        """What happened, in no order."""
+        waiting: list[_Visit | _Happening] = [
+            _Visit(span, None, "", 0) for span in reversed(self._children.get(None, []))
+        ]
+        visited = 0
+        while waiting:
+            one = waiting.pop()
+            self._order += 1
+            if isinstance(one, _Happening):  # an answer, after all that it waited for
+                yield replace(one, when=(*one.when, self._order))
+                continue
+            visited += 1
+            span, call = one.span, one.call
+            shift = self._shift(one) if self._arrives(one) else one.shift
+            for seen in self._happenings(one, shift):
+                if len(seen.when) == 2:
+                    waiting.append(seen)
+                else:
+                    yield seen
+                if seen.seen.node == span.service:
+                    call = seen.inside
+            below = reversed(self._children.get(span.key, []))
+            waiting += [_Visit(child, span, call, shift) for child in below]
+        if visited < len(self._known):
+            left = len(self._known) - visited
+            self._notes.add(f"{left} spans are their own ancestors, and left out")
+
+    @staticmethod
+    def _arrives(one: _Visit) -> bool:
+        """Is it a request of another service?"""
+        return one.parent is not None and one.parent.service != one.span.service
+
+    def _shift(self, one: _Visit) -> int:
+        """By how much the clock of the callee has to be moved, so that it lies within its caller."""
+        span, parent = one.span, one.parent
+        assert parent is not None
+        start, end = parent.start + one.shift, parent.end + one.shift
+        lasts, room = span.end - span.start, end - start
+        if span.start >= start and (span.end <= end or lasts > room):
+            return 0
+        moved = start + max(0, room - lasts) // 2 - span.start
+        self._notes.add(
+            f"{span.where}: the clocks of {parent.service} and {span.service} disagree; "
+            f"{span.name!r} is moved by {moved / MS:.3g} ms"
+        )
+        return moved
+
+    def _happenings(self, one: _Visit, shift: int) -> Iterator[_Happening]:
+        """The request and the answer that a span is, or one event of its service."""
+        span, parent = one.span, one.parent
+        start, end = span.start + shift, span.end + shift
+        if end < start:
+            self._notes.add(f"{span.where}: {span.name!r} ends before it begins")
+        if self._arrives(one) or (parent is None and span.kind in (SERVER, CONSUMER)):
+            if parent is not None and parent.kind == CLIENT:
+                end = parent.end + one.shift  # when the caller has the answer
+            caller = OUTSIDE if parent is None else parent.service
+            yield from self._call(one, caller, span.service, start, max(start, end))
+        elif span.kind in (CLIENT, PRODUCER) and not self._is_answered(span):
+            callee = span.fact(_PEER) or OUTSIDE
+            yield from self._call(one, span.service, callee, start, max(start, end))
+        elif span.kind == INTERNAL or parent is None:
+            seen = SeenMessage(span.service, span.name, log=span.said)
+            yield _Happening((start, 1, self._order), seen, one.call, one.call)
+
+    def _is_answered(self, span: Span) -> bool:
+        """Did the other end record it as well?"""
+        return any(child.service != span.service for child in self._children.get(span.key, []))
+
+    def _call(
+        self, one: _Visit, caller: str, callee: str, start: int, end: int
+    ) -> Iterator[_Happening]:
+        above = one.call or caller
+        self._calls[above] = number = self._calls.get(above, 0) + 1
+        call, span = f"{above}/{number}", one.span
+        status = span.status_for(one.parent if callee == span.service else None)
+        lost = span.status if span.status != status else ""
+        request = SeenMessage(
+            callee, span.label, caller, msg={"call": call, **span.asked}, log=span.said,
+            unheard=f"{lost} {span.label}" if lost else "",
+        )  # fmt: skip
+        yield _Happening((start, 1, self._order), request, one.call, call)
+        if status and span.kind not in (PRODUCER, CONSUMER):
+            told = {"call": call, **span.answered}
+            answer = SeenMessage(caller, f"{status} {span.label}", callee, msg=told)
+            sent_by = NOBODY if lost else call
+            yield _Happening((end, int(end == start)), answer, sent_by, one.call)

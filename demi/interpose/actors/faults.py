@@ -1,0 +1,150 @@
+"""Inject crashes, restarts, partitions and message faults into a world of actors."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from demi.core.errors import TargetError
+from demi.core.events import DELAY, Event, External, Kind
+from demi.core.invariant import Duty
+from demi.core.world import Step
+from demi.interpose.network.faults import ExternalEvents, FaultyHost
+from demi.interpose.network.model import Network
+from demi.interpose.network.service_faults import seconds_of
+from demi.interpose.payload import Freezer, serialize
+
+OUTSIDE = "ext"
+
+"""The sender of injected inputs."""
+
+
+class Actors(FaultyHost, Protocol):
+    """What the faults need of a world of actors.
+
+    cut: the (src, dst) directions that lose what crosses them.  current: the step that is being taken.
+    promised: the repairs that are due.
+    """
+
+    cut: frozenset[tuple[int, int]]
+    promised: frozenset[Duty]
+    network: Network
+    freezer: Freezer
+    current: Step
+
+    def alive(self, node: int) -> bool:
+        """Is the node up?"""
+
+    def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        """Undelivered messages of one channel, oldest first."""
+
+    def run(self, node: int, handler: str, *args: Any) -> None:
+        """Run one handler of a node that is up."""
+
+    def start(self, node: int, handler: str) -> None:
+        """A new node object; `handler` is on_start or on_restart."""
+
+    def stop(self, node: int) -> None:
+        """The node loses its volatile state and its timers."""
+
+    def delay(self, src: int, dst: int, seconds: float) -> None:
+        """What is and comes on its way from src to dst waits for so long."""
+
+    def delayed(self, src: int, dst: int) -> bool:
+        """Does it wait now?"""
+
+
+def is_delay(external: External) -> bool:
+    """Is it a slow link, and not an input of the target with the same name?"""
+    return external.kind == Kind.INJECT and external.label == DELAY and len(external.nodes) == 2
+
+
+class ActorFaults(ExternalEvents):
+    """The externals offered to a world of actors."""
+
+    __slots__ = ("_actors",)
+
+    def __init__(self, world: Actors) -> None:
+        super().__init__(world)
+        self._actors = world
+
+    def _resolve(self, external: External) -> list[int]:
+        if not is_delay(external):
+            return super()._resolve(external)
+        index = self._world.index
+        if len(set(external.nodes)) < 2 or not set(external.nodes) <= set(index):
+            raise TargetError(
+                "a delay needs the two nodes of a link, the sender first",
+                where=external.id,
+                remedy="nodes: " + ", ".join(index),
+            )
+        seconds_of(external, 1.0)
+        return [index[name] for name in external.nodes]
+
+    def refresh(self) -> None:
+        super().refresh()
+        self.watching = self.watching or any(is_delay(self._all[one[2]]) for one in self._open)
+
+    def _holds(self, event: Event) -> bool:
+        world, kind = self._actors, event[0]
+        nodes = self._nodes[event[2]]
+        if is_delay(self._all[event[2]]):
+            return bool(world.in_flight(nodes[1], nodes[0])) and not world.delayed(*nodes)
+        if kind in (Kind.INJECT, Kind.CRASH):
+            return world.alive(nodes[0])
+        if kind in (Kind.START, Kind.RESTART):
+            return not world.alive(nodes[0])
+        if kind == Kind.CUT:
+            return not self._links(event) <= world.cut
+        if kind == Kind.HEAL:
+            return bool(self._links(event) & world.cut)
+        return bool(world.in_flight(nodes[1], nodes[0]))
+
+    def take(self, event: Event) -> None:
+        """Run an enabled external."""
+        world, kind = self._actors, event[0]
+        external, nodes = self._all[event[2]], self._nodes[event[2]]
+        self.withdraw(event)
+        if is_delay(external):
+            world.delay(nodes[0], nodes[1], seconds_of(external, 1.0))
+            self.refresh()
+        elif kind == Kind.INJECT:
+            message = world.input(external)
+            if not world.freezer.immutable(message):  # the node may change it; the program must not
+                message = serialize(message, external.id).open()
+            world.run(nodes[0], "on_message", OUTSIDE, message)
+        elif kind == Kind.CRASH:
+            world.stop(nodes[0])
+        elif kind == Kind.START:
+            world.start(nodes[0], "on_start")
+        elif kind == Kind.RESTART:
+            world.start(nodes[0], "on_restart")
+        elif kind == Kind.CUT:
+            world.cut = world.cut | self._links(event)
+        elif kind == Kind.HEAL:
+            world.cut = world.cut - self._links(event)
+        else:
+            self._disturb(kind, nodes)
+        if kind != Kind.INJECT:
+            if external.group:  # what a fault of a group breaks, another external of it repairs
+                self._promise(kind, nodes)
+            self.refresh()
+
+    def _promise(self, kind: int, nodes: tuple[int, ...]) -> None:
+        """A repair is due, or has come."""
+        promised = self._actors.promised
+        ends = (nodes[0], nodes[-1], "")
+        if kind in (Kind.CRASH, Kind.CUT):
+            repair = int(Kind.RESTART if kind == Kind.CRASH else Kind.HEAL)
+            self._actors.promised = promised | {(repair, *ends)}
+        else:
+            self._actors.promised = promised - {(int(kind), *ends)}
+
+    def _disturb(self, kind: int, nodes: tuple[int, ...]) -> None:
+        oldest = self._actors.in_flight(nodes[1], nodes[0])[0]
+        step = self._actors.current
+        if kind == Kind.DROP:
+            self._actors.network.drop(oldest)
+            step.lost = [oldest]
+        else:
+            step.sent = [self._actors.network.duplicate(oldest)]

@@ -1,0 +1,37 @@
+"""Actors for somebody who looks at them; see `demi/interpose/python/inspection.py`."""
+
+from __future__ import annotations
+
+import os
+import sys
+from types import FrameType
+from typing import Any
+
+from demi.interpose.actors.node import Node
+from demi.interpose.actors.view import ActorView
+from demi.interpose.python.inspection import WithoutTasks
+
+_VIEW = ActorView.state.__code__.co_filename
+_CALLERS = _VIEW, os.path.join(os.path.dirname(_VIEW), "world.py")
+
+
+class ActorsInside(WithoutTasks):
+    """The part of `ActorWorld` for somebody who looks."""
+
+    __slots__ = ()
+    _nodes: list[Node | None]
+    _saved: list[Any]
+    _marks: list[bytes | None]
+
+    def inside(self, node: int) -> Any:
+        self._saved[node] = self._marks[node] = None  # whoever looks may change it
+        return self._nodes[node]
+
+    def running(self) -> bool:
+        """A handler is called by the world; what observes a node, by the view."""
+        frame: FrameType | None = sys._getframe(1)
+        while frame is not None:
+            if frame.f_code.co_filename in _CALLERS:
+                return frame.f_code.co_filename != _VIEW
+            frame = frame.f_back
+        return True

@@ -1,0 +1,220 @@
+"""How a world of asyncio services is read: labels, contents and digests.
+
+What a host *is* between two steps is what went in and out of it, what its random stream has
+given, its files, and what the target observes; so that, and no coroutine, is what a digest covers.
+
+Not here: what is in flight (`demi/machine/lanes.py`), what a message does when it arrives (`network/`).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import marshal
+from collections.abc import Sequence
+from functools import lru_cache
+from operator import is_
+from typing import Any
+from zlib import crc32
+
+from demi.core.calls import CallTree
+from demi.core.events import Event
+from demi.core.invariant import NodeView
+from demi.interpose.actors.view import ActorView
+from demi.interpose.asyncio.host import CachedDigest, Host, HostClock
+from demi.interpose.asyncio.timers import TIMER, Timers
+from demi.interpose.framing import http1
+from demi.interpose.framing.base import text_of
+from demi.interpose.network.datagrams import DATAGRAM
+from demi.interpose.network.lifecycle import Lifecycle
+from demi.interpose.network.streams import OUTCOME, WirePacket
+from demi.interpose.payload import Freezer, to_json
+from demi.machine.disk import Disk
+from demi.machine.lanes import DELIVER, LaneNet
+from demi.machine.tcp import DATA
+
+_KNOWN_MAX, _KNOWN_SIZE = 4096, 2048  # messages, and bytes of each, that are not read again
+
+
+class ServicesView(ActorView):
+    """An `ActorView` that knows the calls of the run and what is on its way.
+
+    asked: nodes that were asked for by name while they showed nothing.
+    """
+
+    __slots__ = ("_calls", "_net", "_timers", "asked")
+
+    def __init__(self, calls: CallTree, net: LaneNet, timers: Timers, *args: Any) -> None:
+        super().__init__(*args)
+        self._calls, self._net, self._timers = calls, net, timers
+        self.asked: set[str] = set()
+
+    def __getitem__(self, name: str) -> NodeView:
+        node = super().__getitem__(name)
+        if not node:
+            self.asked.add(name)
+        return node
+
+    @property
+    def calls(self) -> CallTree:
+        return self._calls.now()
+
+    def starts(self, node: int) -> None:
+        """The node shows nothing until it is at rest."""
+        self._cache[node] = None
+
+    def quiescent(self) -> bool:
+        return super().quiescent() and not (self._net.delayed or self._timers.cut_off())
+
+
+def said(packet: WirePacket) -> Any:
+    """What a message says, as JSON or text; it belongs to who asks."""
+    read, data = packet.read, packet.data
+    if read is None:
+        return text_of(data, exact=True)
+    if read is http1.read and len(data) <= _KNOWN_SIZE:
+        return marshal.loads(_known(data))
+    return to_json(read(data))
+
+
+@lru_cache(maxsize=_KNOWN_MAX)
+def _known(data: bytes) -> bytes:
+    """What a message of HTTP says: in a search the same ones come again and again."""
+    return marshal.dumps(to_json(http1.read(data)))
+
+
+class Reading(Lifecycle):
+    """The reading half of `AsyncioWorld`, over what that keeps."""
+
+    names: Sequence[str]
+    hosts: list[Host | None]
+    clocks: list[HostClock]
+    net: LaneNet
+    paused: set[int]
+    timers: Timers
+    _disks: list[Disk]
+    _last: tuple[Event, WirePacket] | None
+    _view: ServicesView
+    _freezer: Freezer
+    _contents: dict[Event, tuple[str, str]]
+
+    def observe(self) -> ServicesView:
+        return self._view
+
+    def packet(self, event: Event) -> WirePacket:
+        """A message in flight, or the one that has just arrived."""
+        packet = self.net.flight.get(event)
+        if packet is None:  # it has just arrived
+            if self._last is None or self._last[0] != event:
+                raise KeyError(event)
+            packet = self._last[1]
+        return packet
+
+    def label(self, event: Event) -> str:
+        packet: WirePacket | None = self.net.flight.get(event)
+        if packet is not None:
+            return packet.label
+        kind = event[0]
+        if kind == DELIVER:
+            return self.packet(event).label
+        return self.timers.names[event[2]] if kind == TIMER else self.external(event).label
+
+    def fingerprint(self, event: Event) -> object:
+        if event[0] != DELIVER:
+            return None
+        known = self._contents.get(event)
+        if known is None:  # asked for by who looks for it, and by who writes it down
+            packet = self.packet(event)
+            known = self._contents[event] = packet.label, content(packet)
+        return known
+
+    def payload(self, event: Event) -> Any:
+        if event[0] == DELIVER:
+            packet = self.net.flight.get(event) or self.packet(event)
+            if packet.op not in (DATA, OUTCOME, DATAGRAM):
+                return {"port": packet.args.port} if packet.op == "connect" else None
+            shown = said(packet)
+            if not packet.call:
+                return shown
+            return {"call": packet.call, **(shown if isinstance(shown, dict) else {"data": shown})}
+        return None if event[0] == TIMER else self.external(event).args
+
+    def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        return self.net.channel(dst, src)
+
+    def channels(self) -> Sequence[tuple[int, int]]:
+        return self.net.channels()
+
+    def unseen_errors(self) -> list[str]:
+        """Tasks that ended in an exception for which nobody waits, as asyncio tells when a program ends."""
+        ended = [
+            task
+            for host in self.hosts
+            if host is not None
+            for task in host.tasks
+            if task.done() and getattr(task, "_log_traceback", False)
+        ]
+        errors = [task.exception() for task in ended]
+        return [f"a task ended with {type(e).__name__}: {e}; nothing awaits it" for e in errors]
+
+    def node_digest(self, node: int) -> str:
+        host = self.hosts[node]
+        if host is None:
+            return f"{crc32(self._node_text(node).encode()):08x}"
+        found = crc32(self._rest(host), crc32(str(host.digest).encode()))
+        if host.turns is not None:
+            found = crc32(host.turns.text().encode(), found)
+        return f"{found:08x}"
+
+    def _node_text(self, node: int) -> str:
+        host, disk = self.hosts[node], self._disks[node]
+        if host is None:
+            return f"down|{disk.text() if disk.files else ''}"
+        turns = "" if host.turns is None else host.turns.text()
+        return f"{host.digest}{turns}{self._rest(host).decode()}"
+
+    def _rest(self, host: Host) -> bytes:
+        """What a host is besides what went in and out of it; most steps leave that as it was."""
+        random, disk = host.random.state, host.disk
+        skew = (host.skew, host.ahead, host.least) if host.ahead else host.skew
+        seen, known = self._view.state(host.index), host.rest
+        if (
+            known is not None
+            and known.random == random
+            and known.skew == skew
+            and not disk.files
+            and (seen is known.seen or _same(seen, known.seen))
+        ):
+            return known.text
+        files = disk.text() if disk.files else ""
+        text = f"|{random}|{skew}|{to_json(seen)!r}|{files}".encode()
+        kept = not files and self._freezer.immutable(seen)
+        host.rest = CachedDigest(random, skew, seen, text) if kept else None
+        return text
+
+    def digest(self) -> bytes:
+        flight = [
+            (dst, src, [self.fingerprint(event) for event in self.in_flight(dst, src)])
+            for dst, src in self.channels()
+        ]
+        whole = [
+            [self._node_text(node) for node in range(len(self.names))],
+            flight, self.timers.waiting(self.clocks), sorted(self.net.cut), sorted(self.net.held),
+            self._outside.waiting(),
+            *([sorted(self.paused)] if self.paused else []), *self.net.ages(),
+        ]  # fmt: skip
+        return hashlib.blake2b(repr(whole).encode(), digest_size=16).digest()
+
+
+def _same(one: Any, other: Any) -> bool:
+    """Are two immutable tuples made of the same objects?"""
+    kind = type(one)
+    alike = kind is type(other) and issubclass(kind, tuple) and len(one) == len(other)
+    return alike and all(map(is_, one, other))
+
+
+def content(packet: WirePacket) -> str:
+    """What a message says, without what differs between equivalent runs."""
+    if packet.read is None:
+        return packet.data.hex()
+    return json.dumps(said(packet), sort_keys=True)

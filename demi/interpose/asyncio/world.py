@@ -1,0 +1,438 @@
+"""Define `AsyncioWorld`, which runs asyncio services on simulated event loops."""
+
+from __future__ import annotations
+
+import atexit
+import sys
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from demi.core.calls import CallTree
+from demi.core.errors import ContractError, TargetError
+from demi.core.events import Event, External, Kind
+from demi.core.world import LOOP, Capabilities, Step, node_names
+from demi.interpose.actors.view import UNREAD
+from demi.interpose.asyncio import substitutes
+from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
+from demi.interpose.asyncio.host import CALL, Host, HostClock, Input, Service
+from demi.interpose.asyncio.inspection import AsyncioInside
+from demi.interpose.asyncio.isolation import Absent, HostGuard, KeptModule, Logs, Modules, Prints
+from demi.interpose.asyncio.lifecycle import HandlerWatch
+from demi.interpose.asyncio.loop import make_loop
+from demi.interpose.asyncio.modeled import Modeled
+from demi.interpose.asyncio.observation import Reading, ServicesView, said
+from demi.interpose.asyncio.ports import ServicePorts
+from demi.interpose.asyncio.timers import TIMER, Timers, Turns
+from demi.interpose.framing.base import MakeDecoder
+from demi.interpose.framing.recognize import Codec, check_formats
+from demi.interpose.network.faults import awake
+from demi.interpose.network.model import DELIVERY_SECONDS, parse_policy
+from demi.interpose.network.streams import WirePacket
+from demi.interpose.notices import Notices
+from demi.interpose.payload import Freezer
+from demi.interpose.python import process_setup
+from demi.interpose.python.process_setup import import_late
+from demi.interpose.python.sandbox import watch
+from demi.machine.disk import Disk, forget_descriptors
+from demi.machine.lanes import DELIVER, MODEL, LaneNet
+from demi.machine.rules import NEWEST, Rules
+
+BOOT: Event = (int(Kind.START), -1, -1, 0)
+
+CLOCK_STEP = 0.001  # seconds: passing time is told in thousandths
+
+LIFE_SECONDS = 60.0
+
+STEP_SECONDS = 10.0
+
+RUN_SECONDS = 300.0  # by the wall: more is a run that nobody waits for
+
+_FIRST_TIMER: Event = (TIMER, -1, -1, -1)
+
+
+class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
+    """A World of asyncio services, by host name.
+
+    inputs: label -> what an INJECT does.  framing: port -> how its streams are cut (HTTP/1.1 is
+    recognized).  codec: names of datagrams.  timers: a policy, `bounded(1)` where none is given; life:
+    virtual seconds after which no timer fires.  isolate: packages of which every host has its own copy.
+    packages: the program's, to be searched for clocks bound before demi.  prepare(host): runs in the host
+    before its packages are imported.  escapes: kinds of real things that are allowed (socket, subprocess,
+    thread, file).  step_seconds: how long a step may take before it counts as blocked; run_seconds: how
+    long a run may, before it ends in an error.
+
+    Raises TargetError for a bad name, EscapeError for a program bound to real clocks.
+    """
+
+    def __init__(
+        self,
+        services: Mapping[str, Service],
+        *,
+        inputs: Mapping[str, Input] | None = None,
+        framing: Mapping[int, MakeDecoder] | None = None,
+        codec: Codec | None = None,
+        timers: str = "",
+        life: float = LIFE_SECONDS,
+        isolate: Sequence[str] = (),
+        packages: Sequence[str] = (),
+        prepare: Callable[[Host], None] | None = None,
+        escapes: Sequence[str] = (),
+        step_seconds: float = STEP_SECONDS,
+        run_seconds: float = RUN_SECONDS,
+        threads: bool = False,
+        databases: Mapping[str, bytes] | None = None,
+        clients: Sequence[str] = (),
+    ) -> None:
+        taken = sorted(set(inputs or ()) & set(RESERVED))
+        if taken:
+            raise TargetError(f"an input may not be called {taken[0]!r}", remedy="it names a fault")
+        check_formats(framing, codec)
+        self.names: Sequence[str] = node_names(services)
+        self.index = {name: i for i, name in enumerate(self.names)}
+        self.models = {
+            name: service.model for name, service in services.items() if service.model is not None
+        }
+        given = ", ".join(["one event per turn", *(f"{name} as its model" for name in self.models)])
+        self.capabilities = Capabilities(MODEL, turns=LOOP, given=given)
+        self._timers = timers
+        self.follow(NEWEST)
+        self._services = tuple(services.values())
+        self._peers = [tuple(peer for peer in services if peer != name) for name in services]
+        self._models = {self.index[name]: model for name, model in self.models.items()}
+        self._inputs = dict(inputs or {})
+        self._framing = dict(framing or {})
+        self._codec = codec
+        self._life = life
+        self._prepare = prepare
+        self.notices = Notices()
+        self._guard = HostGuard(escapes, self.notices)
+        self._watch = HandlerWatch(step_seconds, run_seconds, self._late)
+        self._run_seconds = run_seconds
+        # closes_too: worlds that only serve this one, such as the one that judges an application
+        self._closed, self.closes_too = False, list[Callable[[], None]]()
+        own = [one for one in self._calls() if one.split(".")[0] != "demi"]
+        for name in own:
+            if name in sys.modules:  # not where a program loads a file itself
+                import_late(sys.modules[name])
+        watch()
+        substitutes.install_patches()
+        process_setup.open_for_runs()
+        self._threaded: Any = None
+        if threads:  # what few services need
+            from demi.interpose.asyncio.sqlite import ThreadedHosts
+
+            self._threaded = ThreadedHosts(databases or {})
+        kind = KeptModule if self._threaded is None else self._threaded.modules
+        self._modules = Modules(isolate, clients, kind, own, self.notices)
+        self._logs = Logs()
+        self._prints = Prints()
+        self._absent = Absent()
+        self.hosts: list[Host | None] = []
+        self._dead: list[Host] = []
+        self._graves: list[object] = []
+        self._freezer = Freezer()
+        atexit.register(self.close)  # else the interpreter's last collection runs dead programs
+        try:
+            substitutes.bound_deeper((*packages, *isolate, *own))
+            self.reset(0)
+        except BaseException:
+            self.close()
+            raise
+
+    def follow(self, rules: Rules) -> None:
+        """Have the machine of these rules, from the next reset on."""
+        self.rules, timers = rules, self._timers or rules.timers
+        self._policy = parse_policy(timers)
+        self.capabilities = replace(
+            self.capabilities, timers=timers, clocks=timers == "free", machine=rules.machine
+        )
+
+    def _calls(self) -> list[str]:
+        """Modules of what is run and put in."""
+        made = [*(one.main for one in self._services), *self._inputs.values()]
+        return sorted({one.__module__ for one in made if hasattr(one, "__module__")} - {"__main__"})
+
+    # ---- the life of a run
+
+    def reset(self, seed: int) -> Step:
+        """Start over: every host starts; returns what that did."""
+        count = len(self.names)
+        self._bury(False)
+        self.hosts = [None] * count
+        self.seed = seed
+        self._watch.start()
+        process_setup.seed_numpy(seed)
+        forget_descriptors()
+        self.events: list[Event] = []
+        free = self._policy.word == "free"
+        clocks = [HostClock() for _ in range(count)] if free else [HostClock()] * count
+        self.clocks = clocks
+        self.calls = CallTree(self.names, said, self._working)
+        aged = self._policy.word == "bounded" and not self.rules.endless
+        time_of = (lambda node: clocks[node].now) if free else None
+        self.net = LaneNet(self.events, self.calls.notes, time_of)
+        if aged:
+            self.net.now = partial(getattr, clocks[0], "now")
+        modeled = Modeled(self._models, self.net, self.calls, self._up, self._touch)
+        self.wires = ServicePorts(
+            self.net, self.hosts.__getitem__, self._framing, self._codec, modeled, self.rules
+        )
+        self.wires.whole = seed % 2 == 1
+        timers = Timers if self._threaded is None else self._threaded.timers
+        self.timers: Timers = timers(self._policy, self._life, count)
+        self.paused = self.timers.paused
+        self.loop = self.wires.loop = make_loop(self.timers, self.wires, self.index, self.notices)
+        if self._threaded is not None:
+            self.loop.threads = self._threaded.begin()
+        self._mains: list[Any] = [None] * count
+        self._interruptions = ()
+        self._disks = [Disk() for _ in range(count)]
+        self._starts = [0] * count
+        self._passed: set[int] = set()  # other hosts that the step changed
+        self._last: tuple[Event, WirePacket] | None = None
+        self._contents = {}
+        self._view = ServicesView(
+            self.calls,
+            self.net,
+            self.timers,
+            self.names,
+            self.hosts,
+            self._observed,
+            self.enabled,
+        )
+        self._outside = HostFaults(self, "a service", self.wires)
+        self._begin(BOOT)
+        for node in range(count):
+            self.boot(node)
+            self._finish(node)
+        self._view.touched = range(count)
+        return self.current
+
+    def by_turns(self, interruptions: Sequence[int]) -> None:
+        """For the rest of the run each turn of a node is an event, until so many events came between them."""
+        self._interruptions = interruptions
+        for host in self.hosts:
+            if host is not None:
+                host.turns = Turns(host, interruptions[host.index])
+
+    def _begin(self, event: Event) -> Step:
+        step = Step(event)
+        self.current = self.net.step = self.timers.step = step
+        if not self.timers.turns:  # what a host between two turns did is seen later
+            self.loop.steps += 1
+            if self.loop.ran:
+                self.loop.ran = []
+        return step
+
+    def _working(self, node: int) -> list[tuple[str, int]]:
+        """See `CallTree`.  From the first question on, contexts are kept, each of which knows its request."""
+        ran = self.loop.ran
+        if ran is None:
+            ran = self.loop.ran = []
+        served = [call for context in ran if (call := context.get(CALL)) is not None]
+        return [
+            (one.id, one.since)
+            for one in dict.fromkeys(served)
+            if one.id and one.until in (0, self.loop.steps)
+        ]
+
+    def enabled(self) -> Sequence[Event]:
+        events = self.events
+        if self.paused:
+            events = awake(events, self.paused)
+        if not self.timers.armed:
+            return events
+        middle = bisect_left(events, _FIRST_TIMER)
+        since = self.net.waiting_since(self.paused)
+        timers = self.timers.enabled(self.clocks, middle > 0, since)
+        return events[:middle] + timers + events[middle:] if timers else events
+
+    def due(self, event: Event) -> float:
+        """When an armed timer is due, in virtual seconds."""
+        return self.timers.armed[event].due
+
+    def allowed(self, event: Event) -> bool:
+        events = self.enabled() if event[0] == TIMER or self.paused else self.events
+        at = bisect_left(events, event)
+        return at < len(events) and events[at] == event
+
+    def late(self, node: int, seconds: float | None) -> None:
+        """So much time has passed for a host that did nothing, or None: as much as for the others."""
+        self.net.wakes(node)
+        clock = self.clocks[node]
+        latest = max(one.now for one in self.clocks)
+        clock.now = latest if seconds is None else clock.now + seconds
+
+    def durations(self) -> Sequence[float]:
+        """What timers were asked to wait so far, in seconds, sorted."""
+        return sorted(self.timers.durations)
+
+    def take(self, event: Event) -> Step:
+        """`step` for an event known to be enabled."""
+        step = self._begin(event)
+        kind, node, _, _ = event
+        if kind == TIMER:
+            self._fire(event)
+            self._finish(node)
+            idle = not (step.sent or step.log or step.cancelled)
+            self.timers.fired(event, idle and all(one[1:3] == event[1:3] for one in step.armed))
+        else:
+            if self.timers.calm:
+                self.timers.calm.clear()
+            if kind == DELIVER:
+                net, clock = self.net, self.clocks[node]
+                lane, packet = net.take(event)
+                self._last = (event, packet)
+                if net.sent_at and (sent_at := net.sent_at.pop(event, 0.0)) > clock.now:
+                    clock.now = sent_at  # it is never behind its causes
+                clock.now += DELIVERY_SECONDS
+                if self.run(node, self.wires.arrive, lane, packet) is False:
+                    step.received = False
+            else:
+                self._outside.take(event)
+            self._finish(node)
+        if self._passed:
+            self._view.touched, self._passed = tuple(sorted({node, *self._passed})), set()
+        if self._outside.watching:
+            self._outside.refresh()
+        return step
+
+    def _fire(self, event: Event) -> None:
+        timer, clock = self.timers.take(event), self.clocks[event[1]]
+        if self.loop.ran is not None:
+            self.loop.ran.append(timer.context)
+        clock.now = max(clock.now, timer.due)
+        callback, timer.callback = timer.callback, None
+        self.run(event[1], timer.context.run, callback, *timer.args)
+
+    def pass_time(self, node: int, seconds: float) -> None:
+        """The timers due within so many seconds fire one after another, as far as the policy lets them.
+
+        Where all hosts have one clock, these are the timers of all.  It ends early where a message must
+        arrive first, or a program fails.
+        """
+        step, until = self.current, self.clocks[node].now + seconds + CLOCK_STEP
+        step.wide = True
+        whose = node if self._policy.word == "free" else None
+        while step.failure is None:
+            due = self.timers.next_due(whose)
+            if due is None or due[0] > until or not self.allowed(due[2]):
+                return
+            event = due[2]
+            if event in step.armed:  # armed and fired in one step: it never was
+                step.armed = [one for one in step.armed if one != event]
+            else:
+                step.cancelled = [*step.cancelled, event]
+            said = len(step.sent) + len(step.log)
+            self._fire(event)
+            self._passed.add(event[1])
+            self._finish(event[1])
+            self.timers.fired(event, said == len(step.sent) + len(step.log))
+
+    def _finish(self, node: int) -> None:
+        """The host is at rest: what it began to write is sent, and the step is in canonical order."""
+        wires = self.wires
+        if wires.unfinished or wires.opening:
+            wires.flush()
+        main, step = self._mains[node], self.current
+        if main is not None and main.done():
+            self._mains[node] = None
+            error = None if main.cancelled() else main.exception()
+            if error is not None:
+                self._fail(node, error)
+            elif not main.cancelled():
+                self._returned(node, main.result())
+        host = self.hosts[node]
+        if host is not None:
+            if host.outgoing:
+                host.settle()
+            if host.log:
+                step.log = [*step.log, *host.log]
+                host.log = []
+        if step.sent:  # the program's sets may have decided the order among channels
+            step.sent.sort()
+        if step.armed:
+            step.armed.sort()
+        if step.cancelled:
+            step.cancelled.sort()
+        if host is not None and host.turns is not None and host.between_turns:
+            self._view.touched = ()  # invariants see a node at rest, or else no older than its messages
+            if host.state is not None and host.turns.told(step):
+                self._view.forget(node)
+            return
+        view = self._view
+        view.touched = (node,)
+        view._cache[node] = UNREAD
+
+    def _touch(self, node: int) -> None:
+        """A step of another host changed this one."""
+        self._passed.add(node)
+        self._view.forget(node)
+
+    def _returned(self, node: int, result: Any) -> None:
+        """What a service returns is its state, unless it named another."""
+        host = self.hosts[node]
+        if host is not None and host.state is None:
+            host.state = result
+
+    def _late(self, place: str) -> None:
+        """The run has been at work for too long: it ends with this step."""
+        self.loop.refusals.append(
+            ContractError(
+                f"a run takes more than {self._run_seconds:g} s",
+                where=place,
+                remedy="shorter runs (--steps, fewer inputs), or AsyncioWorld(run_seconds=...)",
+            )
+        )
+
+    def _observed(self, host: Any) -> Any:
+        service = self._services[host.index]
+        if service.model is not None:
+            return host.state
+        return None if self._starting(host) else service.observe(host.state)
+
+    def _starting(self, host: Host) -> bool:
+        """Has it nothing to show yet: no state, and its function still runs?"""
+        return host.state is None and self._mains[host.index] is not None
+
+    def cut_off(self) -> list[str]:
+        return self.timers.cut_off()
+
+    def never_shown(self) -> list[str]:
+        shown = [host is None or not self._starting(host) for host in self.hosts]
+        return sorted(name for name in self._view.asked if not shown[self.index[name]])
+
+    def out_of_reach(self) -> list[str]:
+        """See `demi.interpose.out_of_reach`."""
+        return [*self.wires.out_of_reach]
+
+    def close(self) -> None:
+        """Remove the substitutes."""
+        if not self._closed:
+            self._closed = True
+            for close in self.closes_too:
+                close()
+            atexit.unregister(self.close)
+            self._watch.stop()
+            self._bury(True)
+            self._modules.close()
+            self._logs.close()
+            self._prints.close()
+            self._absent.close()
+            if self._threaded is not None:
+                self._threaded.close()
+            process_setup.close_for_runs()
+            substitutes.remove_patches()
+
+    # ---- what the outside does
+
+    def input(self, external: External) -> Any:
+        """Check an input.  Raises TargetError for one that the target does not have."""
+        label = external.label
+        if label not in self._inputs and label not in RESERVED:
+            known = ", ".join([*sorted(self._inputs), *RESERVED])
+            raise TargetError(f"no input {label!r}", where=external.id, remedy="known: " + known)
+        return external.args

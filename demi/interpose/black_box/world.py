@@ -1,0 +1,128 @@
+"""Define `BlackBoxWorld`, which runs programs in real time where ptrace is unavailable."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from demi.core.errors import TargetError
+from demi.core.events import Event, External, Kind
+from demi.core.world import Capabilities, Step
+from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgram
+from demi.interpose.network.service_faults import SERVICE
+from demi.interpose.processes.lifecycle import SKEW
+from demi.interpose.processes.program import command_of, copy_files
+from demi.interpose.processes.world import ProcessWorld
+from demi.machine.disk import CRASHES
+from demi.machine.synced import DISK_FAULTS
+
+SILENCE_SECONDS = 1.0  # timeouts that are longer do not come when nothing else happens
+
+_IMPOSSIBLE = (SKEW, *CRASHES, *DISK_FAULTS, *SERVICE)
+
+
+class BlackBoxWorld(ProcessWorld):
+    """A `ProcessWorld` that intercepts nothing but connections.  Its arguments are the same."""
+
+    kernel: Any
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        timers = self.capabilities.timers
+        self.capabilities = Capabilities("fifo", timers, exact=False, tier="T2", how="black box")
+        self._stopped: set[int] = set()
+
+    def _make_kernel(self) -> Any:
+        return BoxMachines(self.names, self._address, self.notices.add)
+
+    def _address(self, src: int, dst: int) -> str:
+        """Where src sees dst.  Each world on this machine has addresses of its own."""
+        assert self._place is not None
+        return f"127.{10 + int(self._place.path.name)}.{src + 1}.{dst + 1}"
+
+    def addresses(self, node: int) -> Mapping[str, str]:
+        return {name: self._address(node, other) for other, name in enumerate(self.names)}
+
+    # ---- programs
+
+    def boot(self, node: int) -> None:
+        super().boot(node)
+        self.kernel.find_ports(self.kernel.hosts[node])
+
+    def _prepare(self, node: int, folder: Path, fresh: bool) -> None:
+        """They see the machine as it is."""
+
+    def _start(self, node: int, words: Sequence[str]) -> Any:
+        host = self.kernel.hosts[node]
+        assert self._place is not None
+        folder = self._place.path / host.name
+        copy_files(words, folder, self._beside)
+        environment = self._servers[node].environment
+        command = command_of(words, folder, self.addresses(node), environment)
+        return self.kernel.start(host, command, reads=host.main is None)
+
+    def _give_input(self, host: Any, main: Any) -> None:
+        host.stdin = BoxInput(main)
+
+    def input(self, external: External) -> Any:
+        if external.label in _IMPOSSIBLE:
+            raise TargetError(
+                f"a black box has no {external.label}",
+                where=external.id,
+                remedy="it can crash, pause, and lose its connections",
+            )
+        return super().input(external)
+
+    # ---- steps
+
+    def reset(self, seed: int) -> Step:
+        self._stopped = set()
+        return super().reset(seed)
+
+    def take(self, event: Event) -> Step:
+        if event[0] != Kind.TIMER:
+            for host in self.kernel.hosts:
+                host.restless = True
+        step = super().take(event)
+        step.wide = True  # the others went on, too
+        for node in self.paused ^ self._stopped:
+            for program in self.kernel.hosts[node].processes:
+                program.signal(STOP if node in self.paused else GO_ON)
+        self._stopped = {*self.paused}
+        return step
+
+    def settle(self, node: int) -> None:
+        super().settle(node)
+        for other, host in enumerate(self.kernel.hosts):
+            if host.ended and host.up:
+                self._ended(other)
+
+    def _time_passes(self, node: int) -> None:
+        step = self.current
+        happened = self.kernel.wait(SILENCE_SECONDS, lambda: bool(step.sent or self._log))
+        for host in self.kernel.hosts:
+            host.restless = happened
+            self.kernel.find_ports(host)
+        for other in range(len(self.names)):
+            if other == node or not happened:
+                self.settle(other)
+
+    def close(self) -> None:
+        super().close()
+        self.kernel.close()
+
+
+class BoxInput:
+    """The standard input of a program."""
+
+    def __init__(self, program: BoxProgram) -> None:
+        self._pipe = program.child.stdin
+
+    def out(self, data: bytes) -> None:
+        """Write to it; a program that has closed it is told nothing."""
+        try:
+            if self._pipe is not None:
+                self._pipe.write(data)
+        except BrokenPipeError:
+            self._pipe = None

@@ -1,0 +1,109 @@
+"""Collect warnings about behaviour that demi cannot control, such as threads of compiled code."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+
+NOTICES_MAX = 20  # of one world: more would not be read
+
+LOOKS_ALL = (
+    200  # for threads of compiled code, behind each input; a look takes a fifth of a short run
+)
+
+LOOKS_SOME = 20  # one in so many from then on
+
+
+_COMPUTES = {
+    "_cffi_backend",
+    "cryptography",
+    "greenlet",
+    "msgspec",
+    "numpy",
+    "psutil",
+    "pydantic_core",
+    "scipy",
+}
+
+"""Compiled packages that are demi's own, or talk to nobody."""
+
+
+_stat = os.stat  # the real one
+
+
+def native_threads() -> int:
+    """How many threads of this process run no Python: compiled code has started them.  0 outside of Linux."""
+    try:
+        return _stat("/proc/self/task").st_nlink - 2 - len(sys._current_frames())
+    except OSError:  # no Linux
+        return 0
+
+
+def compiled_packages() -> list[str]:
+    """The imported packages of others that have compiled modules, sorted."""
+    found = {
+        name.partition(".")[0]
+        for name, module in tuple(sys.modules.items())
+        if "site-packages" in (file := str(getattr(module, "__file__", ""))) and ".so" in file
+    }
+    return sorted(found - _COMPUTES)
+
+
+class Notices:
+    """Texts, each once, in the order in which they came up.
+
+    Threads that compiled code has started since are told of, too: no substitute and no audit sees what they
+    do.
+    """
+
+    def __init__(self) -> None:
+        self._texts: dict[str, None] = {}
+        self._taken = self._modules = 0
+        self._looks: dict[str, int] = {}
+        self._others = False  # are compiled packages imported that might start threads?
+        self._native = native_threads()
+
+    def add(self, *texts: str) -> None:
+        """Tell something, unless it was told or too much was."""
+        for text in texts:
+            if len(self._texts) < NOTICES_MAX:
+                self._texts[text] = None
+
+    def look(self, start: str = "") -> None:
+        """Has compiled code started threads?  Asked within runs, as some end with what the program did.
+
+        start: the node that has started; else an input has come.  Starts are alike, so ever fewer count.
+        """
+        imported = len(sys.modules)
+        if imported > self._modules:
+            self._modules, self._others = imported, len(compiled_packages()) > 0
+            self._looks.clear()
+        if self._others:
+            self._looks[start] = n = self._looks.get(start, 0) + 1
+            if n.bit_count() == 1 if start else n <= LOOKS_ALL or not n % LOOKS_SOME:
+                self._compare()
+
+    def _compare(self) -> None:
+        native = native_threads()
+        if native > self._native and (packages := compiled_packages()):
+            self.add(
+                f"compiled code ({', '.join(packages[:3])}) has started threads of its own: what they do,"
+                " such as connecting to a real server, is no part of the runs"
+            )
+        self._native = native
+
+    def take(self) -> tuple[str, ...]:
+        """What came up since the last time."""
+        self._compare()
+        if self._taken == len(self._texts):
+            return ()
+        new = tuple(self._texts)[self._taken :]
+        self._taken = len(self._texts)
+        return new
+
+
+def take_notices(world: object) -> Sequence[str]:
+    """What came up in a world since the last time; most never say anything."""
+    found = getattr(world, "notices", None)
+    return found.take() if isinstance(found, Notices) else ()

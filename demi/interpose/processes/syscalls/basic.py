@@ -1,0 +1,384 @@
+"""Emulate the system calls for time, identity and randomness, and register all handlers."""
+
+from __future__ import annotations
+
+import errno
+import os
+import struct
+from collections.abc import Callable
+from typing import Any
+
+from demi.interpose.processes.go_monitor import note_sleep
+from demi.interpose.processes.node import NAP, SHORT, ProcessNode
+from demi.interpose.processes.process import Thread
+from demi.interpose.processes.ptrace import MOST_FILES, NAMES, NR
+
+Answer = Callable[[Thread, int, int, int, int, int, int], int | None]
+
+"""(thread, first to sixth argument) -> what the call gives, negative for an error; None: it waits."""
+
+PASS = 1 << 40
+
+"""The kernel makes the call itself."""
+
+
+def number(word: int) -> int:
+    """32 bits of an argument as a signed number."""
+    word &= 0xFFFFFFFF
+    return word - (1 << 32) if word >> 31 else word
+
+
+_TWO = struct.Struct("<qq")
+
+_SECOND = 10**9
+
+_TICKS = 100  # of `times`, in a second
+
+_ABSOLUTE = 1
+
+
+def node_of(thread: Thread) -> ProcessNode:
+    return thread.owner  # type: ignore[return-value]  # threads know less of their node
+
+
+def read_time(thread: Thread, at: int) -> int:
+    """A `struct timespec` as nanoseconds."""
+    seconds, rest = _TWO.unpack(thread.process.read(at, 16))
+    return int(seconds * _SECOND + rest)
+
+
+def write_time(thread: Thread, at: int, value: int) -> None:
+    """Nanoseconds as a `struct timespec`."""
+    thread.process.write(at, _TWO.pack(*divmod(value, _SECOND)))
+
+
+def clock_gettime(thread: Thread, clock: int, at: int, *_: int) -> int:
+    node = node_of(thread)
+    write_time(thread, at, node.time.look() + node.offset(number(clock)))
+    return 0
+
+
+def gettimeofday(thread: Thread, at: int, *_: int) -> int:
+    node = node_of(thread)
+    seconds, rest = divmod(node.time.look() + node.offset(0), _SECOND)
+    if at:
+        thread.process.write(at, _TWO.pack(seconds, rest // 1000))
+    return 0
+
+
+def time(thread: Thread, at: int, *_: int) -> int:
+    node = node_of(thread)
+    seconds = (node.time.look() + node.offset(0)) // _SECOND
+    if at:
+        thread.process.put(at, seconds, 8)
+    return seconds
+
+
+def clock_getres(thread: Thread, clock: int, at: int, *_: int) -> int:
+    if at:
+        write_time(thread, at, 1)
+    return 0
+
+
+def set_time(thread: Thread, *_: int) -> int:
+    """Time passes by events, and a date changes by the input `skew`."""
+    return -errno.EPERM
+
+
+def nanosleep(thread: Thread, at: int, *_: int) -> int | None:
+    if thread.expired:
+        return 0
+    duration = read_time(thread, at)
+    note_sleep(node_of(thread), thread, duration)
+    return _sleep(thread, duration)
+
+
+def clock_nanosleep(thread: Thread, clock: int, flags: int, at: int, *_: int) -> int | None:
+    duration = read_time(thread, at)
+    if flags & _ABSOLUTE:
+        node = node_of(thread)
+        duration -= node.time.now + node.offset(number(clock))
+    return _sleep(thread, duration)
+
+
+def _sleep(thread: Thread, duration: int) -> int | None:
+    if thread.expired or (duration <= 0 and thread.deadline is None):
+        return 0
+    node = node_of(thread)
+    node.sleep(thread, node.time.now + duration, nap=duration <= NAP)
+    thread.name = "sleep"
+    return None
+
+
+_YIELDS, _APART = 5000, 100_000  # in a row, at most so many nanoseconds apart
+
+
+def sched_yield(thread: Thread, *_: int) -> int | None:
+    """The others first.  A thread that does nothing else waits for what only an event brings, such as one
+    that is set aside; so it sleeps."""
+    node = node_of(thread)
+    if thread.deadline is not None:
+        thread.yielded = node.time.now
+        return _sleep(thread, SHORT)
+    if not (thread.expired or node.network.rules.drowsy):
+        thread.yields = thread.yields + 1 if node.time.now - thread.yielded < _APART else 0
+        thread.yielded = node.time.now
+        if thread.yields > _YIELDS:
+            return _sleep(thread, SHORT)
+    if node.queue and not thread.expired:
+        thread.expired = True
+        node.ready(thread)
+        return None
+    node.time.look()
+    return 0
+
+
+def getrusage(thread: Thread, who: int, at: int, *_: int) -> int:
+    """Processor time is virtual time; the other figures never change."""
+    seconds, rest = divmod(node_of(thread).time.now, _SECOND)
+    thread.process.write(at, bytes(144))
+    thread.process.write(at, _TWO.pack(seconds, rest // 1000))
+    thread.process.put(at + 32, 32 * 1024, 8)  # kilobytes resident at most
+    return 0
+
+
+def times(thread: Thread, at: int, *_: int) -> int:
+    now = node_of(thread).time.now * _TICKS // _SECOND
+    if at:
+        thread.process.write(at, struct.pack("<4q", now, 0, 0, 0))
+    return now
+
+
+_FILES = 7  # the resource
+
+_MEMORY = 4 * 1024**3
+
+
+def getpid(thread: Thread, *_: int) -> int:
+    return thread.process.number
+
+
+def gettid(thread: Thread, *_: int) -> int:
+    return thread.number
+
+
+def getppid(thread: Thread, *_: int) -> int:
+    parent = thread.process.parent
+    return parent.number if parent is not None and parent.ended is None else 1
+
+
+def _process(thread: Thread, wanted: int) -> Any:
+    """The process of a number, or the one that asks for 0; None when there is none."""
+    if number(wanted) in (0, thread.process.number):
+        return thread.process
+    return next((one for one in node_of(thread).processes if one.number == number(wanted)), None)
+
+
+def getpgid(thread: Thread, who: int, *_: int) -> int:
+    found = _process(thread, who)
+    return found.group if found is not None else -errno.ESRCH
+
+
+def getpgrp(thread: Thread, *_: int) -> int:
+    return thread.process.group
+
+
+def getsid(thread: Thread, who: int, *_: int) -> int:
+    found = _process(thread, who)
+    return found.session if found is not None else -errno.ESRCH
+
+
+def setsid(thread: Thread, *_: int) -> int:
+    process = thread.process
+    if any(one.group == process.number for one in node_of(thread).processes):
+        return -errno.EPERM
+    process.session = process.group = process.number
+    return process.number
+
+
+def setpgid(thread: Thread, who: int, group: int, *_: int) -> int:
+    found, own = _process(thread, who), thread.process
+    if found is None or (found is not own and found.parent is not own):
+        return -errno.ESRCH
+    if number(group) < 0:
+        return -errno.EINVAL
+    wanted = number(group) or found.number
+    there = [one.session for one in node_of(thread).processes if one.group == wanted]
+    if found.session == found.number or found.session != own.session:
+        return -errno.EPERM
+    if wanted != found.number and own.session not in there:
+        return -errno.EPERM
+    found.group = wanted
+    return 0
+
+
+def set_tid_address(thread: Thread, at: int, *_: int) -> int:
+    thread.clears = at
+    thread.machine.perform()
+    return thread.number
+
+
+def sethostname(thread: Thread, at: int, size: int, *_: int) -> int:
+    """For the programs of this node, and as root."""
+    if os.stat(f"/proc/{thread.process.pid}").st_uid:
+        return -errno.EPERM
+    if not 0 <= number(size) <= 64:
+        return -errno.EINVAL
+    node_of(thread).called = thread.process.read(at, number(size)).decode("utf-8", "replace")
+    return 0
+
+
+def uname(thread: Thread, at: int, *_: int) -> int:
+    fields = ("Linux", node_of(thread).called, "6.1.0", "#1 SMP", "x86_64", "(none)")
+    thread.process.write(at, b"".join(field.encode()[:64].ljust(65, b"\0") for field in fields))
+    return 0
+
+
+def sysinfo(thread: Thread, at: int, *_: int) -> int:
+    young = thread.process.youth is not None  # and may be copied at another time
+    uptime = 0 if young else node_of(thread).time.now // 10**9
+    state = struct.pack(
+        "<10QHxxxxxxQQI", uptime, 0, 0, 0, _MEMORY, _MEMORY // 2, 0, 0, 0, 0, 10, 0, 0, 1
+    )
+    thread.process.write(at, state.ljust(112, b"\0"))
+    return 0
+
+
+def _is_there(thread: Thread, wanted: int) -> bool:
+    """Does the node have such a process or thread?"""
+    known = {one.number for p in node_of(thread).processes for one in p.threads.values()}
+    return number(wanted) in {0, *known}
+
+
+def of_thread(position: int) -> Answer:
+    """The answer to a call that names a process or thread by a number, which the kernel knows by another."""
+
+    def ask(thread: Thread, *arguments: int) -> int:
+        wanted, given = number(arguments[position]), [*arguments]
+        name = NAMES[thread.machine.regs[NR]]
+        if wanted == 1:  # the first process of a machine, which is as this one, and not ours
+            given[position] = 0
+            if "set" in name:
+                return -errno.EPERM
+        elif wanted:
+            known = [one.threads.items() for one in node_of(thread).processes]
+            found = [tid for threads in known for tid, one in threads if one.number == wanted]
+            if not found:
+                return -errno.ESRCH
+            given[position] = found[0]
+        return thread.machine.make(name, *given)
+
+    return ask
+
+
+def priority(of_process: int) -> Answer:
+    """The same where its first argument says what is named: a process, or its own group or user."""
+
+    def ask(thread: Thread, kind: int, who: int, *rest: int) -> int | None:
+        if number(kind) == of_process:
+            return of_thread(1)(thread, kind, who, *rest)
+        return PASS if not who else -errno.ESRCH
+
+    return ask
+
+
+def sched_getaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
+    if not _is_there(thread, who):
+        return -errno.ESRCH
+    if size < 8:
+        return -errno.EINVAL
+    thread.process.put(at, 1, 8)
+    return 8
+
+
+def sched_setaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
+    """There is one core, and it has to be among them."""
+    if not _is_there(thread, who):
+        return -errno.ESRCH
+    return 0 if size and thread.process.read(at, 1)[0] & 1 else -errno.EINVAL
+
+
+def getcpu(thread: Thread, core: int, place: int, *_: int) -> int:
+    for at in (core, place):
+        if at:
+            thread.process.put(at, 0)
+    return 0
+
+
+def getrandom(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
+    process, youth = thread.process, thread.process.youth
+    if size and youth is not None:
+        process.write(at, youth.getrandom(process, size, flags))
+    elif size:
+        process.write(at, node_of(thread).random.randbytes(size))
+    return size
+
+
+def getrlimit(thread: Thread, what: int, at: int, *_: int) -> int:
+    if what != _FILES:
+        return PASS
+    thread.process.write(at, struct.pack("<QQ", MOST_FILES, MOST_FILES))
+    return 0
+
+
+def setrlimit(thread: Thread, what: int, *_: int) -> int:
+    return 0 if what == _FILES else PASS
+
+
+def prlimit64(thread: Thread, who: int, what: int, new: int, old: int, *_: int) -> int:
+    if _process(thread, who) is not thread.process:
+        return -errno.ESRCH
+    if what == _FILES:
+        return getrlimit(thread, what, old) if old else 0
+    return thread.machine.make("prlimit64", 0, what, new, old)
+
+
+def capabilities(thread: Thread, header: int, *_: int) -> int:
+    """Its own rights: the kernel knows whoever asks by another number."""
+    process = thread.process
+    named = process.word(header + 4)
+    if named not in (0, process.number, thread.number):
+        return -errno.ESRCH
+    process.put(header + 4, 0)
+    result = thread.machine.perform()
+    process.put(header + 4, named)
+    return result
+
+
+_BY_THREAD = """
+    sched_setparam sched_getparam sched_setscheduler sched_getscheduler sched_rr_get_interval get_robust_list
+"""
+
+_OPTIONAL = """
+    io_uring_setup io_uring_enter io_uring_register io_setup userfaultfd perf_event_open bpf
+    pidfd_getfd futex_waitv openat2 fanotify_init landlock_create_ruleset unshare
+    name_to_handle_at sched_setattr sched_getattr kcmp quotactl add_key request_key keyctl timer_create
+"""
+
+ABSENT = _OPTIONAL.split()
+
+"""Programs do without these."""
+
+
+def absent(thread: Thread, *_: int) -> int:
+    """This kernel has no such call.  What the program asked for is told when it ends."""
+    node_of(thread).lacks[NAMES[thread.machine.regs[NR]]] = None
+    return -errno.ENOSYS
+
+
+ANSWERS: dict[str, Answer] = {
+    **dict.fromkeys(ABSENT, absent),
+    "clock_gettime": clock_gettime, "gettimeofday": gettimeofday, "time": time,
+    **dict.fromkeys(("clock_settime", "settimeofday", "adjtimex", "clock_adjtime"), set_time),
+    "clock_getres": clock_getres, "nanosleep": nanosleep, "clock_nanosleep": clock_nanosleep,
+    "sched_yield": sched_yield, "getrusage": getrusage, "times": times,
+    "getpid": getpid, "gettid": gettid, "getppid": getppid,
+    "getpgrp": getpgrp, "getpgid": getpgid, "getsid": getsid, "setsid": setsid, "setpgid": setpgid,
+    "set_tid_address": set_tid_address, "capget": capabilities, "capset": capabilities,
+    "getpriority": priority(0), "setpriority": priority(0),
+    "ioprio_get": priority(1), "ioprio_set": priority(1),
+    **dict.fromkeys(_BY_THREAD.split(), of_thread(0)),
+    "uname": uname, "sethostname": sethostname, "sysinfo": sysinfo, "sched_getaffinity": sched_getaffinity,
+    "sched_setaffinity": sched_setaffinity, "getcpu": getcpu, "getrandom": getrandom,
+    "getrlimit": getrlimit, "setrlimit": setrlimit, "prlimit64": prlimit64,
+}  # fmt: skip

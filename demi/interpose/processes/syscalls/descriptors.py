@@ -1,0 +1,304 @@
+"""Descriptors: closed, copied, asked what they are; pipes, counters and timers, which are nothing else.
+
+A descriptor is a number of the process and what is behind it is shared, so copies and
+forks need a count and nothing more.
+"""
+
+from __future__ import annotations
+
+import errno
+import struct
+
+from demi.interpose.processes.node import EPOCH, EventCounter, ProcessOutput, ProcessTimer
+from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Thread
+from demi.interpose.processes.ptrace import (
+    NAMES,
+    NR,
+    R8,
+    R10,
+    RDI,
+    RDX,
+    RSI,  # fmt: skip
+)
+from demi.interpose.processes.syscalls import interfaces
+from demi.interpose.processes.syscalls.basic import (
+    PASS,
+    Answer,
+    node_of,
+    number,
+    read_time,
+    write_time,
+)
+from demi.interpose.processes.syscalls.locks import ASKING, WAITING, lock_part, who_has
+from demi.interpose.processes.syscalls.numbers import CLOSE_BY_EXEC, give, of_files, take
+from demi.interpose.processes.syscalls.proc import translate
+from demi.interpose.processes.syscalls.sockets import Socket
+from demi.machine.pipes import PAGE, PipeEnd
+
+_DUPFD, _GETFD, _SETFD, _GETFL, _SETFL, _DUPFD_CLOEXEC, _SETPIPE, _GETPIPE = (
+    0,
+    1,
+    2,
+    3,
+    4,
+    1030,
+    1031,
+    1032,
+)
+_FIONREAD, _FIONBIO, _FIOCLEX, _FIONCLEX = 0x541B, 0x5421, 0x5451, 0x5450
+_FIOASYNC, _ASYNC = 0x5452, 0o20000
+_CLOSE_RANGE_LATER = 4
+_TIME = struct.Struct("<qq")  # seconds and nanoseconds
+_BEGINNING = struct.pack("<qq", *divmod(EPOCH, 10**9))
+_BLOCKS = 1 << 24  # of a disk
+_FIFO_MODE, _SOCKET_MODE, _OTHER_MODE = 0o010600, 0o140777, 0o000600
+_SEMAPHORE, _ABSOLUTE = 1, 1
+_AT_EMPTY_PATH = 0x1000
+
+
+def close(thread: Thread, fd: int, *_: int) -> int:
+    if thread.process.is_closed(number(fd)):
+        return -errno.EBADF
+    if number(fd) not in thread.process.files:
+        return PASS
+    thread.process.close(number(fd))
+    return PASS if of_files(thread, number(fd)) else 0
+
+
+def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> int:
+    process, marked = thread.process, number(flags) & _CLOSE_RANGE_LATER
+    for fd in [fd for fd in process.files if first <= fd <= last & 0xFFFFFFFF]:
+        if marked:
+            process.closed_by_exec.add(fd)
+        else:
+            process.close(fd)
+    return PASS
+
+
+def _copy(thread: Thread, fd: int, least: int, flags: int) -> int:
+    process = thread.process
+    opened = process.files.get(number(fd))
+    if opened is None:
+        return PASS
+    opened.links += 1
+    return give(thread, opened, flags, least)
+
+
+def dup(thread: Thread, fd: int, *_: int) -> int:
+    return _copy(thread, fd, 0, 0)
+
+
+def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
+    process, to, fd = thread.process, number(to), number(fd)
+    opened = process.files.get(fd)
+    if fd == to and opened is not None:
+        return to
+    if to in process.files:
+        process.close(to)
+    if opened is None:  # a file takes the number
+        process.has_input = process.has_input or not to
+        return PASS
+    if of_files(thread, to) and (result := take(thread, to, flags)) < 0:
+        return result
+    opened.links += 1
+    process.put_at(to, opened, close_by_exec=bool(flags & CLOSE_BY_EXEC))
+    return to
+
+
+def dup2(thread: Thread, fd: int, to: int, *_: int) -> int:
+    return dup3(thread, fd, to)
+
+
+def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int | None:
+    process, fd, command = thread.process, number(fd), number(command)
+    opened = process.files.get(fd)
+    if command in (_DUPFD, _DUPFD_CLOEXEC):
+        return _copy(thread, fd, argument, CLOSE_BY_EXEC if command == _DUPFD_CLOEXEC else 0)
+    if process.is_closed(fd):
+        return -errno.EBADF
+    if opened is None:
+        if command in ASKING:
+            return who_has(thread, fd, command, argument)
+        return lock_part(thread, fd, command, argument) if command in WAITING else PASS
+    if command == _GETFD:
+        return int(fd in process.closed_by_exec)
+    if command == _SETFD:
+        process.closed_by_exec.discard(fd)
+        if argument & 1:
+            process.closed_by_exec.add(fd)
+        return PASS if of_files(thread, fd) else 0
+    if command == _GETFL:
+        return opened.flags
+    if command == _SETFL:
+        opened.flags = opened.flags & 3 | argument & ~3
+        return 0
+    if command in (_SETPIPE, _GETPIPE):
+        return _size(opened.thing, argument if command == _SETPIPE else 0)
+    return 0
+
+
+def _size(thing: object, wanted: int) -> int:
+    """How much a pipe takes: pages, by a power of two.  wanted: to be changed to this, if not 0."""
+    if not isinstance(thing, PipeEnd):
+        return -errno.EBADF
+    if wanted:
+        pages = 1 << (-(-wanted // PAGE) - 1).bit_length()
+        if pages < len(thing.pipe.filled):
+            return -errno.EBUSY
+        thing.pipe.pages = pages
+    return thing.pipe.pages * PAGE
+
+
+def lseek(thread: Thread, fd: int, *_: int) -> int:
+    """The C library asks this before it writes to a descriptor (`dprintf`)."""
+    return PASS if number(fd) not in thread.process.files else -errno.ESPIPE
+
+
+def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None:
+    process, fd, command = thread.process, number(fd), command & 0xFFFFFFFF
+    opened = process.files.get(fd)
+    if opened is None:
+        return PASS
+    if command == _FIONREAD:
+        thing = opened.thing
+        process.put(at, getattr(thing, "size", None) or len(getattr(thing, "buffer", b"")))
+        return 0
+    if command == _FIONBIO:
+        flag = NON_BLOCKING if process.word(at) else 0
+        opened.flags = opened.flags & ~NON_BLOCKING | flag
+        return 0
+    if command == _FIOASYNC:  # servers ask for readiness, too, and get no SIGIO
+        opened.flags = opened.flags & ~_ASYNC | (_ASYNC if process.word(at) else 0)
+        return 0
+    if command in (_FIOCLEX, _FIONCLEX):
+        return fcntl(thread, fd, _SETFD, int(command == _FIOCLEX))
+    told = interfaces.control(process, command, at) if isinstance(opened, Socket) else None
+    return -errno.ENOTTY if told is None else told
+
+
+def _dated(
+    thread: Thread, at: int, register: int = 0, places: tuple[int, ...] = (72, 88, 104)
+) -> int:
+    """The kernel tells about a file.  What was written in this run has the date of its beginning.
+
+    register: that with its path, if it has one.  places: where its three times are.
+    """
+    result, process = thread.machine.perform(), thread.process
+    if result == -errno.ENOENT and register:
+        result = _of_process(thread, register)
+    if not result:
+        first, born = places[0], node_of(thread).born
+        told = process.read(at + first, places[-1] + 16 - first)
+        for place in places:
+            seconds, rest = _TIME.unpack_from(told, place - first)
+            if seconds * 10**9 + rest >= born:
+                process.write(at + place, _BEGINNING)
+    return result
+
+
+def _of_process(thread: Thread, register: int) -> int:
+    """The same of a path that names a process by the number that programs know."""
+    machine, process = thread.machine, thread.process
+    path = process.text(machine.regs[register])
+    known = translate(node_of(thread), process, path) if path.startswith("/proc/") else path
+    if known == path:
+        return -errno.ENOENT
+    arguments = [machine.regs[one] for one in (RDI, RSI, RDX, R10, R8)]
+    with thread.holding(known.encode() + b"\0") as at:
+        arguments[(RDI, RSI).index(register)] = at
+        return machine.make(NAMES[machine.regs[NR]], *arguments)
+
+
+def stat(thread: Thread, path: int, at: int, *_: int) -> int:
+    return _dated(thread, at, RDI)
+
+
+def statx(thread: Thread, fd: int, path: int, flags: int, mask: int, at: int, *_: int) -> int:
+    if number(fd) in thread.process.files:
+        return -errno.ENOSYS  # programs ask `fstat` instead
+    return _dated(thread, at, RSI, (64, 80, 96, 112))
+
+
+def statfs(thread: Thread, what: int, at: int, *_: int) -> int:
+    """Every disk has one size, and half of it is free, unless it is full."""
+    result = thread.machine.perform()
+    if not result:
+        free = 0 if node_of(thread).disk_fails == errno.ENOSPC else _BLOCKS // 2
+        figures = (0xEF53, 4096, _BLOCKS, free, free, _BLOCKS, _BLOCKS // 2, 0, 255, 4096, 0)
+        thread.process.write(at, struct.pack("<11q", *figures).ljust(120, b"\0"))
+    return result
+
+
+def fstat(thread: Thread, fd: int, at: int, *_: int) -> int:
+    opened = thread.process.files.get(number(fd))
+    if thread.process.is_closed(number(fd)):
+        return -errno.EBADF
+    if opened is None:
+        return _dated(thread, at)
+    mode = _SOCKET_MODE if isinstance(opened, Socket) else _OTHER_MODE
+    if isinstance(opened.thing, PipeEnd | ProcessOutput):
+        mode = _FIFO_MODE  # the log of a node, too: programs say less to /dev/null
+    state = struct.pack(
+        "<QQQIIIIQqqq", 8, node_of(thread).inode(opened.thing), 1, mode, 0, 0, 0, 0, 0, 4096, 0
+    )
+    thread.process.write(at, state.ljust(144, b"\0"))
+    return 0
+
+
+def newfstatat(thread: Thread, fd: int, path: int, at: int, flags: int, *_: int) -> int:
+    return fstat(thread, fd, at) if flags & _AT_EMPTY_PATH else _dated(thread, at, RSI)
+
+
+def eventfd2(thread: Thread, value: int, flags: int = 0, *_: int) -> int:
+    counter = EventCounter(node_of(thread), value & 0xFFFFFFFF, bool(flags & _SEMAPHORE))
+    opened = OpenFileDescription(counter, 2 | flags & NON_BLOCKING)
+    return give(thread, opened, flags)
+
+
+def eventfd(thread: Thread, value: int, *_: int) -> int:
+    return eventfd2(thread, value)
+
+
+def timerfd_create(thread: Thread, clock: int, flags: int, *_: int) -> int:
+    opened = OpenFileDescription(
+        ProcessTimer(node_of(thread), number(clock) == 0), 2 | flags & NON_BLOCKING
+    )
+    return give(thread, opened, flags)
+
+
+def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_: int) -> int:
+    opened = thread.process.files.get(number(fd))
+    if opened is None or not isinstance(opened.thing, ProcessTimer):
+        return -errno.EINVAL
+    if old:
+        timerfd_gettime(thread, fd, old)
+    timer, node = opened.thing, node_of(thread)
+    timer.every, first = read_time(thread, new), read_time(thread, new + 16)
+    timer.rung, timer.at = 0, None
+    if first:
+        timer.at = node.time.now + first
+        if flags & _ABSOLUTE:
+            timer.at = first - node.offset(0 if timer.wall else 1)
+    timer.changed()
+    return 0
+
+
+def timerfd_gettime(thread: Thread, fd: int, at: int, *_: int) -> int:
+    opened = thread.process.files.get(number(fd))
+    if opened is None or not isinstance(opened.thing, ProcessTimer):
+        return -errno.EINVAL
+    timer, now = opened.thing, node_of(thread).time.now
+    write_time(thread, at, timer.every)
+    write_time(thread, at + 16, 0 if timer.at is None else max(1, timer.at - now))
+    return 0
+
+
+ANSWERS: dict[str, Answer] = {
+    "close": close, "close_range": close_range, "dup": dup, "dup2": dup2, "dup3": dup3,
+    "fcntl": fcntl, "lseek": lseek, "ioctl": ioctl, "fstat": fstat, "stat": stat, "lstat": stat,
+    "statx": statx,
+    "statfs": statfs, "fstatfs": statfs, "newfstatat": newfstatat,
+    "eventfd": eventfd, "eventfd2": eventfd2,
+    "timerfd_create": timerfd_create,
+    "timerfd_settime": timerfd_settime, "timerfd_gettime": timerfd_gettime,
+}  # fmt: skip

@@ -1,0 +1,272 @@
+"""Files: opened, synced, and changed by name.
+
+What a machine says of itself is read from a few paths, and a run leaves its folder only by a
+path, so the calls that name files are trapped, and the rest of a file's life is left to the kernel.
+
+Not here: what a power loss leaves (`demi/machine/synced.py`), descriptors (`descriptors.py`).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import resource
+import stat
+
+from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.ptrace import (
+    FIRST_FD,
+    MORE_FILES,
+    MOST_FILES,
+    NAMES,
+    NR,
+    R10,
+    RDI,
+    RDX,
+    RSI,
+    limit,  # fmt: skip
+)
+from demi.interpose.processes.rdrand import hide
+from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number
+from demi.interpose.processes.syscalls.numbers import give
+from demi.interpose.processes.syscalls.pipes import fifo, has_fifos, keep_fifo, open_fifo
+from demi.interpose.processes.syscalls.proc import NOWHERE, list_processes, translate
+from demi.interpose.processes.syscalls.refusals import refuse
+from demi.interpose.processes.syscalls.unix import find
+
+_WRITES = 1 | 2 | 0o100  # write, read and write, create
+_SYNCED = 0o10000  # O_DSYNC, a part of O_SYNC
+_HERE = -100  # AT_FDCWD
+_NO_FILE = 0x20  # MAP_ANONYMOUS
+_NOW = 4  # MS_SYNC
+_STREAMS = {"/dev/stdin": 0, "/dev/stdout": 1, "/dev/stderr": 2}
+_DESCRIPTOR = re.compile(r"/(?:dev|proc/self)/fd/(\d+)$")
+_STABLE = re.compile(
+    r"/proc/(self(/(attr|auxv|cgroup|cmdline|comm|coredump_filter|environ|exe|fd|limits|maps|mount\w*|ns"
+    r"|oom_\w+|task)\b.*)?|sys/.*|cgroups|cmdline|devices|filesystems|modules|mounts|net/if_inet6"
+    r"|partitions|version)$"
+)
+"""What the kernel tells of itself and of a process, and what two runs read alike."""
+_SPARE = 32  # numbers that a program may give to files without opening them
+_COPY, _COPY_CLOSED_BY_EXEC = 0, 1030  # F_DUPFD, F_DUPFD_CLOEXEC
+_CLOCKS = "/dev/rtc", "/sys/class/rtc/"
+
+
+def openat(thread: Thread, folder: int, path: int, flags: int, *_: int) -> int | None:
+    return _open(thread, folder, path, flags, RSI)
+
+
+def open_file(thread: Thread, path: int, flags: int, *_: int) -> int | None:
+    return _open(thread, _HERE, path, flags, RDI)
+
+
+def creat(thread: Thread, path: int, *_: int) -> int | None:
+    return _open(thread, _HERE, path, _WRITES, RDI)
+
+
+def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> int | None:
+    """Open another file in its place, if there is one."""
+    process, node = thread.process, node_of(thread)
+    given = process.text(path)
+    node.opened.add(given)
+    asked = _meant(node, process, given)
+    if asked == "/dev/tty":
+        node.lacks["a terminal"] = None
+    elif asked == "/dev/ptmx":  # whoever reads from one would wait in the kernel
+        return refuse(thread, "a pseudo-terminal", errno.ENOENT)
+    stream = _STREAMS.get(asked)
+    if stream is None and (named := _DESCRIPTOR.match(asked)):
+        stream = int(named[1])
+    if has_fifos(node):
+        pipe = fifo(node, find(process, _full(process, folder, asked)))
+        if pipe is not None:
+            return open_fifo(thread, pipe, flags)
+    if stream in process.files:
+        opened = process.files[stream]
+        opened.links += 1
+        return give(thread, opened, flags * (not node.network.rules.high))
+    if flags & _WRITES:
+        _note_stray(thread, folder, asked)
+    other = _instead(node, asked, flags) or (asked if asked != given else None)
+    if asked.startswith(_CLOCKS) or (
+        other is None and asked.startswith("/proc/") and not _STABLE.match(asked)
+    ):
+        node.tells[asked] = None
+    machine = thread.machine
+    process.opens -= 1
+    if other is None:
+        full = process.opens < 0 and _is_full(process)
+        if flags & _SYNCED != _SYNCED and not full:
+            return PASS
+        result = _open_one_more(thread, flags) if full else machine.perform()
+        if result >= 0:
+            found = os.stat(f"/proc/{process.pid}/fd/{result}")
+            node.synced.always.add(found.st_ino)
+        return result
+    kept = machine.regs[register]
+    with thread.holding(other.encode() + b"\0") as at:
+        machine.regs[register] = at
+        result = machine.perform()
+    machine.regs[register] = kept
+    return result
+
+
+def _meant(node: ProcessNode, process: Process, path: str) -> str:
+    """The path by which the kernel knows a file.  A node is in no group whose pressure it could watch."""
+    if path.startswith("/proc/"):  # by its number or as `self`
+        return translate(node, process, path)
+    return NOWHERE if path.endswith(".pressure") and path.startswith("/sys/") else path
+
+
+def _is_full(process: Process) -> bool:
+    """Has it nearly all the files that have numbers below ours?"""
+    process.opens = max(0, FIRST_FD - _SPARE - len(os.listdir(f"/proc/{process.pid}/fd")))
+    return not process.opens
+
+
+def _open_one_more(thread: Thread, flags: int) -> int:
+    """Open a file, which gets a number above ours where there is none below."""
+    machine, pid = thread.machine, thread.process.pid
+    result = machine.perform()
+    if result != -errno.EMFILE:
+        return result
+    name, regs = NAMES[machine.regs[NR]], machine.regs
+    kept = limit(pid, resource.RLIMIT_NOFILE)
+    limit(pid, resource.RLIMIT_NOFILE, (min(MOST_FILES, kept[1]), kept[1]))
+    opened = machine.make(name, regs[RDI], regs[RSI], regs[RDX], regs[R10])
+    if opened >= 0:
+        copy = _COPY_CLOSED_BY_EXEC if flags & os.O_CLOEXEC else _COPY
+        result = machine.make("fcntl", opened, copy, MORE_FILES)
+        machine.make("close", opened)
+    limit(pid, resource.RLIMIT_NOFILE, kept)
+    return result if opened >= 0 else opened
+
+
+def _instead(node: ProcessNode, asked: str, flags: int) -> str | None:
+    """What is opened in the place of a path; None: what it names."""
+    if not flags & (_WRITES | os.O_PATH):
+        if asked.rstrip("/") == "/proc":
+            return list_processes(node)
+        if listed := node.listed.get(asked.rstrip("/")):
+            return listed
+    return node.substitute(asked) or (asked if asked.startswith("/proc/self") else None)
+
+
+def _full(process: Process, folder: int, path: str) -> str:
+    """A path in an open folder from the root on."""
+    return path if path.startswith("/") else f"{_place(process, number(folder))}/{path}"
+
+
+def _note_stray(thread: Thread, folder: int, path: str) -> None:
+    """A program changes what has this path: is it outside of the folder of its run?"""
+    process, node = thread.process, node_of(thread)
+    node.changed = True
+    if not path.startswith("/"):
+        beside = _place(process, number(folder))
+        path = os.path.normpath(f"{beside}/{path}") if beside else ""
+    if path.startswith("/") and not f"{path}/".startswith(node.own):
+        node.strays[path] = None
+
+
+def _place(process: Process, folder: int) -> str:
+    """The path of an open folder, or of the one where the process is; empty where there is none."""
+    try:
+        return os.readlink(f"/proc/{process.pid}/" + ("cwd" if folder == _HERE else f"fd/{folder}"))
+    except OSError:
+        return ""
+
+
+def _changes(*named: tuple[int | None, int]) -> Answer:
+    """The answer to a call that changes files by name.
+
+    named: which of its arguments is a folder, or None, and which a path in it.
+    """
+
+    def change(thread: Thread, *arguments: int) -> int:
+        for folder, path in named:
+            beside = _HERE if folder is None else arguments[folder]
+            _note_stray(thread, beside, thread.process.text(arguments[path]))
+        return PASS
+
+    return change
+
+
+def mknodat(thread: Thread, folder: int, path: int, mode: int, *_: int) -> int:
+    """The kernel makes the file."""
+    if not stat.S_ISFIFO(mode):
+        return PASS
+    result, process = thread.machine.perform(), thread.process
+    if not result:
+        name = find(process, _full(process, folder, process.text(path)))
+        if name is not None:
+            keep_fifo(node_of(thread), name)
+    return result
+
+
+def mknod(thread: Thread, path: int, mode: int, *_: int) -> int:
+    return mknodat(thread, _HERE, path, mode)
+
+
+def fsync(thread: Thread, fd: int, *_: int) -> int:
+    """What a process wrote survives its end without it, but no power loss."""
+    node = node_of(thread)
+    place = f"/proc/{thread.process.pid}/fd/{number(fd)}"
+    try:
+        inode = os.stat(place).st_ino
+    except FileNotFoundError:
+        return -errno.EBADF
+    if node.disk_fails == errno.EIO:
+        node.synced.fail(inode, node.born)
+        return -errno.EIO
+    path = os.readlink(place)
+    for run in node.own[:2]:  # the folder of all nodes, by its two names
+        path = path.removeprefix(run)
+    node.synced.sync(inode, path)
+    return 0
+
+
+def begin_to_write(thread: Thread, *_: int) -> int:
+    """`sync_file_range` promises nothing after a crash."""
+    return 0
+
+
+def sync(thread: Thread, *_: int) -> int:
+    node_of(thread).synced.sync_all()
+    return 0
+
+
+def mmap(thread: Thread, at: int, size: int, rights: int, flags: int, fd: int, offset: int) -> int:
+    """Memory with code."""
+    if flags & _NO_FILE:
+        return PASS
+    result = thread.machine.perform()
+    if result > 0:
+        path = f"/proc/{thread.process.pid}/fd/{number(fd)}"
+        hide(thread.process, path, result, offset, size)
+    return result
+
+
+def msync(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
+    """A file in memory is written, or will be some time."""
+    if not flags & _NOW:
+        return 0
+    if node_of(thread).disk_fails == errno.EIO:
+        return -errno.EIO
+    for one in mapped(thread.process.pid):
+        if one.first <= at < one.last:
+            node_of(thread).synced.sync(one.inode)
+    return 0
+
+
+ANSWERS: dict[str, Answer] = {
+    "open": open_file, "openat": openat, "creat": creat,
+    "fsync": fsync, "fdatasync": fsync, "sync_file_range": begin_to_write, "sync": sync, "syncfs": sync,
+    "msync": msync, "mmap": mmap, "mknod": mknod, "mknodat": mknodat,
+    **dict.fromkeys(("mkdir", "rmdir", "unlink", "truncate", "chmod"), _changes((None, 0))),
+    **dict.fromkeys(("mkdirat", "unlinkat", "fchmodat"), _changes((0, 1))),
+    "rename": _changes((None, 0), (None, 1)), "link": _changes((None, 1)), "symlink": _changes((None, 1)),
+    "renameat": _changes((0, 1), (2, 3)), "renameat2": _changes((0, 1), (2, 3)),
+    "linkat": _changes((2, 3)), "symlinkat": _changes((1, 2)),
+}  # fmt: skip

@@ -1,0 +1,140 @@
+"""Changes of files that programs are told of (`inotify`).
+
+The files of a node are real, so the kernel knows what happens to them; this process asks it, and
+whoever waits for a change is told when the node is at rest.
+
+Source: inotify(7).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import fcntl
+import os
+import struct
+from weakref import finalize
+
+from demi.interpose.processes.node import Pollable, ProcessNode
+from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Thread
+from demi.interpose.processes.ptrace import libc
+from demi.interpose.processes.syscalls.basic import Answer, node_of, number
+from demi.interpose.processes.syscalls.numbers import give
+from demi.interpose.processes.syscalls.unix import opened_path
+from demi.machine.tcp import IN
+
+_FIONREAD = 0x541B
+_ONLY_FOLDERS, _KEEP_LINKS = 0x01000000, 0x02000000  # IN_ONLYDIR, IN_DONT_FOLLOW
+_NOTICE = struct.Struct("<iIII")  # watch, what happened, cookie, size of the name
+
+
+class FileWatch(Pollable):
+    """An inotify instance.  told: bytes that its waiters have been told of."""
+
+    __slots__ = ("__weakref__", "_cookies", "descriptor", "told")
+
+    def __init__(self, node: ProcessNode) -> None:
+        super().__init__(node)
+        self.descriptor = libc().inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        if self.descriptor < 0:
+            raise OSError(ctypes.get_errno(), "inotify_init1")
+        finalize(self, os.close, self.descriptor)
+        self._cookies: dict[int, int] = {}
+        self.told = 0
+        node.watches.append(self)
+
+    @property
+    def size(self) -> int:
+        """Bytes that can be read."""
+        found = fcntl.ioctl(self.descriptor, _FIONREAD, bytes(4))
+        return int.from_bytes(found, "little")
+
+    @property
+    def bits(self) -> int:
+        """What poll(2) says."""
+        return IN if self.size else 0
+
+    @bits.setter
+    def bits(self, value: int) -> None:
+        """It follows from the kernel."""
+
+    def recv(self, size: int, peek: bool = False) -> bytes | int:
+        """What happened, in whole notices.  peek: is for others."""
+        try:
+            data = bytearray(os.read(self.descriptor, size))
+        except OSError as error:
+            return -(error.errno or errno.EINVAL)
+        self.told, at = self.size, 0
+        while at < len(data):
+            watch, what, cookie, name = _NOTICE.unpack_from(data, at)
+            if cookie:  # the kernel counts for the whole machine
+                cookie = self._cookies.setdefault(cookie, len(self._cookies) + 1)
+                _NOTICE.pack_into(data, at, watch, what, cookie, name)
+            at += _NOTICE.size + name
+        return bytes(data)
+
+    def close(self) -> None:
+        node: ProcessNode = self.host  # type: ignore[assignment]
+        node.watches.remove(self)
+
+
+def look(node: ProcessNode) -> bool:
+    """Has something happened that nobody was told of yet?"""
+    found = False
+    for watch in node.watches:
+        if watch.watch and (size := watch.size) > watch.told:
+            watch.told, found = size, True
+            watch.tell()
+    return found and bool(node.queue)
+
+
+def inotify_init1(thread: Thread, flags: int, *_: int) -> int:
+    try:
+        watch = FileWatch(node_of(thread))
+    except OSError as error:
+        return -(error.errno or errno.EMFILE)
+    opened = OpenFileDescription(watch, os.O_RDONLY | flags & NON_BLOCKING)
+    return give(thread, opened, flags)
+
+
+def inotify_init(thread: Thread, *_: int) -> int:
+    return inotify_init1(thread, 0)
+
+
+def _watch(thread: Thread, fd: int) -> FileWatch | int:
+    opened = thread.process.files.get(number(fd))
+    if opened is None:
+        return -errno.EBADF
+    return opened.thing if isinstance(opened.thing, FileWatch) else -errno.EINVAL
+
+
+def inotify_add_watch(thread: Thread, fd: int, path: int, events: int, *_: int) -> int:
+    """The kernel is asked for the file that the process finds."""
+    watch = _watch(thread, fd)
+    if isinstance(watch, int):
+        return watch
+    events &= 0xFFFFFFFF
+    flags = os.O_NOFOLLOW if events & _KEEP_LINKS else 0
+    flags |= os.O_DIRECTORY if events & _ONLY_FOLDERS else 0
+    try:
+        with opened_path(thread.process, thread.process.text(path), flags) as file:
+            name = f"/proc/self/fd/{file}".encode()
+            events &= ~(_KEEP_LINKS | _ONLY_FOLDERS)
+            found = libc().inotify_add_watch(watch.descriptor, name, ctypes.c_uint(events))
+            return found if found >= 0 else -ctypes.get_errno()
+    except OSError as error:
+        return -(error.errno or errno.ENOENT)
+
+
+def inotify_rm_watch(thread: Thread, fd: int, number_of: int, *_: int) -> int:
+    watch = _watch(thread, fd)
+    if isinstance(watch, int):
+        return watch
+    done = libc().inotify_rm_watch(watch.descriptor, number(number_of))
+    return 0 if done == 0 else -ctypes.get_errno()
+
+
+ANSWERS: dict[str, Answer] = {
+    "inotify_init": inotify_init, "inotify_init1": inotify_init1,
+    "inotify_add_watch": inotify_add_watch, "inotify_rm_watch": inotify_rm_watch,
+}  # fmt: skip

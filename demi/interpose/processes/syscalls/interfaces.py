@@ -1,0 +1,216 @@
+"""What a node tells of its network: two interfaces with their addresses and routes.
+
+The kernel answers a question about interfaces at once, so a netlink socket is a mailbox that
+nobody but its owner's questions fill; `ioctl` reads the same table.
+
+Source: netlink(7), rtnetlink(7), netdevice(7).
+"""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import struct
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from demi.interpose.processes.node import Pollable, ProcessNode
+from demi.interpose.processes.process import Process
+from demi.interpose.threads.host import ThreadHost
+from demi.machine.tcp import IN, OUT
+
+NETLINK = 16
+_MESSAGE = struct.Struct("<IHHII")  # size, type, flags, sequence number, who asked
+_ERROR, _DONE, _PART = 2, 3, 2  # types; flag of one of several messages
+_GET_LINK, _GET_ADDRESS, _GET_ROUTE = 18, 22, 26
+_NEW = -2  # from the type of a question to that of its answer
+_ALL = 0x300  # flag of a question
+_INET, _PREFIX = 2, 16
+_PERMANENT, _MAIN_TABLE, _BY_KERNEL, _UNICAST = 0x80, 254, 2, 1
+_MACHINE, _NEIGHBOURS, _ANYWHERE = 254, 253, 0  # scopes
+
+
+class Interface(NamedTuple):
+    """One of them.  kind: its hardware, as ARP numbers it."""
+
+    number: int
+    name: str
+    kind: int
+    flags: int
+    mtu: int
+    hardware: bytes
+    network: ipaddress.IPv4Interface
+
+    @property
+    def address(self) -> bytes:
+        return self.network.ip.packed
+
+    @property
+    def is_loopback(self) -> bool:
+        return self.network.ip.is_loopback
+
+
+def interfaces(host: ThreadHost) -> tuple[Interface, Interface]:
+    """Those of a node, up and running."""
+    own = ipaddress.IPv4Interface(f"{host.address}/{_PREFIX}")
+    return (
+        Interface(1, "lo", 772, 0x10049, 65536, bytes(6), ipaddress.IPv4Interface("127.0.0.1/8")),
+        Interface(2, "eth0", 1, 0x11043, 1500, b"\x02\x42" + own.ip.packed, own),
+    )
+
+
+def _attributes(*found: tuple[int, bytes]) -> bytes:
+    return b"".join(
+        struct.pack("<HH", 4 + len(data), kind) + data + bytes(-len(data) % 4)
+        for kind, data in found
+    )
+
+
+def _word(value: int) -> bytes:
+    return struct.pack("<I", value)
+
+
+def _links(host: ThreadHost) -> list[bytes]:
+    return [
+        struct.pack("<BxHiII", 0, one.kind, one.number, one.flags, 0)
+        + _attributes(
+            (3, one.name.encode() + b"\0"), (13, _word(1000)), (16, b"\0" if one.is_loopback else b"\6"),
+            (4, _word(one.mtu)), (1, one.hardware), (2, bytes(6) if one.is_loopback else b"\xff" * 6),
+            (7, bytes(96)),  # figures that a run has not
+        )
+        for one in interfaces(host)
+    ]  # fmt: skip
+
+
+def _addresses(host: ThreadHost) -> list[bytes]:
+    found = []
+    for one in interfaces(host):
+        scope = _MACHINE if one.is_loopback else _ANYWHERE
+        parts = [(1, one.address), (2, one.address)]
+        if not one.is_loopback:
+            parts.append((4, one.network.network.broadcast_address.packed))
+        parts += [(3, one.name.encode() + b"\0"), (8, _word(_PERMANENT))]
+        head = struct.pack(
+            "<4BI", _INET, one.network.network.prefixlen, _PERMANENT, scope, one.number
+        )
+        found.append(head + _attributes(*parts))
+    return found
+
+
+def _routes(host: ThreadHost) -> list[bytes]:
+    """Everywhere by the last address of its network, and to that network."""
+    one = interfaces(host)[1]
+    near = one.network.network
+    device = (4, _word(one.number))
+    route = "<8BI"
+    return [
+        struct.pack(route, _INET, 0, 0, 0, _MAIN_TABLE, _BY_KERNEL, _ANYWHERE, _UNICAST, 0)
+        + _attributes((15, _word(_MAIN_TABLE)), (5, near[-2].packed), device),
+        struct.pack(
+            route, _INET, near.prefixlen, 0, 0, _MAIN_TABLE, _BY_KERNEL, _NEIGHBOURS, _UNICAST, 0
+        )
+        + _attributes(
+            (15, _word(_MAIN_TABLE)), (1, near.network_address.packed), (7, one.address), device
+        ),
+    ]
+
+
+_TOLD: Mapping[int, Callable[[ThreadHost], list[bytes]]] = {
+    _GET_LINK: _links, _GET_ADDRESS: _addresses, _GET_ROUTE: _routes,
+}  # fmt: skip
+
+
+class Netlink(Pollable):
+    """A socket that is asked about interfaces.  It is told of no changes, as there are none."""
+
+    __slots__ = ("inbox", "local")
+
+    def __init__(self, node: ProcessNode) -> None:
+        super().__init__(node)
+        self.local = ("", 0)
+        self.inbox: deque[tuple[bytes, tuple[str, int]]] = deque()
+
+    def changed(self) -> None:
+        self.bits = IN | OUT if self.inbox else OUT
+
+    def ask(self, process: Process, data: bytes) -> int:
+        """Questions of a program: the answers are there.  How much was taken."""
+        if not self.local[1]:
+            self.local = ("", process.number)
+        at = 0
+        while at + _MESSAGE.size <= len(data):
+            size, kind, flags, sequence, _ = _MESSAGE.unpack_from(data, at)
+            self._answer(kind, flags, sequence, data[at : at + max(size, _MESSAGE.size)])
+            at += max(size + 3 & ~3, _MESSAGE.size)
+        self.changed()
+        return len(data)
+
+    def _answer(self, kind: int, flags: int, sequence: int, question: bytes) -> None:
+        tell = _TOLD.get(kind)
+        if tell is None:
+            refusal = struct.pack("<i", -errno.EOPNOTSUPP) + question[: _MESSAGE.size]
+            answers = [(_ERROR, 0, refusal)]
+        elif flags & _ALL == _ALL:
+            family = question[_MESSAGE.size] if len(question) > _MESSAGE.size else 0
+            found = tell(self.host) if family in (0, _INET) or kind == _GET_LINK else []
+            answers = [*((kind + _NEW, _PART, one) for one in found), (_DONE, _PART, bytes(4))]
+        else:  # one interface by its number; of the others that of the network
+            index = struct.unpack_from("<i", question, 20)[0] if kind == _GET_LINK else 2
+            answers = [(kind + _NEW, 0, tell(self.host)[0 if index == 1 else -1])]
+        text = b"".join(
+            _MESSAGE.pack(16 + len(one), what, flag, sequence, self.local[1])
+            + one
+            + bytes(-len(one) % 4)
+            for what, flag, one in answers
+        )
+        self.inbox.append((text, ("", 0)))
+
+
+_LIST, _NAME = 0x8912, 0x8910
+
+
+def _socket_address(address: bytes) -> bytes:
+    return struct.pack("<Hxx", _INET) + address + bytes(8)
+
+
+_ASKED: Mapping[int, Callable[[Interface], bytes]] = {
+    0x8913: lambda one: struct.pack("<H", one.flags & 0xFFFF),
+    0x8915: lambda one: _socket_address(one.address),
+    0x8919: lambda one: _socket_address(one.network.network.broadcast_address.packed),
+    0x891B: lambda one: _socket_address(one.network.netmask.packed),
+    0x8921: lambda one: _word(one.mtu),
+    0x8927: lambda one: struct.pack("<H", one.kind) + one.hardware,
+    0x8933: lambda one: _word(one.number),
+    0x8942: lambda one: _word(1000),
+}
+"""Command of `ioctl` -> what it tells of an interface."""
+
+
+def control(process: Process, command: int, at: int) -> int | None:
+    """The answer to an `ioctl` about interfaces; None for any other."""
+    known: Any = interfaces(process.host)
+    if command == _LIST:
+        room, to = struct.unpack("<i4xQ", process.read(at, 16))
+        entries = [
+            one.name.encode().ljust(16, b"\0") + _socket_address(one.address).ljust(24, b"\0")
+            for one in known
+        ]
+        found = b"".join(entries[: room // 40] if to else entries)
+        if to:
+            process.write(to, found)
+        process.put(at, len(found))
+        return 0
+    if command == _NAME:
+        known = [one for one in known if one.number == process.word(at + 16)]
+        if known:
+            process.write(at, known[0].name.encode().ljust(16, b"\0"))
+        return 0 if known else -errno.ENODEV
+    if command not in _ASKED:
+        return None
+    name = process.read(at, 16).partition(b"\0")[0].decode("utf-8", "replace")
+    one = next((one for one in known if one.name == name), None)
+    if one is None:
+        return -errno.ENODEV
+    process.write(at + 16, _ASKED[command](one))
+    return 0

@@ -1,0 +1,78 @@
+"""Numbers for descriptors of ours: the lowest that is free, among those of files, as POSIX says.
+
+The kernel keeps such a number with a counter that nobody uses, and a filter stops the calls that name it.
+A filter can be added, but never taken away, so each is for a block of numbers; a file that has one of them
+stops as well, and is left to the kernel.  A process that has hundreds gets those from `FIRST_FD` on, which
+the kernel does not know.
+"""
+
+from __future__ import annotations
+
+import struct
+
+from demi.interpose.processes.process import OpenFileDescription, Thread
+from demi.interpose.processes.ptrace import FIRST_FD, filter_of
+from demi.interpose.processes.syscalls.basic import node_of
+
+CLOSE_BY_EXEC = 0o2000000
+_ERRORS = 2  # the last of the three descriptors whose calls are always trapped
+_FILTER = 1  # with 1 as its next argument it is one for all threads
+_COPY, _COPY_CLOSED_BY_EXEC = 0, 1030
+_BLOCK = 32
+_LOW = FIRST_FD // 2  # so many of ours leave room for files
+
+
+def of_files(thread: Thread, fd: int) -> bool:
+    """Is it a number that the kernel gives to files?"""
+    return 0 < fd < FIRST_FD or (not fd and not node_of(thread).network.rules.high)
+
+
+def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int = 0) -> int:
+    """A new descriptor, for a thread that is stopped at a call.  flags: with `CLOSE_BY_EXEC` or without."""
+    process, flags, fd = thread.process, flags & CLOSE_BY_EXEC, -1
+    if least < FIRST_FD and len(process.files) < _LOW and not node_of(thread).network.rules.high:
+        fd = thread.machine.make("eventfd2", 0, flags)
+        if 0 <= fd < least:
+            fd = _moved(thread, "fcntl", fd, _COPY_CLOSED_BY_EXEC if flags else _COPY, least)
+        if fd >= 0 and _trap(thread, fd) < 0:
+            thread.machine.make("close", fd)
+            fd = -1
+    if fd < 0:
+        fd = process.free_above(least)
+    else:
+        process.opens -= 1
+    process.put_at(fd, opened, close_by_exec=bool(flags))
+    return fd
+
+
+def take(thread: Thread, fd: int, flags: int) -> int:
+    """Let the kernel give this number to no file; negative for an error."""
+    result = thread.machine.make("dup3", 0, fd, flags)  # one call, where there is a standard input
+    if result < 0:
+        result = thread.machine.make("eventfd2", 0, flags & CLOSE_BY_EXEC)
+        if 0 <= result != fd:
+            result = _moved(thread, "dup3", result, fd, flags)
+    return result if result < 0 else _trap(thread, fd)
+
+
+def _moved(thread: Thread, call: str, fd: int, *arguments: int) -> int:
+    """What a call gives that copies a descriptor, which is closed then."""
+    result = thread.machine.make(call, fd, *arguments)
+    thread.machine.make("close", fd)
+    return result
+
+
+def _trap(thread: Thread, fd: int) -> int:
+    """Stop the process whenever it uses a number; negative for an error."""
+    machine, process = thread.machine, thread.process
+    size = 1 if node_of(thread).network.rules.high else _BLOCK
+    first = fd - fd % size
+    if fd <= _ERRORS or fd in process.low:
+        return 0
+    program = filter_of(first, first + size - 1)
+    with thread.holding(bytes(16) + program) as at:
+        process.write(at, struct.pack("<QQ", len(program) // 8, at + 16))
+        result = machine.make("seccomp", _FILTER, len(process.threads) > 1, at)
+    if not result:
+        process.low.update(range(max(first, _ERRORS + 1), first + size))
+    return result

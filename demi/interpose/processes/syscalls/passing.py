@@ -1,0 +1,128 @@
+"""What comes with the bytes of a Unix socket: descriptors (`SCM_RIGHTS`) and who sent them.
+
+What a process sends is the open description, so on its way it is only held by somebody else.
+
+A file is held by this process meanwhile, and opened anew by whoever receives it, at the same position.
+
+Source: unix(7), "SCM_RIGHTS" and "SCM_CREDENTIALS"; cmsg(3).
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import struct
+from collections.abc import Iterable
+from contextlib import suppress
+from weakref import finalize
+
+from demi.interpose.processes.process import OpenFileDescription, Process, Thread
+from demi.interpose.processes.ptrace import NUMBERS, libc
+from demi.interpose.processes.syscalls.basic import node_of
+from demi.interpose.processes.syscalls.numbers import CLOSE_BY_EXEC, give
+
+_HEADER = struct.Struct("<Qii")  # size, level, kind
+_RIGHTS, _CREDENTIALS = (1, 1), (1, 2)
+_CUT = 8  # MSG_CTRUNC
+_CLOSE_BY_EXEC = 0x40000000  # MSG_CMSG_CLOEXEC
+_HERE = -100
+
+
+class PassedFile:
+    """A file on its way.  descriptor: of this process."""
+
+    def __init__(self, pid: int, descriptor: int) -> None:
+        process = int(libc().syscall(NUMBERS["pidfd_open"], pid, 0))  # some Pythons lack it in `os`
+        self.descriptor = int(libc().syscall(NUMBERS["pidfd_getfd"], process, descriptor, 0))
+        os.close(process)
+        if self.descriptor < 0:
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+        finalize(self, os.close, self.descriptor)
+
+    def open_by(self, thread: Thread, close_by_exec: bool) -> int:
+        """A descriptor of the thread's process, or an error."""
+        machine = thread.machine
+        flags = fcntl.fcntl(self.descriptor, fcntl.F_GETFL) & ~(os.O_CREAT | os.O_NOFOLLOW)
+        with thread.holding(f"/proc/{os.getpid()}/fd/{self.descriptor}\0".encode()) as at:
+            found = machine.make(
+                "openat", _HERE, at, flags | (os.O_CLOEXEC if close_by_exec else 0), 0
+            )
+        if found >= 0:
+            with suppress(OSError):  # a terminal has no position
+                machine.make("lseek", found, os.lseek(self.descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
+        return found
+
+
+class Parcel:
+    """Descriptors on their way.  process: whose they were; owner: what is told of it, if it is."""
+
+    def __init__(
+        self, process: Process, sent: list[OpenFileDescription | PassedFile], owner: bytes = b""
+    ) -> None:
+        self.process, self.sent, self.owner = process, sent, owner
+
+    def keep(self) -> list[OpenFileDescription | PassedFile]:
+        """Somebody else has them, too."""
+        for one in self.sent:
+            if isinstance(one, OpenFileDescription):
+                one.links += 1
+        return [*self.sent]
+
+    def drop(self) -> None:
+        """Nobody takes them."""
+        drop(self.process, self.sent)
+
+
+def sent_with(process: Process, at: int, size: int) -> list[OpenFileDescription | PassedFile]:
+    """The descriptors in the control messages of a call.  Raises OSError for one that is not open."""
+    data, found = process.read(at, size), []
+    while len(data) >= _HEADER.size:
+        length, *what = _HEADER.unpack_from(data)
+        if tuple(what) == _RIGHTS:
+            for fd in struct.unpack_from(f"<{(length - _HEADER.size) // 4}i", data, _HEADER.size):
+                opened = process.files.get(fd)
+                found.append(opened if opened is not None else PassedFile(process.pid, fd))
+        data = data[max(length + 7 & ~7, _HEADER.size) :]
+    return found
+
+
+def drop(process: Process, sent: Iterable[OpenFileDescription | PassedFile]) -> None:
+    """Nobody takes them."""
+    for one in sent:
+        if isinstance(one, OpenFileDescription):
+            process.release(one)
+
+
+def receive(thread: Thread, at: int, room: int, flags: int, credentials: bytes) -> tuple[int, int]:
+    """The process gets what came with its bytes.  (size of the control messages, flags)."""
+    came, thread.came = thread.came, []
+    process, numbers, used, cut = thread.process, [], 0, 0
+    room = room if at else 0
+    if credentials:
+        message = _HEADER.pack(_HEADER.size + len(credentials), *_CREDENTIALS) + credentials
+        if room < _HEADER.size:
+            cut, room = _CUT, 0
+        else:
+            process.write(at, message[:room])
+            cut = _CUT if room < len(message) else 0
+            used = min(room, len(message) + 7 & ~7)
+    close = bool(flags & _CLOSE_BY_EXEC)
+    fit = max(0, room - used - _HEADER.size) // 4
+    for one in came[:fit]:
+        if isinstance(one, OpenFileDescription):
+            numbers.append(give(thread, one, CLOSE_BY_EXEC if close else 0))
+        else:
+            found = one.open_by(thread, close)
+            if found < 0:
+                node_of(thread).lacks["a file sent by another user"] = None
+            else:
+                numbers.append(found)
+    drop(process, came[fit:])
+    cut |= _CUT if came[fit:] else 0
+    if not numbers:
+        return used, cut
+    size = _HEADER.size + 4 * len(numbers)
+    message = _HEADER.pack(size, *_RIGHTS) + struct.pack(f"<{len(numbers)}i", *numbers)
+    process.write(at + used, message)
+    return min(room, used + (size + 7 & ~7)), cut

@@ -1,0 +1,124 @@
+"""Pipes of processes, with names (`mkfifo`) or without.
+
+The kernel keeps the names, and what is behind one is a pipe of ours, so only `open` is special:
+it waits until somebody has opened the other side.
+
+Source: pipe(7), fifo(7).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+
+from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Thread
+from demi.interpose.processes.syscalls.basic import Answer, node_of
+from demi.interpose.processes.syscalls.numbers import give
+from demi.machine.pipes import ENDLESS, Pipe, PipeEnd
+
+_ACCESS, _PACKETS = 3, 0o40000
+_FIFOS = "fifos"  # what stays on the disk of a node: the files of named pipes
+
+
+class NodePipe(PipeEnd):
+    """An end that processes wait for."""
+
+    __slots__ = ("host", "watch")
+
+    def __init__(self, node: ProcessNode, pipe: Pipe, *, reads: bool, writes: bool) -> None:
+        self.host = node
+        self.watch: list[Thread] = []
+        super().__init__(pipe, reads=reads, writes=writes)
+
+    def changed(self, about: int = 0) -> None:
+        for waiter in [*self.watch]:
+            waiter.woken(about)
+
+
+def new_pipe(node: ProcessNode) -> Pipe:
+    """One that nobody has opened yet."""
+    return Pipe(ENDLESS) if node.network.rules.silent else Pipe()
+
+
+class ProcessInput:
+    """What a program reads as its standard input comes from outside, and from nobody once this is closed."""
+
+    def __init__(self, node: ProcessNode) -> None:
+        self._pipe = new_pipe(node)
+        self.reader = OpenFileDescription(
+            NodePipe(node, self._pipe, reads=True, writes=False), os.O_RDONLY
+        )
+        self._writer = NodePipe(node, self._pipe, reads=False, writes=True)
+
+    def out(self, data: bytes) -> None:
+        """Write to it; a program that has closed it is told nothing."""
+        if self._pipe.has(writes=False):
+            self._pipe.put(data)
+
+    def close(self) -> None:
+        """There is no more."""
+        self._writer.close()
+
+
+def pipe2(thread: Thread, at: int, flags: int = 0, *_: int) -> int:
+    node, process = node_of(thread), thread.process
+    if flags & _PACKETS:
+        node.lacks["a pipe of packets"] = None
+        return -errno.EINVAL
+    pipe = new_pipe(node)
+    for index in (0, 1):
+        end = NodePipe(node, pipe, reads=not index, writes=bool(index))
+        opened = OpenFileDescription(end, index | flags & NON_BLOCKING)
+        fd = give(thread, opened, flags)
+        process.put(at + 4 * index, fd)
+    return 0
+
+
+def pipe(thread: Thread, at: int, *_: int) -> int:
+    return pipe2(thread, at)
+
+
+def keep_fifo(node: ProcessNode, name: str) -> None:
+    """A named pipe has this file from now on, also after a crash."""
+    node.durable.setdefault(_FIFOS, set()).add(name)
+
+
+def has_fifos(node: ProcessNode) -> bool:
+    """Has any file of a node been a named pipe?"""
+    return _FIFOS in node.durable
+
+
+def fifo(node: ProcessNode, name: str | None) -> Pipe | None:
+    """What is behind a file; None where that is no named pipe."""
+    if name not in node.durable[_FIFOS]:
+        return None
+    return node.named_pipes.setdefault(name, new_pipe(node))  # type: ignore[no-any-return]
+
+
+def open_fifo(thread: Thread, pipe: Pipe, flags: int) -> int | None:
+    """A descriptor, once somebody has opened the other side."""
+    node, access = node_of(thread), flags & _ACCESS
+    reads, writes = access != os.O_WRONLY, access != os.O_RDONLY
+    coming = node.opening.pop(thread, None)
+    if coming is None:
+        if access == os.O_WRONLY and flags & NON_BLOCKING and not pipe.has(writes=False):
+            return -errno.ENXIO
+        before = pipe.began[reads]
+        end = NodePipe(node, pipe, reads=reads, writes=writes)
+        if access != os.O_RDWR and not flags & NON_BLOCKING and not pipe.has(writes=reads):
+            coming = end, before
+    else:
+        end, before = coming
+        if pipe.began[reads] != before:  # somebody has come, and may be gone again
+            coming = None
+    if coming is not None:
+        node.opening[thread] = coming
+        thread.wait_for([end])
+        thread.name = "open"
+        return None
+    opened = OpenFileDescription(end, flags & (_ACCESS | NON_BLOCKING))
+    return give(thread, opened, flags)
+
+
+ANSWERS: dict[str, Answer] = {"pipe": pipe, "pipe2": pipe2}

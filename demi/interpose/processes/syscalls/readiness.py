@@ -1,0 +1,359 @@
+"""Waiting for descriptors (`poll`, `select`, `epoll`), and timers that send signals (`alarm`, `setitimer`).
+
+A timer of that kind is an alarm of the node whose ringing is a signal; a descriptor is ready
+when the thing behind it says so.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import struct
+from typing import Any
+
+from demi.interpose.processes.node import Pollable, ProcessNode
+from demi.interpose.processes.process import OpenFileDescription, Process, Thread
+from demi.interpose.processes.signals import BY_KERNEL, interrupts, send
+from demi.interpose.processes.stops import end
+from demi.interpose.processes.syscalls.basic import Answer, node_of, number, read_time
+from demi.interpose.processes.syscalls.numbers import give
+from demi.interpose.processes.syscalls.refusals import refuse
+from demi.interpose.threads.descriptors import NVAL
+from demi.machine.tcp import IN, OUT
+
+_ADD, _DEL, _MOD = 1, 2, 3
+_EVENT = struct.Struct("<IQ")
+_POLL = struct.Struct("<ihh")
+_MILLI, _SECOND = 10**6, 10**9
+
+
+ONE_SHOT, EDGE, EXCLUSIVE = 1 << 30, 1 << 31, 1 << 28
+RDHUP, RDNORM, WRNORM = 0x2000, 0x40, 0x100
+ALWAYS = 8 | 16  # errors and hang-ups are told without being asked for
+
+
+class Interest:
+    """One thing that an epoll was told to watch.  events: 0 while it is switched off."""
+
+    __slots__ = ("data", "epoll", "events", "fd", "thing")
+
+    def __init__(self, epoll: Epoll, fd: int, thing: Any, events: int, data: int) -> None:
+        self.epoll, self.fd, self.thing, self.events, self.data = epoll, fd, thing, events, data
+
+    def forsaken(self, thing: Any) -> None:
+        """The thing is closed, and watched no longer."""
+        if self.epoll.interests.get(self.fd) is self:
+            self.epoll.drop(self.fd)
+
+    def woken(self, about: int = 0) -> None:
+        """The thing has changed.  about: only this part of it, if not 0."""
+        epoll = self.epoll
+        if about and not self.events & about:
+            return
+        if self.events and self not in epoll.changes:
+            epoll.changes[self] = None
+            epoll.tell()
+
+
+class Epoll(Pollable):
+    """An epoll: what it watches by descriptor, and what has changed since it was asked.
+
+    told: what it told of last.
+    """
+
+    __slots__ = ("changes", "interests", "told")
+
+    def __init__(self, node: ProcessNode) -> None:
+        super().__init__(node)
+        self.interests: dict[int, Interest] = {}
+        self.changes: dict[Interest, None] = {}
+        self.told: Interest | None = None
+        self.bits = 0
+
+    def changed(self) -> None:
+        self.bits = IN if self.changes else 0
+
+    def drop(self, descriptor: int) -> bool:
+        """Watch a descriptor no longer."""
+        interest = self.interests.pop(descriptor, None)
+        if interest is None:
+            return False
+        self.changes.pop(interest, None)
+        if interest in interest.thing.watch:
+            interest.thing.watch.remove(interest)
+        return True
+
+    def take(self, most: int) -> list[bytes]:
+        """An `epoll_event` for each that is ready, in the order in which they became so."""
+        found: list[bytes] = []
+        for interest in [*self.changes]:
+            bits = now(interest.thing) & interest.events
+            if not bits:
+                del self.changes[interest]
+                continue
+            if len(found) == most:
+                break
+            found.append(_EVENT.pack(bits, interest.data))
+            self.told = interest
+            del self.changes[interest]
+            if interest.events & ONE_SHOT:
+                interest.events = 0
+            elif not interest.events & EDGE:
+                self.changes[interest] = None  # again next time, behind the others
+        self.changed()
+        return found
+
+    def close(self) -> None:
+        for descriptor in [*self.interests]:
+            self.drop(descriptor)
+
+
+def now(thing: Any) -> int:
+    """What `poll` tells of a thing."""
+    bits: int = thing.bits
+    return bits | (RDNORM if bits & IN else 0) | (WRNORM if bits & OUT else 0)
+
+
+def _timeout(thread: Thread, duration: int | None, name: str) -> int | None:
+    """Wait: for ever, or for nanoseconds from the first time that it is asked."""
+    thread.name = name
+    if duration is not None:
+        node = node_of(thread)
+        node.sleep(thread, node.time.now + duration)
+    return None
+
+
+def _is_over(thread: Thread, duration: int | None) -> bool:
+    """Is the time of `poll` or `select` up?  A signal that its mask lets in comes before a timeout of 0."""
+    return thread.expired or (duration == 0 and not (thread.mask_at and interrupts(thread)))
+
+
+def epoll_create(thread: Thread, flags: int, *_: int) -> int:
+    opened = OpenFileDescription(Epoll(node_of(thread)))
+    return give(thread, opened, flags)
+
+
+def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: int) -> int:
+    process = thread.process
+    opened, watched = process.files.get(number(epoll)), process.files.get(number(fd))
+    if opened is None or not isinstance(opened.thing, Epoll):
+        return -errno.EBADF
+    poll: Epoll = opened.thing
+    if watched is None and ready_for(thread, number(fd)) == NVAL:
+        return -errno.EBADF
+    if watched is None:
+        return -errno.EPERM if operation != _DEL else -errno.ENOENT  # a file: always ready
+    known = poll.interests.get(number(fd))
+    if (
+        known is not None and known.thing is not watched.thing
+    ):  # closed, and the number is another's
+        poll.drop(number(fd))
+        known = None
+    if operation == _DEL:
+        return 0 if poll.drop(number(fd)) else -errno.ENOENT
+    events, data = _EVENT.unpack(process.read(at, 12))
+    events |= ALWAYS
+    if operation == _ADD:
+        if known is not None:
+            return -errno.EEXIST
+        interest = Interest(poll, number(fd), watched.thing, events, data)
+        poll.interests[interest.fd] = interest
+        watched.thing.watch.append(interest)
+    elif known is None:
+        return -errno.ENOENT
+    else:
+        interest = known
+        interest.events, interest.data = events, data
+    poll.changes.pop(interest, None)
+    if now(interest.thing) & events:
+        interest.woken()
+    return 0
+
+
+def epoll_pwait(
+    thread: Thread, epoll: int, at: int, most: int, timeout: int, mask_at: int, *_: int
+) -> int | None:
+    thread.mask_at = mask_at
+    timeout &= 0xFFFFFFFF
+    return _epoll(thread, epoll, at, most, None if timeout >> 31 else timeout * _MILLI)
+
+
+def epoll_wait(thread: Thread, epoll: int, at: int, most: int, timeout: int, *_: int) -> int | None:
+    return epoll_pwait(thread, epoll, at, most, timeout, 0)
+
+
+def epoll_pwait2(
+    thread: Thread, epoll: int, at: int, most: int, timeout: int, mask_at: int, *_: int
+) -> int | None:
+    thread.mask_at = mask_at
+    return _epoll(thread, epoll, at, most, read_time(thread, timeout) if timeout else None)
+
+
+def _epoll(thread: Thread, epoll: int, at: int, most: int, duration: int | None) -> int | None:
+    opened = thread.process.files.get(epoll & 0xFFFFFFFF)
+    thing = opened.thing if opened is not None else None
+    if not isinstance(thing, Epoll):
+        return -errno.EBADF
+    if thing.changes and (found := thing.take(number(most))):
+        thread.process.write(at, b"".join(found))
+        return len(found)
+    if duration == 0 or thread.expired:
+        return 0
+    thread.wait_for((thing,))
+    return _timeout(thread, duration, "epoll")
+
+
+def poll(thread: Thread, at: int, count: int, timeout: int, *_: int) -> int | None:
+    return _poll(thread, at, count, None if number(timeout) < 0 else timeout * _MILLI)
+
+
+def ppoll(thread: Thread, at: int, count: int, timeout: int, mask_at: int, *_: int) -> int | None:
+    thread.mask_at = mask_at
+    return _poll(thread, at, count, read_time(thread, timeout) if timeout else None)
+
+
+def _poll(thread: Thread, at: int, count: int, duration: int | None) -> int | None:
+    asked = [*_POLL.iter_unpack(thread.process.read(at, 8 * count))]
+    answers, ready = [], 0
+    for fd, events, _ in asked:
+        bits = 0 if fd < 0 else ready_for(thread, fd) & (events | ALWAYS | NVAL)
+        ready += bits != 0
+        answers.append(_POLL.pack(fd, events, bits))
+    if ready or _is_over(thread, duration):
+        thread.process.write(at, b"".join(answers))
+        return ready
+    thread.wait_for(things(thread, [fd for fd, _, _ in asked]))
+    return _timeout(thread, duration, "poll")
+
+
+def ready_for(thread: Thread, fd: int) -> int:
+    """The bits of a descriptor; a file can always be read and written."""
+    opened = thread.process.files.get(fd)
+    if opened is not None:
+        return now(opened.thing)
+    return IN | OUT if os.path.lexists(f"/proc/{thread.process.pid}/fd/{fd}") else NVAL
+
+
+def things(thread: Thread, descriptors: list[int]) -> list[Any]:
+    """What descriptors of ours stand for, each once."""
+    files = thread.process.files
+    return [*dict.fromkeys(files[fd].thing for fd in descriptors if fd in files)]
+
+
+def select(
+    thread: Thread, count: int, reads: int, writes: int, others: int, at: int, *_: int
+) -> Any:
+    duration = None
+    if at:
+        seconds, micro = struct.unpack("<qq", thread.process.read(at, 16))
+        duration = seconds * _SECOND + micro * 1000
+    return _select(thread, count, (reads, writes, others), duration)
+
+
+def pselect(
+    thread: Thread, count: int, reads: int, writes: int, others: int, at: int, signals: int
+) -> Any:
+    """signals: an address of that of a set, and its size."""
+    if signals:
+        thread.mask_at = int.from_bytes(thread.process.read(signals, 8), "little")
+    return _select(thread, count, (reads, writes, others), read_time(thread, at) if at else None)
+
+
+def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | None) -> int | None:
+    process, size = thread.process, (number(count) + 63) // 64 * 8
+    asked = [int.from_bytes(process.read(at, size), "little") if at else 0 for at in sets]
+    named = [fd for fd in range(number(count)) if any(one >> fd & 1 for one in asked)]
+    found, ready = [0, 0, 0], 0
+    for fd in named:
+        bits = ready_for(thread, fd)
+        if bits & NVAL:
+            return -errno.EBADF
+        for which, wanted in enumerate((IN | ALWAYS, OUT | 8, 2)):
+            if asked[which] >> fd & 1 and bits & wanted:
+                found[which] |= 1 << fd
+                ready += 1
+    if ready or _is_over(thread, duration):
+        for at, one in zip(sets, found, strict=True):
+            if at:
+                process.write(at, one.to_bytes(size, "little"))
+        return ready
+    thread.wait_for(things(thread, named))
+    return _timeout(thread, duration, "select")
+
+
+SECOND = 10**9
+_SIGNALS = (signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF)
+
+
+class IntervalTimer:
+    """A timer of a process.  at: nanoseconds, or None; every: 0 for once."""
+
+    __slots__ = ("_node", "_process", "_sent", "at", "every")
+
+    def __init__(self, node: ProcessNode, process: Process, sent: int) -> None:
+        self._node, self._process, self._sent = node, process, sent
+        self.at: int | None = None
+        self.every = 0
+
+    def ring(self, now: int) -> None:
+        """Send the signal."""
+        self.at = now + self.every if self.every else None
+        if self._process.ended is None:
+            if send(self._node, self._process, self._sent, BY_KERNEL):
+                end(self._node, self._process, self._sent)
+        else:
+            self.at = None
+
+
+def _set(thread: Thread, which: int, first: int, every: int) -> tuple[int, int]:
+    """Set one of the three; what was left of it, and its interval."""
+    node, bells = node_of(thread), thread.process.bells
+    bell = bells.get(which)
+    if bell is None:
+        bell = bells[which] = IntervalTimer(node, thread.process, _SIGNALS[which])
+        node.alarms.append(bell)
+    left = 0 if bell.at is None else max(1, bell.at - node.time.now)
+    before = left, bell.every
+    bell.at, bell.every = node.time.now + first if first else None, every
+    return before
+
+
+def alarm(thread: Thread, seconds: int, *_: int) -> int:
+    return -(-_set(thread, 0, (seconds & 0xFFFFFFFF) * SECOND, 0)[0] // SECOND)
+
+
+def setitimer(thread: Thread, which: int, new: int, old: int, *_: int) -> int:
+    if which != 0:  # profilers do without
+        if which not in (1, 2):
+            return -errno.EINVAL
+        return refuse(thread, "a timer of processor time", 0)
+    every, every_micro, first, first_micro = struct.unpack("<4q", thread.process.read(new, 32))
+    before = _set(
+        thread, which, first * SECOND + first_micro * 1000, every * SECOND + every_micro * 1000
+    )
+    if old:
+        parts = [part for value in reversed(before) for part in divmod(value // 1000, 10**6)]
+        thread.process.write(old, struct.pack("<4q", *parts))
+    return 0
+
+
+def getitimer(thread: Thread, which: int, at: int, *_: int) -> int:
+    bell = thread.process.bells.get(which)
+    if which not in (0, 1, 2):
+        return -errno.EINVAL
+    left = 0
+    if bell is not None and bell.at is not None:
+        left = max(1000, bell.at - node_of(thread).time.now)
+    every = bell.every if bell is not None else 0
+    parts = [part for value in (every, left) for part in divmod(value // 1000, 10**6)]
+    thread.process.write(at, struct.pack("<4q", *parts))
+    return 0
+
+
+ANSWERS: dict[str, Answer] = {
+    "epoll_create": epoll_create, "epoll_create1": epoll_create, "epoll_ctl": epoll_ctl,
+    "epoll_wait": epoll_wait, "epoll_pwait": epoll_pwait, "epoll_pwait2": epoll_pwait2, "poll": poll,
+    "ppoll": ppoll, "select": select, "pselect6": pselect,
+    "alarm": alarm, "setitimer": setitimer, "getitimer": getitimer,
+}  # fmt: skip

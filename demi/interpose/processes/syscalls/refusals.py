@@ -1,0 +1,55 @@
+"""What a node does not have: some kinds of sockets, options that would change what a program is told.
+
+Each gives the error of a kernel without it, and the run names it with the place in the program.  Options that
+only tune a connection are accepted and do nothing.
+"""
+
+from __future__ import annotations
+
+import errno
+
+from demi.interpose.processes.process import Thread, stack_of
+from demi.interpose.processes.syscalls.basic import node_of
+from demi.machine.options import absent
+
+_UNIX, _INET, _INET6 = 1, 2, 10
+_PLAIN = {(1, 0), (1, 6), (1, 262), (2, 0), (2, 17)}
+"""(kind, protocol): TCP and UDP; multipath TCP is plain TCP where the other side has none of it."""
+_PROTOCOLS = {1: "ICMP", 33: "DCCP", 58: "ICMPv6", 132: "SCTP", 136: "UDP-Lite"}
+_FAMILIES = {
+    16: "netlink",
+    17: "packets",
+    29: "CAN",
+    31: "Bluetooth",
+    38: "ALG",
+    40: "VSOCK",
+    44: "XDP",
+}
+
+
+def refuse(thread: Thread, what: str, code: int) -> int:
+    """An error, which the run names with the place in the program."""
+    node_of(thread).refused.setdefault(what, stack_of(thread))
+    return -code
+
+
+def refuse_socket(thread: Thread, family: int, kind: int, protocol: int) -> int:
+    """The error for a socket that no node has; 0 for one that it has."""
+    if family == _UNIX:
+        return 0 if kind in (1, 2, 5) else -errno.ESOCKTNOSUPPORT
+    if family not in (_INET, _INET6):
+        name = _FAMILIES.get(family, f"number {family}")
+        return refuse(thread, f"sockets of the family {name}", errno.EAFNOSUPPORT)
+    if (kind, protocol) in _PLAIN:
+        return 0
+    if protocol in _PROTOCOLS:
+        return refuse(thread, f"sockets of {_PROTOCOLS[protocol]}", errno.EPROTONOSUPPORT)
+    if kind == 3:
+        return refuse(thread, "raw sockets", errno.EPERM)
+    return -errno.EPROTONOSUPPORT if kind in (1, 2) else -errno.ESOCKTNOSUPPORT
+
+
+def refuse_option(thread: Thread, level: int, option: int, on: bool) -> int:
+    """The error for an option that no node has; 0 for one that it has, or that is switched off."""
+    name = absent(level, option, on)
+    return 0 if not name else refuse(thread, f"the socket option {name}", errno.ENOPROTOOPT)

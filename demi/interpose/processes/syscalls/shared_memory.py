@@ -1,0 +1,136 @@
+"""Shared memory of System V: `shmget`, `shmat`, `shmdt`, `shmctl`.
+
+A segment is a file that processes map, so what a fork, an `exec` and an end do to it is
+known to the kernel, and who has it is read from the maps of the processes.
+
+The kernel's own segments would outlive a run, be the same for all nodes, and have numbers of this machine.
+Here they go with the node.  `semget` and `msgget` are not answered.
+
+Source: shmget(2), shmop(2), shmctl(2).
+"""
+
+from __future__ import annotations
+
+import errno
+import mmap
+import os
+import struct
+
+from demi.interpose.processes.node import ProcessNode, Segment
+from demi.interpose.processes.process import Thread, mapped
+from demi.interpose.processes.syscalls.basic import Answer, node_of, number
+
+_CREATE, _NEW = 0o1000, 0o2000  # flags of `shmget`
+_READS, _REPLACES = 0o10000, 0o40000  # of `shmat`
+_REMOVE, _SET, _STATE = 0, 1, 2  # of `shmctl`
+_REMOVED = 0o1000  # in the mode of a segment
+_HERE = -100
+_SECOND = 10**9
+
+
+def shmget(thread: Thread, key: int, size: int, flags: int, *_: int) -> int:
+    node, key = node_of(thread), number(key)
+    found = next((one for one in node.segments.values() if key and one.key == key), None)
+    if found is not None:
+        if flags & _CREATE and flags & _NEW:
+            return -errno.EEXIST
+        return found.number if size <= found.size else -errno.EINVAL
+    if key and not flags & _CREATE:
+        return -errno.ENOENT
+    if not size:
+        return -errno.EINVAL
+    which = node.segments_made
+    path = node.room(f"segment-{which}")
+    owner = os.stat(f"/proc/{thread.process.pid}")
+    with open(path, "wb") as file:
+        file.truncate(-(-size // mmap.PAGESIZE) * mmap.PAGESIZE)
+        os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
+        inode = os.fstat(file.fileno()).st_ino
+    made = Segment(which, key, size, flags & 0o777, path, inode, thread.process.number)
+    made.changed = _date(node)
+    node.segments[which] = made
+    node.segments_made += 1
+    return which
+
+
+def _date(node: ProcessNode) -> int:
+    return (node.time.now + node.offset(0)) // _SECOND
+
+
+def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
+    node, machine, process = node_of(thread), thread.machine, thread.process
+    segment = node.segments.get(number(which))
+    if segment is None:
+        return -errno.EINVAL
+    reads = bool(flags & _READS)
+    with thread.holding(segment.path.encode() + b"\0") as place:
+        descriptor = machine.make("openat", _HERE, place, os.O_RDONLY if reads else os.O_RDWR, 0)
+    if descriptor < 0:
+        return descriptor
+    how = mmap.MAP_SHARED
+    if at:  # at this place: over what is there, or only where nothing is
+        how |= 0x10 if flags & _REPLACES else 0x100000
+    rights = mmap.PROT_READ if reads else mmap.PROT_READ | mmap.PROT_WRITE
+    result = machine.make("mmap", at, segment.size, rights, how, descriptor, 0)
+    machine.make("close", descriptor)
+    segment.attached, segment.last = _date(node), process.number
+    return result
+
+
+def _users(node: ProcessNode, segment: Segment) -> int:
+    """How often it is mapped."""
+    return sum(
+        one.inode == segment.inode for process in node.processes for one in mapped(process.pid)
+    )
+
+
+def _forget_unused(node: ProcessNode) -> None:
+    """A removed segment goes with the last process that has it."""
+    for segment in [one for one in node.segments.values() if one.removed]:
+        if not _users(node, segment):
+            del node.segments[segment.number]
+            os.remove(segment.path)
+
+
+def shmdt(thread: Thread, at: int, *_: int) -> int:
+    node = node_of(thread)
+    segments = {one.inode: one for one in node.segments.values()}
+    for one in mapped(thread.process.pid):
+        if one.first == at and one.inode in segments:
+            result = thread.machine.make("munmap", at, one.last - one.first)
+            segment = segments[one.inode]
+            segment.detached, segment.last = _date(node), thread.process.number
+            _forget_unused(node)
+            return result
+    return -errno.EINVAL
+
+
+def shmctl(thread: Thread, which: int, command: int, at: int, *_: int) -> int:
+    node, process = node_of(thread), thread.process
+    _forget_unused(node)
+    segment = node.segments.get(number(which))
+    if segment is None:
+        return -errno.EINVAL
+    command = number(command) & 0xFF
+    if command == _REMOVE:
+        segment.key, segment.removed = 0, True
+        _forget_unused(node)
+        return 0
+    if command == _SET:  # the owner and the rights
+        segment.mode = process.word(at + 20) & 0o777
+        segment.changed = _date(node)
+        return 0
+    if command != _STATE:
+        return -errno.EINVAL
+    owner = os.stat(segment.path)
+    mode = segment.mode | (_REMOVED if segment.removed else 0)
+    state = struct.pack(
+        "<i5I24xQqqqiiQ", segment.key, *(owner.st_uid, owner.st_gid) * 2, mode, segment.size,
+        segment.attached, segment.detached, segment.changed, segment.creator, segment.last,
+        _users(node, segment),
+    )  # fmt: skip
+    process.write(at, state.ljust(112, b"\0"))
+    return 0
+
+
+ANSWERS: dict[str, Answer] = {"shmget": shmget, "shmat": shmat, "shmdt": shmdt, "shmctl": shmctl}

@@ -1,0 +1,159 @@
+"""Signals: sent, waited for, and read from a descriptor.
+
+A signal that is there is taken by the kernel at once, so it is asked to only when it has
+one, and never waits.
+
+Not here: who takes a signal, and what it interrupts (`processes/signals.py`).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import struct
+
+from demi.interpose.processes.process import (
+    INFO,
+    NON_BLOCKING,
+    OpenFileDescription,
+    Process,
+    Thread,
+)
+from demi.interpose.processes.signals import (
+    Signals,
+    as_known,
+    bit,
+    send,
+)
+from demi.interpose.processes.stops import end
+from demi.interpose.processes.syscalls.basic import Answer, node_of, number, read_time
+from demi.interpose.processes.syscalls.numbers import give
+
+_BY_USER, _BY_THREAD = 0, -6  # codes
+MOST = 64  # signals
+
+
+def _named(thread: Thread, wanted: int) -> list[Process]:
+    """The processes that `kill` means."""
+    processes, own = node_of(thread).processes, thread.process
+    if wanted > 0:
+        return [one for one in processes if one.number == wanted]
+    if wanted == -1:  # all but the first of a machine, and itself
+        return [one for one in processes if one is not own]
+    return [one for one in processes if one.group == (-wanted or own.group)]
+
+
+def kill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
+    wanted, sent = number(wanted), number(sent)
+    if not 0 <= sent <= MOST:
+        return -errno.EINVAL
+    targets = _named(thread, wanted)
+    if not targets:
+        zombies = [c for one in node_of(thread).processes for c in one.children]
+        return 0 if wanted in [one.number for one in zombies] else -errno.ESRCH
+    own = thread.process
+    for process in sorted(targets, key=lambda one: one is own):  # itself last
+        if sent and process.ended is None:
+            send_to(thread, process, sent, _BY_USER)
+    return 0 if own.ended is None else None
+
+
+def send_to(
+    thread: Thread, process: Process, sent: int, code: int, only: Thread | None = None
+) -> None:
+    """A thread sends a signal, to a process or to one thread of it.  code: how, as `siginfo` has it."""
+    node, own = node_of(thread), thread.process
+    user = os.stat(f"/proc/{own.pid}").st_uid
+    if sent == signal.SIGKILL or send(node, process, sent, (own.number, code, user), only):
+        end(node, process, sent)
+
+
+def tgkill(thread: Thread, group: int, wanted: int, sent: int, *_: int) -> int | None:
+    sent = number(sent)
+    if not 0 <= sent <= MOST:
+        return -errno.EINVAL
+    for process in node_of(thread).processes:
+        for one in process.threads.values():
+            if one.number == number(wanted) and number(group) in (0, process.number):
+                if sent:
+                    send_to(thread, process, sent, _BY_THREAD, one)
+                return 0 if thread.process.ended is None else None
+    return -errno.ESRCH
+
+
+def tkill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
+    return tgkill(thread, 0, wanted, sent)
+
+
+def pause(thread: Thread, *_: int) -> int | None:
+    thread.name = "signal"
+    return None
+
+
+def rt_sigsuspend(thread: Thread, mask_at: int, *_: int) -> int | None:
+    """It waits with other signals blocked."""
+    thread.mask_at, thread.name = mask_at, "signal"
+    return None
+
+
+def _take(thread: Thread, wanted: int) -> bytes:
+    """The `siginfo` of one of these signals, which is there; empty when it is not."""
+    with thread.holding(struct.pack(f"<Q{24 + INFO}x", wanted)) as at:  # no time, and room for it
+        if thread.machine.make("rt_sigtimedwait", at, at + 32, at + 8, 8) <= 0:
+            return b""
+        return as_known(thread.process, thread.process.read(at + 32, INFO))
+
+
+def rt_sigtimedwait(
+    thread: Thread, wanted_at: int, info_at: int, timeout: int, *_: int
+) -> int | None:
+    process, node = thread.process, node_of(thread)
+    wanted = process.signals_at(wanted_at)
+    if thread.masks().pending & wanted and (info := _take(thread, wanted)):
+        if info_at:
+            process.write(info_at, info)
+        return info[0]
+    if timeout:
+        duration = read_time(thread, timeout)
+        if thread.expired or not duration:
+            return -errno.EAGAIN
+        node.sleep(thread, node.time.now + duration)
+    thread.awaited, thread.name = wanted, "signal"
+    return None
+
+
+def signalfd4(thread: Thread, fd: int, mask_at: int, size: int, flags: int = 0, *_: int) -> int:
+    process, mask = thread.process, thread.process.signals_at(mask_at)
+    mask &= ~(bit(signal.SIGKILL) | bit(signal.SIGSTOP))
+    if number(fd) < 0:
+        opened = OpenFileDescription(
+            Signals(node_of(thread), process, mask), 2 | flags & NON_BLOCKING
+        )
+        return give(thread, opened, flags)
+    known = process.files.get(number(fd))
+    if known is None or not isinstance(known.thing, Signals):
+        return -errno.EINVAL
+    known.thing.mask = mask
+    known.thing.tell()
+    return number(fd)
+
+
+def signalfd(thread: Thread, fd: int, mask_at: int, size: int, *_: int) -> int:
+    return signalfd4(thread, fd, mask_at, size)
+
+
+def read_signal(thread: Thread, thing: Signals) -> bytes:
+    """A `struct signalfd_siginfo`; empty while there is none."""
+    if not thread.masks().pending & thing.mask or not (info := _take(thread, thing.mask)):
+        return b""
+    sent, error, code, _, sender, user, status = struct.unpack_from("<7i", info)
+    return struct.pack("<3i4I16xi", sent, error, code, sender, user, 0, 0, status).ljust(
+        INFO, b"\0"
+    )
+
+
+ANSWERS: dict[str, Answer] = {
+    "kill": kill, "tgkill": tgkill, "tkill": tkill, "pause": pause, "rt_sigsuspend": rt_sigsuspend,
+    "rt_sigtimedwait": rt_sigtimedwait, "signalfd": signalfd, "signalfd4": signalfd4,
+}  # fmt: skip

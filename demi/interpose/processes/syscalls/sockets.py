@@ -1,0 +1,365 @@
+"""Sockets: made, bound, connected, accepted, asked for their options; and their addresses as bytes.
+
+What a connection is between two nodes is a matter of the network that all ways of
+intercepting share; a socket only keeps what its program said of it.
+
+Not here: reading and writing (`transfer.py`).
+"""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import os
+import struct
+from functools import lru_cache
+from typing import Any
+
+from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Process, Thread
+from demi.interpose.processes.syscalls import unix
+from demi.interpose.processes.syscalls.basic import Answer, node_of, number
+from demi.interpose.processes.syscalls.interfaces import NETLINK, Netlink
+from demi.interpose.processes.syscalls.numbers import give
+from demi.interpose.processes.syscalls.refusals import refuse_option, refuse_socket
+from demi.interpose.processes.syscalls.unix import NodeUnix, owner_of, path_of
+from demi.machine.tcp import LISTEN, SYN_SENT, TcpSocket
+from demi.machine.udp import UdpSocket
+
+UNIX, INET, INET6 = 1, 2, 10
+MAPPED = INET6 | 1 << 16  # addresses of IPv4 as IPv6 writes them (RFC 4291, 2.5.5.2)
+_MAPPED = b"\0" * 10 + b"\xff\xff"
+_EVERYWHERE, _HERE = ("::", "0.0.0.0"), ("::1", "127.0.0.1")
+_KNOWN = 1024  # addresses whose other form is kept
+_SHORT = dict((_EVERYWHERE, _HERE))  # what those of IPv6 are among nodes that have IPv4
+
+
+def read_address(process: Process, at: int, size: int) -> tuple[int, Any]:
+    """(family, (text, port)); of a Unix socket the port is its path."""
+    return _unpacked(process.read(at, number(size)))
+
+
+@lru_cache(_KNOWN)
+def _unpacked(data: bytes) -> tuple[int, Any]:
+    family = int.from_bytes(data[:2], "little")
+    if family == UNIX:
+        path = data[2:]
+        path = path if path[:1] == b"\0" else path.partition(b"\0")[0]
+        return family, ("localhost", os.fsdecode(path))
+    port = int.from_bytes(data[2:4], "big")
+    if family == INET:
+        return family, (str(ipaddress.IPv4Address(data[4:8])), port)
+    if family == INET6:
+        host = data[8:24]
+        if host.startswith(_MAPPED):
+            return MAPPED, (str(ipaddress.IPv4Address(host[12:])), port)
+        name = str(ipaddress.IPv6Address(host))
+        return family, (_SHORT.get(name, name), port)
+    return family, ("", 0)
+
+
+def packed(family: int, name: Any) -> bytes:
+    """The inverse."""
+    host, port = name
+    if family == UNIX:
+        return struct.pack("<H", UNIX) + (
+            os.fsencode(path_of(port)) if isinstance(port, str) else b""
+        )
+    port = port if isinstance(port, int) else 0
+    if family == NETLINK:
+        return struct.pack("<HxxII", NETLINK, port, 0)
+    before, behind = _around_port(family, host)
+    return before + port.to_bytes(2, "big") + behind
+
+
+@lru_cache(_KNOWN)
+def _around_port(family: int, host: str) -> tuple[bytes, bytes]:
+    if family in (INET6, MAPPED):
+        host = _EVERYWHERE[0] if host in ("", *_EVERYWHERE) else host
+        host = _HERE[0] if host == _HERE[1] and family == INET6 else host
+        if ":" in host:
+            inner = ipaddress.IPv6Address(host).packed
+        else:
+            inner = _MAPPED + ipaddress.IPv4Address(host).packed
+        return struct.pack("<H", INET6), bytes(4) + inner + bytes(4)
+    host = _EVERYWHERE[1] if host in ("", *_EVERYWHERE) else _HERE[1] if host == _HERE[0] else host
+    return struct.pack("<H", INET), ipaddress.IPv4Address(host).packed + bytes(8)
+
+
+def write_address(process: Process, at: int, size_at: int, family: int, name: Any) -> None:
+    """Put an address where a call wants it, if it wants one, and its size.  name: None for nobody's."""
+    if at and size_at:
+        data = packed(family, name) if name is not None else b""
+        process.write(at, data[: process.word(size_at)])
+        process.put(size_at, len(data))
+
+
+_STREAM, _DATAGRAM, _SEQPACKET = 1, 2, 5
+_KIND = 0xF
+_SOL_SOCKET, _SO_TYPE, _SO_ERROR, _SO_SNDBUF, _SO_RCVBUF = 1, 3, 4, 7, 8
+_SO_ACCEPTCONN, _SO_PROTOCOL, _SO_DOMAIN, _SO_PEERCRED = 30, 38, 39, 17
+_ONLY_IPV6, _LINGER = (41, 26), (_SOL_SOCKET, 13)
+_REUSE, _SHARE = (_SOL_SOCKET, 2), (_SOL_SOCKET, 15)
+_SO_RCVTIMEO = 20, 66
+_SO_SNDTIMEO = 21, 67
+_PASS_CREDENTIALS = _SOL_SOCKET, 16
+_BUFFER = 212_992  # bytes, as Linux says
+
+
+class Socket(OpenFileDescription):
+    """An open socket.  family, kind: as it was made; form: the family in which its program writes addresses.
+
+    options: what the program set.
+
+    patience: nanoseconds that a call waits for something to read (SO_RCVTIMEO), or for room to write
+    (SO_SNDTIMEO); 0: for ever.
+    """
+
+    __slots__ = ("family", "form", "kind", "options", "patience")
+
+    def __init__(self, thing: Any, flags: int, family: int, kind: int) -> None:
+        super().__init__(thing, 2 | flags & NON_BLOCKING)
+        self.family = self.form = family
+        self.kind, self.patience = kind, [0, 0]
+        self.options: dict[tuple[int, int], bytes] = {}
+
+    def writes(self, family: int) -> None:
+        """Its program has named an address of this family, or none."""
+        if family and self.family == INET6:
+            self.form = MAPPED if family == INET else family
+
+
+def found(thread: Thread, fd: int) -> Socket | None:
+    """The socket behind a descriptor."""
+    opened = thread.process.files.get(number(fd))
+    return opened if isinstance(opened, Socket) else None
+
+
+def no_socket(thread: Thread, fd: int) -> int:
+    """The error for a descriptor that is no socket, or is not open."""
+    process, fd = thread.process, number(fd)
+    there = fd in process.files or os.path.lexists(f"/proc/{process.pid}/fd/{fd}")
+    return -errno.ENOTSOCK if there else -errno.EBADF
+
+
+def network(thread: Thread) -> Any:
+    """The connections between the nodes."""
+    return node_of(thread).network
+
+
+def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> int:
+    plain = kind & _KIND
+    if family == NETLINK and not protocol:  # others tell of more than interfaces
+        netlink = Socket(Netlink(node_of(thread)), kind, family, _DATAGRAM)
+        return give(thread, netlink, kind)
+    if code := refuse_socket(thread, family, plain, protocol):
+        return code
+    node = node_of(thread)
+    thing: Any
+    if family == UNIX:
+        thing = NodeUnix(node, plain, owner_of(thread.process))
+    elif plain == _DATAGRAM:
+        thing = network(thread).datagrams(node)
+    else:
+        thing = network(thread).stream(node)
+    opened = Socket(thing, kind, family, plain)
+    return give(thread, opened, kind)
+
+
+def socketpair(thread: Thread, family: int, kind: int, protocol: int, at: int, *_: int) -> int:
+    process, node, plain = thread.process, node_of(thread), kind & _KIND
+    if family != UNIX:
+        return -errno.EOPNOTSUPP if family in (INET, INET6) else -errno.EAFNOSUPPORT
+    if plain not in (_STREAM, _DATAGRAM, _SEQPACKET):
+        return -errno.ESOCKTNOSUPPORT
+    owner = owner_of(process)
+    ends = NodeUnix(node, plain, owner), NodeUnix(node, plain, owner)
+    ends[0].pairs(ends[1])
+    for index, end in enumerate(ends):
+        opened = Socket(end, kind, family, plain)
+        fd = give(thread, opened, kind)
+        process.put(at + 4 * index, fd)
+    return 0
+
+
+def bind(thread: Thread, fd: int, at: int, size: int, *_: int) -> int:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    if isinstance(opened.thing, Netlink):
+        opened.thing.local = ("", thread.process.number)
+        return 0
+    family, (host, wanted) = read_address(thread.process, at, size)
+    if isinstance(opened.thing, NodeUnix):
+        return unix.bind(thread, opened.thing, wanted) if family == UNIX else -errno.EINVAL
+    opened.writes(family)
+    _seen_by_others(thread)
+    code: int = opened.thing.bind((host, wanted))
+    return code
+
+
+def _seen_by_others(thread: Thread) -> None:
+    """Whether somebody listens decides what others get."""
+    network(thread).net.step.wide = True
+
+
+def listen(thread: Thread, fd: int, *_: int) -> int:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    if isinstance(opened.thing, NodeUnix):
+        opened.thing.owner = owner_of(thread.process)
+        return opened.thing.listen()
+    if not isinstance(opened.thing, TcpSocket):
+        return -errno.EOPNOTSUPP
+    _seen_by_others(thread)
+    return opened.thing.listen()
+
+
+def accept(thread: Thread, fd: int, at: int, size_at: int, flags: int = 0, *_: int) -> int | None:
+    """A connection that waits, or a wait for one."""
+    opened = found(thread, fd)
+    if opened is None or not isinstance(opened.thing, NodeUnix | TcpSocket):
+        return no_socket(thread, fd) if opened is None else -errno.EOPNOTSUPP
+    listener = opened.thing
+    made = listener.accept()
+    if made == -errno.EAGAIN and opened.waits:
+        if isinstance(listener, NodeUnix) and listener.is_over:
+            return -errno.EINVAL
+        thread.wait_for([listener])
+        thread.name = "accept"
+        return None
+    if isinstance(made, int):
+        return made
+    name = ("", made.remote) if isinstance(listener, NodeUnix) else made.remote
+    write_address(thread.process, at, size_at, opened.form, name)
+    socket = Socket(made, flags, opened.family, opened.kind)
+    return give(thread, socket, flags)
+
+
+def accept_plain(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int | None:
+    return accept(thread, fd, at, size_at)
+
+
+def connect(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    family, address = read_address(thread.process, at, size)
+    end: Any = opened.thing
+    if isinstance(end, NodeUnix):
+        return unix.connect(thread, end, address[1]) if family == UNIX else -errno.EINVAL
+    opened.writes(family)
+    if isinstance(end, UdpSocket):
+        return end.connect(address) if family else end.disconnect()
+    return _connect(thread, opened, end, address) if isinstance(end, TcpSocket) else 0
+
+
+def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | None:
+    """Begin to connect a stream, or see what came of it."""
+    if end.state != SYN_SENT:
+        node_of(thread).work.sends(thread, end)
+    code: int = end.connect(address)
+    asks = opened.waits or end.ports.lax
+    if code in (-errno.EINPROGRESS, -errno.EALREADY) and asks and end.state != SYN_SENT:
+        code = end.connect(address)
+    if code not in (-errno.EINPROGRESS, -errno.EALREADY) or not opened.waits:
+        thread.name = ""
+        return code
+    thread.wait_for([end])
+    thread.name = "connect"
+    return None
+
+
+def getsockname(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    thing = opened.thing
+    name = ("", thing.local) if isinstance(thing, NodeUnix) else thing.local
+    write_address(thread.process, at, size_at, opened.form, name)
+    return 0
+
+
+def getpeername(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    thing = opened.thing
+    if isinstance(thing, Netlink) or not thing.connected:
+        return -errno.ENOTCONN
+    name = ("", thing.remote) if isinstance(thing, NodeUnix) else thing.remote
+    write_address(thread.process, at, size_at, opened.form, name)
+    return 0
+
+
+def shutdown(thread: Thread, fd: int, how: int, *_: int) -> int:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    if isinstance(opened.thing, Netlink):
+        return -errno.EOPNOTSUPP
+    if how not in (0, 1, 2):
+        return -errno.EINVAL
+    code: int = opened.thing.shutdown(how + 1)
+    return code
+
+
+def setsockopt(
+    thread: Thread, fd: int, level: int, option: int, at: int, size: int, *_: int
+) -> int:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    value = thread.process.read(at, number(size))
+    if code := refuse_option(thread, level, option, any(value)):
+        return code
+    opened.options[level, option] = value
+    if level == _SOL_SOCKET and option in _SO_RCVTIMEO + _SO_SNDTIMEO and len(value) >= 16:
+        seconds, micro = struct.unpack("qq", value[:16])
+        opened.patience[option in _SO_SNDTIMEO] = (seconds * 1_000_000 + micro) * 1000
+    if (level, option) == _PASS_CREDENTIALS and isinstance(opened.thing, NodeUnix):
+        opened.thing.tells = any(value)
+    thing = opened.thing
+    if isinstance(thing, TcpSocket | UdpSocket) and (level, option) == _REUSE:
+        thing.reuse = any(value)
+    elif isinstance(thing, TcpSocket | UdpSocket) and (level, option) == _SHARE:
+        thing.shares = any(value)
+    elif isinstance(thing, TcpSocket) and (level, option) == _ONLY_IPV6:
+        thing.apart = any(value)
+    elif isinstance(thing, TcpSocket) and (level, option) == _LINGER and len(value) >= 8:
+        on, seconds = struct.unpack("ii", value[:8])
+        thing.abrupt = bool(on) and not seconds
+    return 0
+
+
+def getsockopt(
+    thread: Thread, fd: int, level: int, option: int, at: int, size_at: int, *_: int
+) -> int:
+    opened = found(thread, fd)
+    if opened is None:
+        return no_socket(thread, fd)
+    value = opened.options.get((level, option), bytes(4))
+    if level == _SOL_SOCKET:
+        known = {
+            _SO_TYPE: opened.kind, _SO_SNDBUF: _BUFFER, _SO_RCVBUF: _BUFFER, _SO_DOMAIN: opened.family,
+            _SO_ACCEPTCONN: int(getattr(opened.thing, "state", 0) == LISTEN),
+            _SO_PROTOCOL: 0 if opened.family == UNIX else 17 if opened.kind == _DATAGRAM else 6,
+        }  # fmt: skip
+        if option == _SO_ERROR:
+            value = int(opened.thing.blame() if opened.thing.error else 0).to_bytes(4, "little")
+        elif option == _SO_PEERCRED:
+            peer = getattr(opened.thing, "peer", None)
+            value = getattr(peer, "owner", struct.pack("<Iii", 0, -1, -1))
+        elif option in known:
+            value = known[option].to_bytes(4, "little")
+    value = value[: thread.process.word(size_at)]
+    thread.process.write(at, value)
+    thread.process.put(size_at, len(value))
+    return 0
+
+
+ANSWERS: dict[str, Answer] = {
+    "socket": socket, "socketpair": socketpair, "bind": bind, "listen": listen, "accept": accept_plain,
+    "accept4": accept, "connect": connect, "getsockname": getsockname, "getpeername": getpeername,
+    "shutdown": shutdown, "setsockopt": setsockopt, "getsockopt": getsockopt,
+}  # fmt: skip

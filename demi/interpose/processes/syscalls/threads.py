@@ -1,0 +1,302 @@
+"""Threads and processes: made, ended, waited for; and futexes, on which threads wait.
+
+The kernel makes them and keeps them at their birth, and what programs know of them is a
+number of ours, which is the same in every run.
+
+A futex is a word in memory that is compared while no thread of the node runs, so a plain queue by address is
+exact.  The kernel clears a word when a thread ends (`pthread_join` waits for it): see `stops.py`.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import struct
+
+from demi.interpose.processes.process import INFO, Process, Thread
+from demi.interpose.processes.ptrace import FIRST_FD, RAX, RDI, VFORK, WALL, signed
+from demi.interpose.processes.signals import how_ended
+from demi.interpose.processes.stops import (
+    FutexKey,
+    end,
+    exec_beside_others,
+    futex_key,
+    give_up_locks,
+    open_memory,
+    wake_futex,
+)
+from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number, read_time
+from demi.interpose.processes.syscalls.handles import give_handle, process_behind
+from demi.interpose.processes.watch import watch
+
+_HANDLE = 0x1000  # CLONE_PIDFD
+_MEMORY, _THREAD = 0x100, 0x10000  # what it shares
+_PARENT_SETTID, _CHILD_CLEARTID, _CHILD_SETTID = 0x100000, 0x200000, 0x1000000
+_NO_HANG = 1
+_KEEP = 0x1000000  # WNOWAIT
+_EACH, _ONE, _GROUP, _BY_HANDLE = 0, 1, 2, 3  # what `waitid` may wait for
+
+
+def clone(
+    thread: Thread, flags: int, stack: int, parent_at: int, child_at: int, *_: int
+) -> int | None:
+    regs = thread.machine.regs
+    regs[RDI] = flags & ~_HANDLE
+    made = _make(thread, flags, parent_at, child_at, parent_at)
+    regs[RDI] = flags
+    return made
+
+
+def clone3(thread: Thread, at: int, size: int, *_: int) -> int | None:
+    process = thread.process
+    flags, handle, child_at, parent_at = struct.unpack("<4Q", process.read(at, 32))
+    process.put(at, flags & ~_HANDLE, 8)
+    made = _make(thread, flags, parent_at, child_at, handle)
+    process.put(at, flags, 8)
+    return made
+
+
+def fork(thread: Thread, *_: int) -> int | None:
+    return _make(thread, 0, 0, 0, 0)
+
+
+def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: int) -> int | None:
+    """Let the kernel make it.  Both see its number, and it stays at its birth until its turn."""
+    machine, parent, node = thread.machine, thread.process, node_of(thread)
+    status = machine.go_on(changed=True, to_exit=True)
+    event = status >> 16
+    if not event:
+        return signed(machine.regs[RAX])  # there is none
+    tid = machine.message()
+    os.waitpid(tid, WALL)
+    process, new_number = parent, node.number()
+    if not flags & _THREAD:
+        process = Process(tid, new_number, open_memory(tid), node, parent)
+        for descriptor, opened in parent.files.items():
+            opened.links += 1
+            process.files[descriptor] = opened
+            process.is_worker &= not getattr(opened.thing, "joined", False)
+        process.has_input, parent.childless = parent.has_input, False
+        shares = event == VFORK or flags & _MEMORY
+        process.sites = parent.sites if shares else {**parent.sites}
+        process.closed_by_exec, process.low = {*parent.closed_by_exec}, {*parent.low}
+        node.begins(process)
+    else:
+        watch(process.pid)
+    new = Thread(node, process, tid, new_number)
+    process.threads[tid] = new
+    if flags & _PARENT_SETTID:
+        parent.put(parent_at, new_number)
+    if flags & _HANDLE:  # in the middle of this call it can make no other, to keep a low number
+        parent.put(handle_at, give_handle(thread, process, least=FIRST_FD))
+    if flags & _CHILD_SETTID:
+        process.put(child_at, new_number)
+    if flags & _CHILD_CLEARTID:
+        new.clears = child_at
+    node.ready(new)
+    if node.debugger is not None:
+        node.debugger.born(new, event == VFORK)
+    if event == VFORK:  # its memory is lent to the child until that is another program, or gone
+        process.borrowed = thread
+        thread.gone = True
+        machine.leave()
+        return None
+    machine.go_on(to_exit=True)
+    return new_number
+
+
+def execve(thread: Thread, *_: int) -> int | None:
+    """The kernel does it; where other threads have to end first, they are told by us."""
+    process = thread.process
+    if thread.machine.tid == process.pid or len(process.threads) == 1:
+        return PASS
+    exec_beside_others(node_of(thread), thread)
+    return None
+
+
+def exit_thread(thread: Thread, code: int, *_: int) -> int | None:
+    process = thread.process
+    give_up_locks(node_of(thread), thread)
+    if len(process.threads) == 1:
+        return exit_group(thread, code)
+    if thread.machine.tid == process.pid:  # the kernel keeps it until the others are gone
+        thread.machine.leave()
+        thread.gone = True
+        return None
+    return PASS
+
+
+def exit_group(thread: Thread, code: int, *_: int) -> int | None:
+    end(node_of(thread), thread.process, (code & 0xFF) << 8)
+    return None
+
+
+def wait4(
+    thread: Thread, wanted: int, status_at: int, options: int, usage: int, *_: int
+) -> int | None:
+    wanted = number(wanted)
+    child = _ended(
+        thread, _GROUP if wanted < -1 or not wanted else _EACH if wanted < 0 else _ONE, abs(wanted)
+    )
+    if child is None:
+        return _no_child(thread, options)
+    if status_at:
+        thread.process.put(status_at, child.ended or 0)
+    if usage:
+        thread.process.write(usage, bytes(144))
+    return child.number
+
+
+def waitid(thread: Thread, kind: int, wanted: int, at: int, options: int, *_: int) -> int | None:
+    if kind > _BY_HANDLE:
+        return -errno.EINVAL
+    if kind == _BY_HANDLE:
+        process = process_behind(thread, wanted)
+        if process is None:
+            return -errno.EBADF
+        if process.parent is not thread.process:
+            return -errno.ECHILD
+        kind, wanted = _ONE, process.number
+    child = _ended(thread, kind, number(wanted), keep=bool(options & _KEEP))
+    if child is None:
+        if at and options & _NO_HANG:
+            thread.process.write(at, bytes(INFO))
+        return _no_child(thread, options)
+    if at:
+        code, value = how_ended(child.ended or 0)
+        parts = (signal.SIGCHLD, 0, code, 0, child.number, 0, value)
+        thread.process.write(at, b"".join(int(part).to_bytes(4, "little") for part in parts))
+    return 0
+
+
+def _ended(thread: Thread, kind: int, wanted: int, *, keep: bool = False) -> Process | None:
+    """A child that is over; the kernel forgets it, too."""
+    process = thread.process
+    wanted = wanted or process.group  # 0: its own group
+    for child in process.children:
+        if kind == _EACH or wanted == (child.number if kind == _ONE else child.group):
+            if not keep:
+                process.children.remove(child)
+                thread.machine.make("wait4", child.pid, 0, _NO_HANG, 0)
+            return child
+    return None
+
+
+def _no_child(thread: Thread, options: int) -> int | None:
+    node, process = node_of(thread), thread.process
+    if not any(one.parent is process for one in node.processes):
+        process.childless = not process.children
+        return -errno.ECHILD
+    if options & _NO_HANG:
+        return 0
+    thread.name = "wait4"
+    return None
+
+
+_WAIT, _WAKE, _REQUEUE, _CMP_REQUEUE, _WAKE_OP, _WAIT_BITSET, _WAKE_BITSET = 0, 1, 3, 4, 5, 9, 10
+_PRIVATE, _REALTIME = 128, 256
+_ALL = 0xFFFFFFFF
+
+
+_GO_IDLES = 60 * 10**9  # so long the monitor of Go sleeps while no goroutine can run
+_JAVA_IDLES = {
+    b"VM Thread", b"VM Periodic Tas", b"Monitor Deflati", b"C1 CompilerThre", b"C2 CompilerThre",
+    b"Sweeper thread", b"Common-Cleaner",
+}  # fmt: skip
+"""Threads of Java's own, as the kernel shows their names."""
+
+
+def _idles(thread: Thread, operation: int, duration: int) -> bool:
+    """Does a runtime look now and then whether there is work?
+
+    It is woken when there is, so this is no timeout of the program; as an event it would come again for ever.
+    """
+    if operation & 127 == _WAIT:
+        return duration == _GO_IDLES
+    if thread.idles is None:
+        with open(f"/proc/{thread.machine.tid}/comm", "rb") as file:
+            thread.idles = file.read().strip() in _JAVA_IDLES
+    return thread.idles
+
+
+def futex(
+    thread: Thread, at: int, operation: int, value: int, timeout: int, other: int, third: int
+) -> int | None:
+    what, value = operation & 127, value & _ALL
+    process, node = thread.process, node_of(thread)
+    if what in (_WAIT, _WAIT_BITSET):
+        if thread.expired:
+            thread.cancel(0)
+            return -errno.ETIMEDOUT
+        return _wait(thread, operation, at, value, timeout, third & _ALL if what else _ALL)
+    shared = not operation & _PRIVATE
+    key = futex_key(process, at, shared)
+    if what in (_WAKE, _WAKE_BITSET):
+        return wake_futex(node, key, number(value), third & _ALL if what != _WAKE else _ALL)
+    if what in (_REQUEUE, _CMP_REQUEUE):
+        if what == _CMP_REQUEUE and process.word(at) != third & _ALL:
+            return -errno.EAGAIN
+        woken = wake_futex(node, key, number(value))
+        queue = node.futexes.get(key, [])
+        moved = queue[: max(0, number(timeout))]
+        del queue[: len(moved)]
+        to = node.futexes.setdefault(futex_key(process, other, shared), [])
+        to += moved
+        for one in moved:
+            one.futex = to
+        return woken + len(moved)
+    if what == _WAKE_OP:
+        beside = futex_key(process, other, shared)
+        return _wake_op(thread, (key, beside), value, timeout, other, third)
+    return -errno.ENOSYS  # locks with priorities: programs take another way
+
+
+def _wait(
+    thread: Thread, operation: int, at: int, value: int, timeout: int, bits: int
+) -> int | None:
+    if thread.futex is not None:  # asked again although nobody woke it
+        return None
+    node, process = node_of(thread), thread.process
+    if process.word(at) != value:
+        return -errno.EAGAIN
+    until = read_time(thread, timeout) if timeout else 0
+    if timeout and not _idles(thread, operation, until):
+        if operation & 127 == _WAIT:
+            until += node.time.now
+        else:
+            until -= node.offset(0 if operation & _REALTIME else 1)
+        if until <= node.time.now:
+            return -errno.ETIMEDOUT
+        node.sleep(thread, until)
+    key = futex_key(process, at, not operation & _PRIVATE)
+    thread.futex = node.futexes.setdefault(key, [])
+    thread.futex.append(thread)
+    thread.bits, thread.name = bits, "futex"
+    return None
+
+
+def _wake_op(
+    thread: Thread, keys: tuple[FutexKey, FutexKey], first: int, second: int, other: int, coded: int
+) -> int:
+    """Change the other word, wake at the first, and at the other if its old value compares."""
+    process, node = thread.process, node_of(thread)
+    how, test = coded >> 28 & 7, coded >> 24 & 15
+    operand, against = (coded >> 12 & 0xFFF), coded & 0xFFF
+    if coded >> 28 & 8:
+        operand = 1 << operand
+    old = process.word(other)
+    results = operand, old + operand, old | operand, old & ~operand, old ^ operand
+    process.put(other, results[how])
+    woken = wake_futex(node, keys[0], number(first))
+    signed = number(old)
+    if [signed == against, signed != against, signed < against, signed <= against,
+            signed > against, signed >= against][test]:  # fmt: skip
+        woken += wake_futex(node, keys[1], number(second))
+    return woken
+
+
+ANSWERS: dict[str, Answer] = {
+    "clone": clone, "clone3": clone3, "fork": fork, "vfork": fork, "execve": execve, "execveat": execve,
+    "exit": exit_thread, "exit_group": exit_group, "wait4": wait4, "waitid": waitid, "futex": futex,
+}  # fmt: skip

@@ -1,0 +1,474 @@
+"""Reading and writing what is not a file: sockets, pipes, counters, timers, and the standard output.
+
+All the ways to read and write are one way with another list of buffers, so each call
+names its buffers and the rest is said once.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import struct
+from collections.abc import Sequence
+from typing import Any
+
+from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes.node import COUNT_MAX, EventCounter, ProcessOutput, ProcessTimer
+from demi.interpose.processes.process import OpenFileDescription, Process, Thread
+from demi.interpose.processes.signals import Signals
+from demi.interpose.processes.syscalls import passing
+from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number
+from demi.interpose.processes.syscalls.inotify import FileWatch
+from demi.interpose.processes.syscalls.interfaces import Netlink
+from demi.interpose.processes.syscalls.refusals import refuse
+from demi.interpose.processes.syscalls.signals import read_signal
+from demi.interpose.processes.syscalls.sockets import (
+    Socket,
+    no_socket,
+    packed,
+    read_address,
+    write_address,
+)
+from demi.interpose.processes.syscalls.unix import NodeUnix, find, owner_of
+from demi.machine.pipes import PipeEnd
+from demi.machine.tcp import TcpSocket
+from demi.machine.udp import LARGEST, UdpSocket
+from demi.machine.unix import STREAM, Received
+
+_PEEK, _DONT_WAIT, _TRUNCATE, _NO_SIGNAL = 2, 0x40, 0x20, 0x4000
+_WAIT_ALL, _URGENT, _ERRORS = 0x100, 1, 0x2000
+_ACCESS = 3  # of the flags of a descriptor: for reading, writing or both
+_WORD = struct.Struct("<Q")
+_HEADER = struct.Struct(
+    "<QIxxxxQQQQi"
+)  # name, its size, buffers, their number, control, its size, flags
+_MESSAGE = 64  # bytes of one `struct mmsghdr`
+_MANY = 1024 * 1024
+_SPLICE_DONT_WAIT = 2
+_NOBODY = struct.pack("<3I", 0, 65534, 65534)
+Buffers = Sequence[tuple[int, int]]
+_WRITTEN = TcpSocket, PipeEnd, NodeUnix
+_READ = *_WRITTEN, FileWatch
+
+
+def _vector(process: Process, at: int, count: int) -> Buffers:
+    return [*struct.iter_unpack("<QQ", process.read(at, 16 * count))]
+
+
+def _fill(process: Process, buffers: Buffers, data: bytes, skipped: int = 0) -> int:
+    """Put bytes into buffers, behind what was put there before; how many."""
+    done = 0
+    for at, size in buffers:
+        if done >= len(data):
+            break
+        if skipped >= size:
+            skipped -= size
+            continue
+        process.write(at + skipped, data[done : done + size - skipped])
+        done, skipped = done + size - skipped, 0
+    return min(done, len(data))
+
+
+def _waits(thread: Thread, opened: OpenFileDescription, name: str) -> int | None:
+    """Wait until what is behind a descriptor changes, or as long as a socket does: then it is an error."""
+    patience = opened.patience[name == "write"] if isinstance(opened, Socket) else 0
+    if patience:
+        if thread.expired:
+            return thread.moved or -errno.EAGAIN
+        node = node_of(thread)
+        node.sleep(thread, node.time.now + patience)
+    thread.wait_for([opened.thing])
+    thread.name = name
+    return None
+
+
+def _receive_from(
+    thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
+) -> tuple[int | None, Received | None]:
+    """`receive` from a stream, or a Unix socket."""
+    thing, process, peek = opened.thing, thread.process, flags & _PEEK != 0
+    wired = isinstance(thing, NodeSocket)
+    local = not wired and isinstance(thing, NodeUnix)
+    if wired and thing.serving:  # whoever reads a request works for it
+        thing.host.serving = thing.serving
+    size = -thread.moved
+    for buffer in buffers:
+        size += buffer[1]
+    whole = local and thing.kind != STREAM
+    if not (size or whole):
+        return 0, None
+    found: Received | int
+    if local:
+        found = thing.receive(size, peek)
+    else:
+        read = thing.recv(size, peek)
+        found = read if isinstance(read, int) else Received(read)
+    if isinstance(found, int):
+        if found != -errno.EAGAIN or not opened.waits or flags & _DONT_WAIT:
+            return thread.moved or found, None
+        return 0 if whole and thing.is_over else _waits(thread, opened, "read"), None
+    if wired and found.data:
+        node_of(thread).work.reads(thread, thing, opened.waits)
+    if found.with_it is not None:
+        thread.came += found.with_it.keep() if peek else found.with_it.sent
+    done = _fill(process, buffers, found.data, thread.moved)
+    if whole:
+        return found.size if flags & _TRUNCATE else done, found
+    if found.data and done < size and flags & (_WAIT_ALL | _PEEK | _DONT_WAIT) == _WAIT_ALL:
+        thread.moved += done
+        return _receive_from(thread, opened, buffers, flags)
+    return thread.moved + done, found
+
+
+def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
+    """What `receive` does to a connection, where a thread has fetched so many bytes by itself."""
+    end = opened.thing
+    if end.serving:
+        end.host.serving = end.serving
+    end.recv(size)
+    end.host.work.reads(thread, end, opened.waits)
+
+
+def has_written(thread: Thread, opened: OpenFileDescription, data: bytes) -> None:
+    """What `send` does to a connection that takes all, where a thread has not asked."""
+    end = opened.thing
+    done = end.send(data)
+    assert done == len(data)
+    end.host.wrote(done)
+    end.host.work.sends(thread, end)
+
+
+def receive(  # noqa: PLR0912 - one kind of thing after another
+    thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
+) -> tuple[int | None, Any]:
+    """(what the call gives, who sent it)."""
+    thing, process = opened.thing, thread.process
+    if flags & _ERRORS:  # of which there are none
+        return -errno.EAGAIN, None
+    if isinstance(thing, _READ):
+        return _receive_from(thread, opened, buffers, flags)
+    if isinstance(thing, UdpSocket):
+        found = thing.receive(LARGEST, flags & _PEEK != 0)
+        if not isinstance(found, int):
+            done = _fill(process, buffers, found[0])
+            return len(found[0]) if flags & _TRUNCATE else done, found[1]
+        if found != -errno.EAGAIN:
+            return found, None
+    elif isinstance(thing, Netlink):
+        if thing.inbox:
+            data, sender = thing.inbox[0] if flags & _PEEK else thing.inbox.popleft()
+            thing.changed()
+            done = _fill(process, buffers, data)
+            return len(data) if flags & _TRUNCATE else done, sender
+    elif isinstance(thing, EventCounter):
+        if thing.value:
+            value = 1 if thing.steps else thing.value
+            thing.value -= value
+            thing.tell()
+            return _fill(process, buffers, _WORD.pack(value)), None
+    elif isinstance(thing, ProcessTimer):
+        if thing.rung:
+            value, thing.rung = thing.rung, 0
+            thing.changed()
+            return _fill(process, buffers, _WORD.pack(value)), None
+    elif isinstance(thing, Signals):
+        if data := read_signal(thread, thing):
+            return _fill(process, buffers, data), None
+    else:
+        return -errno.EINVAL, None
+    if not opened.waits or flags & _DONT_WAIT:
+        return -errno.EAGAIN, None
+    return _waits(thread, opened, "read"), None
+
+
+def send(
+    thread: Thread, opened: OpenFileDescription, data: bytes, flags: int, to: Any = None
+) -> int | None:
+    """What the call gives."""
+    thing = opened.thing
+    if flags & _URGENT:
+        return refuse(thread, "urgent data (MSG_OOB)", errno.EOPNOTSUPP)
+    if isinstance(thing, _WRITTEN):
+        return _send_to(thread, opened, data, flags, to, [])
+    if isinstance(thing, UdpSocket):
+        return thing.send(data, to)
+    if isinstance(thing, Netlink):
+        return thing.ask(thread.process, data)
+    if isinstance(thing, EventCounter):
+        more = _WORD.unpack(data[:8])[0]
+        if thing.value + more > COUNT_MAX:
+            return -errno.EAGAIN
+        thing.value += more
+        thing.tell()
+        return 8
+    if isinstance(thing, ProcessOutput):
+        node = node_of(thread)
+        node.work.prints(thread)
+        node.printed(thread.process.command, thing.stream, data)
+        return len(data)
+    return -errno.EINVAL
+
+
+def _send_to(
+    thread: Thread, opened: OpenFileDescription, data: bytes, flags: int, to: Any, sent: list[Any]
+) -> int | None:
+    """`send` to a stream, or a Unix socket.  A write that waits goes on until all is taken.
+
+    sent: descriptors for whoever reads the first byte.
+    """
+    thing, process, parcel = opened.thing, thread.process, None
+    wired = isinstance(thing, NodeSocket)
+    local = not wired and isinstance(thing, NodeUnix)
+    if local:
+        name = find(process, to[1]) if to is not None else None
+        if to is not None and name is None:
+            return -errno.ENOENT
+        there: Any = thing.names.get(name) if name is not None else thing.peer
+        if (sent or thing.tells or (there is not None and there.tells)) and not thread.moved:
+            parcel = passing.Parcel(process, sent, owner_of(process))
+    rest = data[thread.moved :] if thread.moved else data
+    while True:
+        if local:
+            done = thing.send(rest, name, parcel)
+            if done >= 0 and parcel is not None:
+                parcel.keep()
+                parcel = None
+        else:
+            done = thing.send(rest)
+        if done < 0:
+            break
+        if wired:
+            node = node_of(thread)
+            node.wrote(done)
+            node.work.sends(thread, thing)
+        thread.moved += done
+        if done == len(rest) or not opened.waits or flags & _DONT_WAIT:
+            return thread.moved
+        rest = rest[done:]
+    if done == -errno.EAGAIN and opened.waits and not flags & _DONT_WAIT:
+        return _waits(thread, opened, "write")
+    told = not local or thing.kind == STREAM
+    if done == -errno.EPIPE and told and not (flags & _NO_SIGNAL or thread.moved):
+        process.signal(signal.SIGPIPE, (process.number, 0, 0), thread.machine.tid)
+    return thread.moved or done
+
+
+def _opened(thread: Thread, fd: int) -> OpenFileDescription | None:
+    return thread.process.files.get(fd & 0xFFFFFFFF)
+
+
+def read(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
+    return _read(thread, fd, [(at, size)])
+
+
+def readv(thread: Thread, fd: int, at: int, count: int, *_: int) -> int | None:
+    return _read(thread, fd, _vector(thread.process, at, count))
+
+
+def _read(thread: Thread, fd: int, buffers: Buffers) -> int | None:
+    opened = _opened(thread, fd)
+    if opened is None:
+        return -errno.EBADF if thread.process.is_closed(number(fd)) else PASS
+    if opened.flags & _ACCESS == os.O_WRONLY:
+        return -errno.EBADF
+    return receive(thread, opened, buffers, 0)[0]
+
+
+def write(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
+    return _write(thread, fd, [(at, size)])
+
+
+def writev(thread: Thread, fd: int, at: int, count: int, *_: int) -> int | None:
+    return _write(thread, fd, _vector(thread.process, at, count))
+
+
+def _write(thread: Thread, fd: int, buffers: Buffers) -> int | None:
+    opened, process = _opened(thread, fd), thread.process
+    if opened is None:
+        return PASS
+    if opened.flags & _ACCESS == os.O_RDONLY:
+        return -errno.EBADF
+    return send(thread, opened, b"".join([process.read(at, size) for at, size in buffers]), 0)
+
+
+def recvfrom(
+    thread: Thread, fd: int, at: int, size: int, flags: int, name: int, name_size: int
+) -> int | None:
+    opened = _opened(thread, fd)
+    if not isinstance(opened, Socket):
+        return no_socket(thread, fd)
+    result, sender = receive(thread, opened, [(at, size)], flags)
+    if name and result is not None and result >= 0:
+        write_address(thread.process, name, name_size, opened.form, _named(sender))
+    return result
+
+
+def _named(sender: Any) -> Any:
+    """Who sent something, as an address; None for nobody with a name."""
+    if isinstance(sender, Received):
+        return ("", sender.src.local) if sender.src is not None and sender.src.local else None
+    return sender
+
+
+def sendto(
+    thread: Thread, fd: int, at: int, size: int, flags: int, name: int, name_size: int
+) -> int | None:
+    opened, process = _opened(thread, fd), thread.process
+    if not isinstance(opened, Socket):
+        return no_socket(thread, fd)
+    to = read_address(process, name, name_size)[1] if name else None
+    return send(thread, opened, process.read(at, size), flags, to)
+
+
+def recvmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None:
+    opened, process = _opened(thread, fd), thread.process
+    if not isinstance(opened, Socket):
+        return no_socket(thread, fd)
+    name, _, vector, count, control, room, _ = _HEADER.unpack(process.read(at, _HEADER.size))
+    buffers = _vector(process, vector, count)
+    cut = 0
+    if isinstance(opened.thing, UdpSocket) and opened.thing.buffer:
+        cut = _TRUNCATE if len(opened.thing.buffer[0][0]) > sum([n for _, n in buffers]) else 0
+    result, sender = receive(thread, opened, buffers, flags)
+    if result is None or result < 0:
+        return result
+    size, named = 0, _named(sender)
+    if name and named is not None:
+        address = packed(opened.form, named)
+        process.write(name, address[: process.word(at + 8)])
+        size = len(address)
+    process.put(at + 8, size)
+    who, used = b"", 0
+    if isinstance(sender, Received) and isinstance(opened.thing, NodeUnix):
+        if opened.thing.tells:
+            who = sender.with_it.owner if sender.with_it is not None else _NOBODY
+        cut = _TRUNCATE if sender.size > len(sender.data) else 0
+    if thread.came or who:
+        used, lost = passing.receive(thread, control, room, flags, who)
+        cut |= lost
+    process.put(at + 40, used, 8)
+    process.put(at + 48, cut)
+    return result
+
+
+def sendmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None:
+    opened, process = _opened(thread, fd), thread.process
+    if not isinstance(opened, Socket):
+        return no_socket(thread, fd)
+    name, size, vector, count, control, room, _ = _HEADER.unpack(process.read(at, _HEADER.size))
+    to = read_address(process, name, size)[1] if name else None
+    data = b"".join([process.read(where, size) for where, size in _vector(process, vector, count)])
+    if not isinstance(opened.thing, NodeUnix):
+        return send(thread, opened, data, flags, to)
+    try:
+        sent = passing.sent_with(process, control, room) if control and room else []
+    except OSError as error:
+        return -int(error.errno or errno.EBADF)
+    return _send_to(thread, opened, data, flags, to, sent)
+
+
+def recvmmsg(thread: Thread, fd: int, at: int, count: int, flags: int, *_: int) -> int | None:
+    return _many(thread, recvmsg, fd, at, count, flags)
+
+
+def sendmmsg(thread: Thread, fd: int, at: int, count: int, flags: int, *_: int) -> int | None:
+    return _many(thread, sendmsg, fd, at, count, flags)
+
+
+def _many(thread: Thread, one: Any, fd: int, at: int, count: int, flags: int) -> int | None:
+    """One after another, until one of them fails or would wait."""
+    for done in range(number(count)):
+        result = one(thread, fd, at + done * _MESSAGE, flags | (_DONT_WAIT if done else 0))
+        if result is None or result < 0:
+            return done or result
+        thread.process.put(at + done * _MESSAGE + 56, result)
+        thread.moved = 0
+    return number(count)
+
+
+def sendfile(thread: Thread, out: int, source: int, offset: int, size: int, *_: int) -> int | None:
+    """From a file to a descriptor of ours; programs read and write instead where it is another way."""
+    to, process, machine = _opened(thread, out), thread.process, thread.machine
+    if to is None and _opened(thread, source) is None:
+        return PASS
+    if to is None or _opened(thread, source) is not None:
+        return -errno.EINVAL
+    if offset:
+        at = int.from_bytes(process.read(offset, 8), "little", signed=True)
+    else:
+        at = machine.make("lseek", source, 0, os.SEEK_CUR)
+    if at < 0:
+        return -errno.EINVAL if offset else at
+    file = os.open(f"/proc/{process.pid}/fd/{number(source)}", os.O_RDONLY)
+    try:
+        data = os.pread(file, min(size, _MANY), at)
+    finally:
+        os.close(file)
+    result = send(thread, to, data, 0) if data else 0
+    if result is None or result <= 0:
+        return result
+    if offset:
+        process.put(offset, at + result, 8)
+    else:
+        machine.make("lseek", source, at + result, os.SEEK_SET)
+    return result
+
+
+def splice(
+    thread: Thread, source: int, source_at: int, out: int, out_at: int, size: int, flags: int
+) -> int | None:
+    """Between two descriptors, one of them ours; what is read is gone once it is written."""
+    reads, writes = _opened(thread, source), _opened(thread, out)
+    if reads is None and writes is None:
+        return PASS
+    if reads is None:
+        return sendfile(thread, out, source, source_at, size)
+    thing = reads.thing
+    if not isinstance(thing, PipeEnd | NodeUnix | TcpSocket):
+        return -errno.EINVAL
+    if (
+        writes is not None
+        and not isinstance(thing, PipeEnd)
+        and not isinstance(writes.thing, PipeEnd)
+    ):
+        return -errno.EINVAL
+    data = thing.recv(min(size, _MANY), True)
+    if isinstance(data, int):
+        if data != -errno.EAGAIN or flags & _SPLICE_DONT_WAIT or not reads.waits:
+            return data
+        return _waits(thread, reads, "read")
+    if not data:
+        return 0
+    done = _to_file(thread, data, out, out_at) if writes is None else send(thread, writes, data, 0)
+    if done is not None and done > 0:
+        thing.recv(done)
+    return done
+
+
+def _to_file(thread: Thread, data: bytes, out: int, offset: int) -> int:
+    """Write to a file, at a place or where it is."""
+    process, machine = thread.process, thread.machine
+    if offset:
+        at = int.from_bytes(process.read(offset, 8), "little", signed=True)
+    else:
+        at = machine.make("lseek", out, 0, os.SEEK_CUR)
+    if at < 0:
+        return -errno.EINVAL if offset else at
+    file = os.open(f"/proc/{process.pid}/fd/{number(out)}", os.O_WRONLY)
+    try:
+        done = os.pwrite(file, data, at)
+    finally:
+        os.close(file)
+    if offset:
+        process.put(offset, at + done, 8)
+    else:
+        machine.make("lseek", out, at + done, os.SEEK_SET)
+    return done
+
+
+ANSWERS: dict[str, Answer] = {
+    "read": read, "readv": readv, "write": write, "writev": writev, "recvfrom": recvfrom,
+    "sendto": sendto, "recvmsg": recvmsg, "sendmsg": sendmsg, "recvmmsg": recvmmsg,
+    "sendmmsg": sendmmsg, "sendfile": sendfile, "splice": splice,
+}  # fmt: skip

@@ -1,0 +1,144 @@
+"""Unix sockets of processes, and their files.
+
+A socket file without anybody behind it can be made by `mknod`, so the kernel keeps the names
+of sockets with everything that files have (rights, links, renames), and which socket is behind one is told by
+its inode.
+
+Source: unix(7).  Not here: what the sockets do (`demi/machine/unix.py`).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import stat
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import Process, Thread
+from demi.interpose.processes.ptrace import NUMBERS, libc
+from demi.interpose.processes.syscalls.basic import node_of
+from demi.interpose.processes.syscalls.passing import Parcel
+from demi.machine.unix import UnixSocket
+
+_HERE = -100
+_BELOW_ROOT = 0x10  # how `openat2` finds a path: links lead into the root of the process, too
+_ENDLESS = 1 << 62
+
+
+class NodeUnix(UnixSocket):
+    """One that processes wait for.  owner: what its peer is told of its process (SO_PEERCRED).
+
+    tells: whoever reads from it is told who has written (SO_PASSCRED).
+    """
+
+    __slots__ = ("host", "owner", "tells", "watch")
+
+    def __init__(self, node: ProcessNode, kind: int, owner: bytes) -> None:
+        super().__init__(node.unix, kind)
+        self.host, self.owner, self.tells = node, owner, False
+        self.watch: list[Thread] = []
+        if node.network.rules.silent:
+            self.most = _ENDLESS
+
+    def changed(self, about: int = 0) -> None:
+        for waiter in [*self.watch]:
+            waiter.woken(about)
+
+    def unread(self, with_it: Parcel) -> None:
+        with_it.drop()
+
+    def like(self) -> NodeUnix:
+        made = NodeUnix(self.host, self.kind, self.owner)
+        made.most, made.tells = self.most, self.tells
+        return made
+
+
+def bind(thread: Thread, thing: NodeUnix, name: str) -> int:
+    """Give a socket a name: a file, one without a file, or, for an empty one, any."""
+    if name and not name.startswith("\0"):
+        made = make(thread, name)
+        return thing.bind(made) if isinstance(made, str) else made
+    return thing.bind(name or f"\0{len(thing.names):05x}")
+
+
+def connect(thread: Thread, thing: NodeUnix, name: str) -> int:
+    """Join it to the one that has a name."""
+    found = find(thread.process, name)
+    if found is None:
+        return -errno.ENOENT
+    thing.owner = owner_of(thread.process)
+    return thing.connect(found)
+
+
+class SocketFile(str):
+    """What stands for a path among the names of Unix sockets: its file.  path: as the program gave it."""
+
+    __slots__ = ("path",)
+    path: str
+
+
+def owner_of(process: Process) -> bytes:
+    """Its number, user and group, as a `struct ucred`."""
+    found = os.stat(f"/proc/{process.pid}")
+    return struct.pack("<3I", process.number, found.st_uid, found.st_gid)
+
+
+def path_of(name: str) -> str:
+    """The path, or a name without a file, that a program bound a socket to."""
+    return name.path if isinstance(name, SocketFile) else name
+
+
+def find(process: Process, name: str) -> Any:
+    """What a name of a Unix socket stands for; None without such a file."""
+    if not name or name.startswith("\0") or isinstance(name, SocketFile):
+        return name
+    with suppress(OSError), opened_path(process, name) as opened:
+        found = os.fstat(opened)
+        file = SocketFile(f"file {found.st_dev}:{found.st_ino}")
+        file.path = name
+        return file
+    return None
+
+
+@contextmanager
+def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
+    """The file that a process finds, which may have other mounts, as a descriptor of this one."""
+    if not path.startswith("/"):
+        path = f"{os.readlink(f'/proc/{process.pid}/cwd')}/{path}"
+    flags |= os.O_PATH | os.O_CLOEXEC
+    root = os.open(f"/proc/{process.pid}/root", os.O_PATH | os.O_CLOEXEC)
+    try:
+        how = ctypes.create_string_buffer(struct.pack("QQQ", flags, 0, _BELOW_ROOT))
+        text = os.fsencode(path)
+        file = int(libc().syscall(NUMBERS["openat2"], root, text, how, ctypes.c_long(24)))
+        if file < 0:
+            code = ctypes.get_errno()
+            if code != errno.ENOSYS:
+                raise OSError(code, os.strerror(code))
+            file = os.open(f"/proc/{process.pid}/root{path}", flags)  # before Linux 5.6
+    finally:
+        os.close(root)
+    try:
+        yield file
+    finally:
+        os.close(file)
+
+
+def make(thread: Thread, path: str) -> SocketFile | int:
+    """The file of a socket that is bound to a path, or an error."""
+    process = thread.process
+    with thread.holding(os.fsencode(path) + b"\0") as at:
+        result = thread.machine.make("mknodat", _HERE, at, stat.S_IFSOCK | 0o777, 0)
+    if result < 0:
+        return -errno.EADDRINUSE if result == -errno.EEXIST else result
+    file = find(process, path)
+    assert isinstance(file, SocketFile)
+    node = node_of(thread)
+    node.unix.pop(file, None)  # of a file that is gone
+    node.changed = True
+    return file

@@ -1,0 +1,421 @@
+"""Define `ProcessWorld`, which runs unmodified Linux programs under ptrace."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from math import inf
+from pathlib import Path
+from typing import Any
+
+from demi.core.errors import TargetError
+from demi.core.events import NEXT_TURN, Event, Kind
+from demi.core.world import CALLS, Capabilities, Step, World, node_names
+from demi.interpose.framing.base import MakeDecoder
+from demi.interpose.network.faults import awake, turns_of
+from demi.interpose.network.model import DELIVERY_SECONDS, TURN, parse_policy, timer_slot
+from demi.interpose.network.ports import PendingConnection
+from demi.interpose.network.streams import WirePacket
+from demi.interpose.notices import Notices
+from demi.interpose.processes.accepting import workers_of
+from demi.interpose.processes.go_monitor import time_monitors
+from demi.interpose.processes.launch import require_support
+from demi.interpose.processes.lifecycle import Observe, ProcessLifecycle, ProcessView
+from demi.interpose.processes.node import NAP, ProcessNode
+from demi.interpose.processes.process import Thread
+from demi.interpose.processes.program import NodeOutput, Server, Workspace
+from demi.interpose.processes.supervisor import Supervisor
+from demi.interpose.processes.targeted_faults import AimedFaults
+from demi.machine.lanes import MODEL
+
+DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+
+BOOT: Event = (int(Kind.START), -1, -1, 0)
+
+CLOCK = "clock"
+
+SLACK = 5_000_000  # nanoseconds: timeouts as close as this are one event, as a kernel wakes late
+
+SHORT_SLEEPS = 500  # that may end before the next timeout: a runtime sleeps like this for ever
+
+REST = 300 * 10**9
+
+"""Nanoseconds after which nodes are at rest that only look at their clocks: they sent and printed nothing.
+Runtimes and libraries do so for ever, and what servers wait for themselves is mostly sooner."""
+
+HELD = 0.25
+
+"""Seconds that a thread is set aside at most.  Busy machines do that; a longer wait is the fault `pause`."""
+
+SILENCE = 5 * 10**9
+
+POLLS = 200_000_000, 1_100_000_000
+
+"""Nanoseconds: after that silence, timeouts that are so far apart are those of a server that polls, as
+`http.server` does; hundreds of them come before it is at rest.  Of quicker ones there would be thousands."""
+
+_TIMERS = TIMER, -1, -1, -1  # before all of them
+
+_NO_DATA = "connect", "accepted", "fin", "reset", "room"  # messages without
+
+_NO_ANSWER = *_NO_DATA, "refused"
+
+_DELIVERY = int(DELIVERY_SECONDS * 1e9)
+
+
+def processes(world: World) -> ProcessWorld | None:
+    """A world of processes as one, whose system calls can be compared."""
+    return world if isinstance(world, ProcessWorld) else None
+
+
+class ProcessWorld(ProcessLifecycle):
+    """A World of programs.
+
+    servers: node name -> Server.  observe(name, speech): what invariants see of a node, given what its
+    programs said; by default the fields that its patterns found, and the history of its operations.
+    inputs: label -> args -> what the node is given: a line of text, an operation (a dict, which the
+    program reads as a line of JSON and answers by one), or, where no program runs, a command. beside:
+    files of commands that are found here are copied into the folders of the nodes. decoder(port) -> how
+    to cut the streams of connections to a port; by default HTTP is recognized. timers: ordered or
+    bounded(SECONDS); see `demi/interpose/network/model.py`. one_machine: see `NodePorts`.
+    Raises TargetError where processes cannot be intercepted.
+    """
+
+    def __init__(
+        self,
+        servers: Mapping[str, Server],
+        *,
+        observe: Observe | None = None,
+        inputs: Mapping[str, Callable[[Any], Any]] | None = None,
+        decoder: Callable[[int], MakeDecoder | None] = lambda port: None,
+        timers: str = "ordered",
+        beside: Path = Path("/nowhere"),
+        one_machine: bool = False,
+    ) -> None:
+        self.names: Sequence[str] = node_names(servers)
+        self.index = {name: i for i, name in enumerate(self.names)}
+        self._policy = parse_policy(timers)
+        if self._policy.word == "free":
+            raise TargetError(
+                "processes share one clock, so their timers are not free",
+                remedy="use timers='ordered' or 'bounded(0.25)'",
+            )
+        self.capabilities = Capabilities(
+            MODEL,
+            timers,
+            tier="T1",
+            how="processes",
+            turns=CALLS,
+            given="nodes at rest between two messages",
+            machine=self.rules.machine,
+        )
+        self.notices = Notices()
+        self._servers = [*servers.values()]
+        self.speech = [NodeOutput(server) for server in self._servers]
+        self._beside = beside
+        self._observe = observe
+        self._inputs = dict(inputs or {})
+        self.kernel = self._make_kernel()
+        self._decoder, self._one_machine = decoder, one_machine
+        self._log = []
+        self._no_messages()
+        self._slot = timer_slot(CLOCK)
+        self.has_workers = False  # several could have taken a connection, in any run
+        self._place: Workspace | None = None
+        self._view: ProcessView | None = None
+
+    def _make_kernel(self) -> Supervisor:
+        """What lets the programs run."""
+        require_support()
+        return Supervisor(self.names)
+
+    # ---- the life of a run
+
+    def reset(self, seed: int) -> Step:
+        """Start over; every process has run until it waits."""
+        self.seed = seed
+        self._note_silent_ports()
+        self._place = self._place or Workspace()
+        self.kernel.reset(seed)
+        self._place.empty()
+        self._no_messages()
+        self._active = 0  # when something was last seen to happen, in nanoseconds
+        self._clocks: dict[int, Event] = {}  # node -> its timer, while it waits for a time
+        self._due = [0.0] * len(self.names)  # when that is, in seconds
+        self._rung = [0] * len(self.names)
+        self._last: tuple[Event, WirePacket] | None = None
+        self._aside: dict[Event, Thread] = {}
+        self._since: dict[Event, float] = {}  # when each was set aside, in seconds
+        self._arrived = set[tuple[int, int, bool]]()  # (who got it, from whom, is it no answer)
+        self._interruptions: list[int] = []  # of each node, in an exploration by turns
+        self._turned = [0] * len(self.names)
+        self._log.clear()
+        step = self.current = self.links.step = Step(BOOT)
+        self._aimed = []
+        self._outside = AimedFaults(self, self.net, self._aimed)
+        for node in range(len(self.names)):
+            self.boot(node)
+        self._view = None
+        step.log = tuple(self._log)
+        self._log.clear()
+        return step
+
+    def _note_silent_ports(self) -> None:
+        """Say of the run that is over where clients asked and nobody listens in the end."""
+        for (node, port), asked in self.net.refused.items():
+            host, client = self.kernel.hosts[node], self.names[asked]
+            if host.up and port not in host.machine.listening:
+                others = ", ".join(map(str, host.machine.listening))
+                last = host.last
+                said = f", and said last: {last}" if last and not others else ""
+                self.notices.add(
+                    f"{host.name} does not listen at port {port}, where {client} asked; it listens at"
+                    f" {others or 'no port'}{said}"
+                )
+
+    def last_words(self) -> dict[str, str]:
+        """Servers that clients asked and that answered nobody -> what each said last; where all answered,
+        or none was asked, the same of clients, too."""
+        clients = {node for node, speech in enumerate(self.speech) if speech.journal.events}
+        asked = {node for node, sender, _ in self._arrived if sender in clients}
+        asked |= {node for node, _ in self.net.refused}
+        heard = {sender for node, sender, empty in self._arrived if node in clients and not empty}
+        return {
+            self.names[node]: next(reversed(self.speech[node].lines), "")
+            for node in sorted((asked - clients - heard) or asked | clients)
+        }
+
+    def together(self) -> AbstractContextManager[object]:
+        """See `demi.interpose.together`: all steps are on one core."""
+        core: AbstractContextManager[object] = self.kernel.core
+        return core
+
+    def enabled(self) -> Sequence[Event]:
+        events, paused = self.events, self.paused
+        if paused:
+            events = awake(events, paused)
+        if not self._clocks:
+            return events
+        middle, ordered = bisect_left(events, _TIMERS), self._policy.word == "ordered"
+        if middle:
+            if ordered:
+                return events
+        elif self.kernel.clock.now - self._active > REST:
+            return events
+        timers = self._first_timers() if ordered else self._early_timers(middle > 0)
+        if self._aside:
+            until = self._held_until()
+            return sorted([*events, *(one for one in timers if self._due[one[1]] <= until)])
+        return events[:middle] + timers + events[middle:] if timers else events
+
+    def _held_until(self) -> float:
+        """Seconds at which a thread that was set aside has to go on; a paused node has no such time."""
+        since = [self._since[one] for one in self._aside if one[1] not in self.paused]
+        return min(since, default=inf) + HELD
+
+    def _first_timers(self) -> list[Event]:
+        """Those of the nodes that wake first, in order: what `_may_fire` gives, at half its cost."""
+        found: list[Event] = []
+        first = inf
+        for node, event in self._clocks.items():
+            if (due := self._due[node]) <= first and node not in self.paused:
+                found, first = [event] if due < first else sorted([*found, event]), due
+        return found
+
+    def _early_timers(self, deliveries: bool) -> list[Event]:
+        """Those that may go off, where timeouts may be early."""
+        armed = {
+            (node, self._slot): (event[3], CLOCK, self._due[node])
+            for node, event in self._clocks.items()
+            if node not in self.paused
+        }
+        return self._may_fire(armed, deliveries)
+
+    @property
+    def now(self) -> float:
+        """The virtual time in seconds."""
+        return self.kernel.clock.now / 1e9
+
+    def _seconds(self) -> float:
+        return self.kernel.clock.now / 1e9
+
+    def _working(self, node: int) -> list[tuple[str, int]] | None:
+        """See `CallTree`."""
+        calls: list[tuple[str, int]] | None = self.kernel.hosts[node].work.calls()
+        return calls
+
+    def due(self, event: Event) -> float:
+        """When the clock of a node moves next by itself, in virtual seconds; a thread goes on at once."""
+        return 0.0 if event[2] == TURN else self._due[event[1]]
+
+    def overlaps(self, event: Event) -> bool:
+        """Does a server get what another request may overtake, before one of the calls that follow?"""
+        if event[0] != DELIVER or not self._servers[event[1]].words:
+            return False
+        return self.packet(event).label not in _NO_DATA
+
+    def workers(self, event: Event) -> int:
+        """How many workers of a server could take the connection that an event opens; 0 for other events."""
+        host = self.kernel.hosts[event[1]]
+        if event[0] != DELIVER or not host.up:
+            return 0
+        return workers_of(host) if isinstance(self.packet(event).args, PendingConnection) else 0
+
+    def late(self, node: int, seconds: float | None) -> None:
+        """All processes have one clock, which has gone on."""
+        self.links.wakes(node)
+
+    def allowed(self, event: Event) -> bool:
+        events = self.enabled()
+        at = bisect_left(events, event)
+        return at < len(events) and events[at] == event
+
+    def by_turns(self, interruptions: Sequence[int]) -> None:
+        """For the rest of the run a request is an event from each of `NOTICED` calls to the next, until so
+        many other events came between them, by node."""
+        self._interruptions = [*interruptions]
+
+    def _next_turn(self, event: Event) -> None:
+        """An exploration by turns goes on with this event."""
+        node, left = event[1], self._interruptions
+        goes_on = event in self._aside
+        if left[node] and not goes_on and any(one[1] == node for one in self._aside):
+            left[node] -= 1
+        if goes_on or self.overlaps(event):
+            if left[node]:
+                self.kernel.hosts[node].stops.append(1)
+            else:
+                self.current.hurried = True
+
+    def take(self, event: Event) -> Step:
+        if self.kernel.core.entered:
+            return self._take(event)
+        with self.kernel.core:
+            return self._take(event)
+
+    def _take(self, event: Event) -> Step:
+        step = self.current = self.links.step = Step(event)
+        kind, node, _, _ = event
+        host, clock = self.kernel.hosts[node], self.kernel.clock
+        if self._interruptions:
+            self._next_turn(event)
+        aimed = None
+        if self._aimed:
+            aimed = next((one for one in self._aimed if one.nodes[0] == host.name), None)
+        if aimed is not None and self.overlaps(event):
+            self._aimed.remove(aimed)
+            host.stops.append(turns_of(aimed))
+        if kind == DELIVER:
+            self._deliver(event, host)
+        elif event in self._aside:
+            host.past.append((NEXT_TURN, event[3]))
+            thread = self._aside.pop(event)
+            self.events.remove(event)
+            host.ready(thread)
+            self.settle(node)
+        elif kind == TIMER:
+            host.work.begin()
+            host.past.append(event[3])
+            self._rung[node] += 1
+            del self._clocks[node]
+            self._time_passes(node)
+        else:
+            host.work.begin()
+            self._outside.take(event)
+        self._needs_monitor(node)
+        if aimed is not None or self._outside.watching:
+            self._outside.refresh()
+        if kind != TIMER or step.sent or self._log:
+            self._active = clock.now
+        step.log = tuple(self._log)
+        self._log.clear()
+        if len(step.sent) > 1:
+            step.sent.sort()
+        if self._view is not None:
+            self._view.update(node)
+        return step
+
+    def _deliver(self, event: Event, host: ProcessNode) -> None:
+        """A message arrives at a node."""
+        node = event[1]
+        lane, packet = self.links.take(event)
+        if packet.args is not None and host.up and workers_of(host) > 1:
+            self.has_workers = True
+        self._last = event, packet
+        host.work.begin(packet, lane.end)
+        host.past.append((event[2], packet.label, packet.data))
+        self._arrived.add((node, event[2], packet.label in _NO_ANSWER))
+        self.kernel.clock.now += _DELIVERY
+        host.serving = ""
+        self.net.arrive(lane, packet)
+        if host.up:
+            host.expire(naps=True, late=NAP)
+            self.settle(node)
+
+    def _time_passes(self, node: int) -> None:
+        """The next timeout of a node, and those that follow closely as long as it shows nothing.
+
+        Short sleeps that end before it come first, and what they lead to may be all that happens.
+        """
+        host, clock, step = self.kernel.hosts[node], self.kernel.clock, self.current
+        due, naps = host.earliest() or 0, 0 if self.rules.drowsy else SHORT_SLEEPS
+        until, began = due + SLACK, clock.now
+        while True:
+            passed = self.kernel.pass_time(host, until, naps) if self.net.is_done else None
+            if passed is not None:
+                naps = passed.naps
+                if passed.many:
+                    self.wakes_at(node, clock.now)
+                due = (host.earliest() or 0) if passed.rings else due
+            if passed is None or passed.rings:
+                nap = host.first_nap() if naps else None
+                naps -= bool(naps)
+                clock.reach(due if nap is None else min(due, nap))
+                host.expire()
+            if passed is not None and passed.rests:
+                self.wakes_at(node, following := host.earliest())
+            else:
+                following = self.settle(node)
+            if step.sent or self._log or following is None:
+                return
+            if following > until:
+                if not self._only_polls(node, following, began) or self._needs_monitor(node):
+                    return
+                until = following + SLACK
+            due = following
+
+    def _needs_monitor(self, node: int) -> bool:
+        """See `time_monitors`; one that is needed wakes with the next event."""
+        host = self.kernel.hosts[node]
+        if needed := time_monitors(host):
+            self.wakes_at(node, host.earliest())
+        return needed
+
+    def _only_polls(self, node: int, due: int, began: int) -> bool:
+        """May the next timeout of a node be part of an event that began at a time, and has shown nothing?
+
+        After a long silence it may, where nothing else comes before it; events grow with the silence.
+        """
+        silence = began - self._active
+        if silence < SILENCE or due > began + silence // 4 or self.rules.drowsy:
+            return False
+        if not POLLS[0] <= due - self.kernel.clock.now <= POLLS[1]:
+            return False
+        if self.events and self.events[0][0] <= TIMER:  # a message, or a thread that goes on
+            return False
+        others = [one for one in self._clocks if one != node and one not in self.paused]
+        return all(self._due[one] > (due + SLACK) / 1e9 for one in others)
+
+    def observe(self) -> ProcessView:
+        if self._view is None:
+            self._view = ProcessView(self)
+        return self._view
+
+    def close(self) -> None:
+        """End all processes and remove their files."""
+        self.kernel.reset(0)
+        self.kernel.copies.close()
+        if self._place is not None:
+            self._place.close()
+            self._place = None

@@ -1,0 +1,1 @@
+"""Interception of the Python standard library that the asyncio and threads runtimes share."""

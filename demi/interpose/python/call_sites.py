@@ -1,0 +1,166 @@
+"""Errors of an intercepted program, each with its call site; and a handler that raised, as a fact.
+
+The standard library and demi are between a program and whatever it reaches, and neither is
+what its author can change; so a call site is the nearest frame that is in neither.
+
+Not here: what is refused (`escapes.py`, `substitutes.py`).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import types
+from collections.abc import Iterable
+from types import TracebackType
+from typing import Any
+
+from demi.core.errors import ContractError, line_mark
+from demi.core.invariant import Failure
+
+_HERE = re.compile(r"[/\\]demi[/\\](interpose|machine)[/\\]").search
+_LIBRARY = os.path.dirname(os.__file__) + os.sep
+_PACKAGES = os.path.join(_LIBRARY, "site-packages")
+REMEDIES = {
+    "socket": "it was made by a module imported too early; name the program as text, so that demi imports it",
+    "subprocess": "child processes are not supported here; run without them, or use demi.processes",
+    "thread": "a service can use asyncio.to_thread; for programs with threads there is demi.programs, which "
+    "imports the program by its name",
+    "file": "the run would depend on the disk; pass the content in, or allow the path (files=)",
+    "clock": "the module was imported too early: add its package to packages=",
+}
+
+
+class EscapeError(ContractError):
+    """The program reached something real.  what: the thing; where: the call site."""
+
+
+class MissingError(EscapeError, AttributeError):
+    """A substitute lacks an attribute that the real module has; `hasattr` sees an AttributeError."""
+
+
+def call_site(depth: int = 1) -> str:
+    """`module.function:line` of the nearest caller in the program; names no path.
+
+    The standard library's own functions are not what a user can change: they count only when nothing else
+    called.
+    """
+    return place_in_program(sys._getframe(depth))
+
+
+def place_in_program(frame: types.FrameType | None) -> str:
+    """`call_site` of a frame."""
+    nearest = None
+    while frame is not None:
+        file = frame.f_code.co_filename
+        if _HERE(file):
+            if nearest is not None:
+                break  # what runs the program
+        elif not file.startswith("<frozen"):
+            nearest = nearest or frame
+            if _in_program(file):
+                return site_of(frame)
+        frame = frame.f_back
+    return site_of(nearest) if nearest is not None else "?:0"
+
+
+def first_in_program(frame: types.FrameType) -> types.FrameType:
+    """The oldest of a frame's callers in the program: where its thread began."""
+    first, caller = frame, frame.f_back
+    while caller is not None:
+        if _in_program(caller.f_code.co_filename):
+            first = caller
+        caller = caller.f_back
+    return first
+
+
+def _in_program(file: str) -> bool:
+    """Is it neither demi's nor the standard library's?"""
+    library = file.startswith(("<frozen", _LIBRARY)) and not file.startswith(_PACKAGES)
+    return not library and not _HERE(file)
+
+
+def site_of(frame: types.FrameType) -> str:
+    """`module.function:line` of a frame."""
+    module = str(frame.f_globals.get("__name__", "?")).removeprefix("demi_target_")
+    return f"{module}.{frame.f_code.co_qualname}:{frame.f_lineno}"
+
+
+def escape(kind: str, what: str, *, remedy: str = "") -> EscapeError:
+    """The error for a real thing of a kind: socket, subprocess, thread, file, clock."""
+    return EscapeError(
+        f"a real {kind} escaped: {what}", where=call_site(2), remedy=remedy or REMEDIES[kind]
+    )
+
+
+TEXT_MAX = 200  # characters of an exception's text that a trace keeps
+_ADDRESS = re.compile(r"0x[0-9a-fA-F]{6,}")  # differs from process to process
+
+
+def without_addresses(text: str) -> str:
+    """A text that is the same in every process."""
+    return _ADDRESS.sub("0x...", text) if "0x" in text else text
+
+
+def failure_of(node: str, error: BaseException) -> Failure:
+    """The failure of a node's handler, by the function it raised in.  Names no path.
+
+    Raises MissingError where the program is right, and what stands for the standard library lacks something.
+    """
+    where = place_of(error.__traceback__)
+    lacking = _lacking(error)
+    if lacking:
+        remedy = "report what you need it for; demi has no substitute for it yet"
+        raise MissingError(f"{lacking} is not supported", where=where, remedy=remedy) from error
+    function = where.rsplit(":", 1)[0].rsplit(".", 1)[-1]
+    text = without_addresses(" ".join(_said(error).split()))[:TEXT_MAX]
+    return Failure(node, type(error).__name__, where, text, function, line_mark(error))
+
+
+def _lacking(error: BaseException) -> str:
+    """The attribute that was not found, if the real module or class of the standard library has it."""
+    if not isinstance(error, AttributeError) or isinstance(error, MissingError) or not error.name:
+        return ""
+    thing: Any = error.obj
+    if isinstance(thing, types.ModuleType):
+        real = sys.modules.get(thing.__name__)
+        known = thing.__name__.partition(".")[0] in sys.stdlib_module_names
+        return f"{thing.__name__}.{error.name}" if known and hasattr(real, error.name) else ""
+    kinds = (thing if isinstance(thing, type) else type(thing)).__mro__
+    if any(error.name in vars(kind) for kind in kinds):
+        return ""  # it is there, and has no value yet
+    for kind in kinds:
+        module, name = kind.__module__, kind.__qualname__
+        known = module.partition(".")[0] in sys.stdlib_module_names
+        real = getattr(sys.modules.get(module), name, None) if known else None
+        if isinstance(real, type) and any(error.name in vars(one) for one in real.__mro__):
+            return f"{module}.{name}.{error.name}"  # no attribute of classes, as `__name__`
+    return ""
+
+
+def place_of(trace: TracebackType | None) -> str:
+    """`Class.function:line` of the innermost frame of the program, as in `call_site`; `?:0` without one."""
+    last = inner = trace
+    while trace is not None:
+        inner = trace
+        if _in_program(trace.tb_frame.f_code.co_filename):
+            last = trace
+        trace = trace.tb_next
+    if last is not None and not _in_program(last.tb_frame.f_code.co_filename):
+        last = inner
+    if last is None:
+        return "?:0"
+    return f"{last.tb_frame.f_code.co_qualname}:{last.tb_lineno}"
+
+
+def _said(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception as second:
+        return f"(its text raised {type(second).__name__})"
+
+
+def under(name: str, roots: Iterable[str]) -> bool:
+    """Is a dotted module name one of `roots` or inside one?"""
+    return any(name == root or name.startswith(root + ".") for root in roots)

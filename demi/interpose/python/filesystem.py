@@ -1,0 +1,571 @@
+"""Files and directories of a node: `open` and the functions of `os` that touch them, on its disk in memory.
+
+Reading code, certificates and configuration from the real disk changes nothing, so what
+the node has not written itself is read from there, and nothing is ever written there: what it changes is
+copied first.  A list of the directories that were made and the names of all files are enough to answer for
+directories.
+
+The same for services and threaded programs: each registers how to find the node that runs.  Not here: what a
+crash leaves (`machine/disk.py`); links and memory maps.
+"""
+
+from __future__ import annotations
+
+import builtins
+import contextlib
+import errno
+import fcntl
+import io
+import os
+import shutil
+import stat as modes
+import tempfile
+from collections.abc import Callable, Iterator
+from typing import Any, Protocol
+
+from demi.interpose.python.patching import PatchTable
+from demi.machine.disk import (
+    FILE,
+    FLAGS,
+    FOLDER,
+    OPEN_FILES,
+    Disk,
+    File,
+    FileLock,
+    OpenFile,
+    Raw,
+    behind,
+    buffered,
+    failed,
+    open_folder,
+    prepared,
+)
+
+
+class FileHost(Protocol):
+    """A node that has a disk.  random: its stream."""
+
+    @property
+    def disk(self) -> Any: ...
+    @property
+    def random(self) -> Any: ...
+
+
+_finders: list[Callable[[], FileHost | None]] = []
+
+
+def register(find: Callable[[], FileHost | None]) -> None:
+    """Ask this for the node that runs, from now on."""
+    _finders.append(find)
+
+
+_descriptors: list[Callable[[int], io.RawIOBase | None]] = []
+
+
+def register_descriptors(find: Callable[[int], io.RawIOBase | None]) -> None:
+    """Ask this for what a descriptor of a node is that is no file: a pipe, the terminal."""
+    _descriptors.append(find)
+
+
+def _no_file(fd: int) -> io.RawIOBase | None:
+    return next((found for find in _descriptors if (found := find(fd)) is not None), None)
+
+
+@contextlib.contextmanager
+def without_nodes() -> Iterator[None]:
+    """For what asks the machine: it has its own temporary files."""
+    kept = _finders[:]
+    _finders.clear()
+    try:
+        yield
+    finally:
+        _finders[:] = kept
+
+
+def running() -> FileHost | None:
+    """The node that runs and has a disk in memory."""
+    for find in _finders:
+        host = find()
+        if host is not None:
+            return host
+    return None
+
+
+REAL_OPEN = builtins.open
+
+
+def _path(path: Any) -> str:
+    return "" if isinstance(path, int) else os.path.abspath(os.fsdecode(path))
+
+
+def held_open(
+    file: Any,
+    mode: str = "r",
+    buffering: int = -1,
+    encoding: Any = None,
+    errors: Any = None,
+    newline: Any = None,
+    closefd: bool = True,
+    opener: Any = None,
+) -> Any:
+    """`open`: the host's disk first, then the real one for reading."""
+    host = running()
+    if isinstance(file, int) and file not in OPEN_FILES and (other := _no_file(file)) is not None:
+        return buffered(other, mode, buffering, encoding, errors, newline)
+    if host is None or (isinstance(file, int) and file not in OPEN_FILES):
+        return REAL_OPEN(file, mode, buffering, encoding, errors, newline, closefd, opener)
+    text = mode.replace("b", "").replace("t", "")
+    if opener is not None and not isinstance(file, int):
+        file = opener(file, FLAGS[text])
+    if isinstance(file, int):  # a descriptor from `os.open`
+        found = behind(file)[1]
+        if not closefd and isinstance(found, Raw):
+            found = found.copy(own=False)
+        return buffered(found, mode, buffering, encoding, errors, newline)
+    name, disk = _path(file), host.disk
+    if not set(mode) & set("wax+") and disk.find(name) == FILE and name not in disk.files:
+        return REAL_OPEN(file, mode, buffering, encoding, errors, newline, closefd, opener)
+    raw = Raw(disk, name, prepared(disk, name, mode), text)
+    return buffered(raw, mode, buffering, encoding, errors, newline)
+
+
+# ---- os
+
+
+def on_disk(host: FileHost, path: Any) -> tuple[Disk, str]:
+    return host.disk, _path(path)
+
+
+def stat(host: FileHost, path: Any, **options: Any) -> Any:
+    """os.stat, os.lstat."""
+    if isinstance(path, int):
+        disk, thing = behind(path)
+        if disk is None:
+            return REAL["stat"](path)
+        return _state(disk, thing.file if isinstance(thing, Raw) else None)
+    disk, name = on_disk(host, path)
+    if name in disk.files or name in disk.dirs:
+        return _state(disk, disk.files.get(name))
+    disk.find(name)
+    return REAL["stat"](path, **options)
+
+
+_DEVICE = 0xDE  # of the disks of nodes
+
+
+def _state(disk: Disk, file: File | None) -> os.stat_result:
+    """Of a file, or of a folder."""
+    user, group = os.getuid(), os.getgid()
+    if file is None:
+        return os.stat_result((modes.S_IFDIR | 0o755, 0, _DEVICE, 2, user, group, 4096, 0, 0, 0))
+    names, changed = sum(one is file for one in disk.files.values()), file.changed
+    head = modes.S_IFREG | 0o644, file.number, _DEVICE, names, user, group, len(file.data)
+    dates = (int(changed),) * 3 + (changed,) * 3 + (int(changed * 1e9),) * 3
+    return os.stat_result((*head, *dates))
+
+
+def remove(host: FileHost, path: Any, **options: Any) -> None:
+    """os.remove, os.unlink."""
+    disk, name = on_disk(host, path)
+    if disk.find(name) == FOLDER:
+        raise failed(errno.EISDIR, name)
+    disk.remove(name)
+
+
+def rename(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
+    """os.rename, os.replace."""
+    disk, name = on_disk(host, src)
+    to = _path(dst)
+    disk.check_folder(name)
+    disk.check_folder(to)
+    kind, there = disk.find(name), disk.kind(to)
+    if name == to:
+        return
+    if name.startswith(f"{to}/"):
+        raise failed(errno.ENOTEMPTY, name, to)
+    if f"{to}/".startswith(f"{name}/") and kind == FOLDER:
+        raise failed(errno.EINVAL, name, to)
+    if there == FOLDER:
+        if kind == FILE:
+            raise failed(errno.EISDIR, name, to)
+        if disk.names(to):
+            raise failed(errno.ENOTEMPTY, name, to)
+        _forget_folder(disk, to)
+    elif there and kind == FOLDER:
+        raise failed(errno.ENOTDIR, name, to)
+    elif there and disk.own(to) is disk.own(name):  # two names of one file: nothing happens
+        return
+    disk.move(name, to)
+
+
+def _forget_folder(disk: Disk, name: str) -> None:
+    if disk.is_real(name):
+        disk.hidden.add(name)
+    disk.dirs.discard(name)
+
+
+def fsync(host: FileHost, fd: Any) -> None:
+    """os.fsync, os.fdatasync, of a file or a directory."""
+    fd = fd if isinstance(fd, int) else fd.fileno()
+    disk, thing = behind(fd)
+    if disk is None:
+        REAL["fsync"](fd)
+    elif isinstance(thing, Raw):
+        disk.sync(thing.file)
+    else:
+        disk.sync_dir(str(thing))
+
+
+def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options: Any) -> int:
+    disk, name = on_disk(host, path)
+    kind, writes = disk.kind(name), flags & (os.O_WRONLY | os.O_RDWR)
+    new = flags & os.O_CREAT
+    if kind == FOLDER and not writes and not new:  # whatever it has, its names are of this disk
+        return open_folder(disk, name)
+    if kind == FILE and flags & os.O_DIRECTORY:
+        raise failed(errno.ENOTDIR, name)
+    if not writes and not new and name not in disk.files:
+        disk.find(name)
+        return int(REAL["open"](path, flags, mode, **options))
+    file = prepared(disk, name, "x" if new and flags & os.O_EXCL else "a" if new else "r+")
+    if flags & os.O_TRUNC:
+        file.cut(0)
+        file.changed = disk.now()
+    text = "a" if writes and flags & os.O_APPEND else "w" if flags & os.O_WRONLY else "r"
+    raw = Raw(disk, name, file, text + "+" * bool(flags & os.O_RDWR))
+    raw.seek(0)
+    return raw.fileno()
+
+
+def close(host: FileHost, fd: int) -> None:
+    disk, thing = behind(fd)
+    if disk is None:
+        REAL["close"](fd)
+    elif isinstance(thing, Raw):
+        thing.release()
+    else:
+        OPEN_FILES[fd] = disk, None
+        thing.opened.closed_once()
+
+
+def _to_write(fd: int) -> Any:
+    """The file of a descriptor, None for one of this machine.  Raises OSError where it cannot be written."""
+    _, raw = behind(fd)
+    if isinstance(raw, str) or (raw is not None and not raw.writable()):
+        raise failed(errno.EBADF)
+    return raw
+
+
+def _to_read(fd: int) -> Any:
+    """The same for reading."""
+    _, raw = behind(fd)
+    if isinstance(raw, str) or (raw is not None and not raw.readable()):
+        raise failed(errno.EISDIR if isinstance(raw, str) else errno.EBADF)
+    return raw
+
+
+def write(host: FileHost, fd: int, data: Any) -> int:
+    raw = _to_write(fd) or _no_file(fd)
+    return int(REAL["write"](fd, data) if raw is None else raw.write(data))
+
+
+def write_many(host: FileHost, fd: int, buffers: Any) -> int:
+    """os.writev."""
+    return write(host, fd, b"".join(buffers))
+
+
+def read(host: FileHost, fd: int, size: int) -> bytes:
+    raw = _to_read(fd)
+    return bytes(REAL["read"](fd, size) if raw is None else raw.read(size))
+
+
+def _at(raw: Any, offset: int, does: Callable[[Any], Any], what: Any) -> Any:
+    before = raw.tell()
+    raw.seek(offset)
+    try:
+        return does(what)
+    finally:
+        raw.seek(before)
+
+
+def read_at(host: FileHost, fd: int, size: int, offset: int) -> bytes:
+    """os.pread."""
+    raw = (
+        _to_read(fd) if offset >= 0 else None
+    )  # the kernel refuses that before it looks at anything else
+    found = REAL["pread"](fd, size, offset) if raw is None else _at(raw, offset, raw.read, size)
+    return bytes(found)
+
+
+def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
+    """os.pwrite."""
+    raw = _to_write(fd) if offset >= 0 else None
+    return int(
+        REAL["pwrite"](fd, data, offset) if raw is None else _at(raw, offset, raw.write, data)
+    )
+
+
+def duplicate(host: FileHost, fd: int) -> int:
+    """os.dup: both descriptors share one position, and one lock."""
+    disk, thing = behind(fd)
+    if disk is None:
+        return int(REAL["dup"](fd))
+    if isinstance(thing, Raw):
+        return thing.copy(own=True).fileno()
+    return open_folder(disk, thing, thing.opened)
+
+
+def lock(host: FileHost, fd: Any, operation: int, *args: Any) -> Any:
+    """fcntl.flock, for a node that cannot wait: what would wait for ever is an error."""
+    if not take_lock(fd, operation):
+        raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+
+
+def take_lock(fd: Any, operation: int) -> bool:
+    """Lock or unlock an open file or folder; False where it would have to wait."""
+    _, thing = behind(fd if isinstance(fd, int) else fd.fileno())
+    if thing is None:  # a file of this machine
+        return True
+    opened: OpenFile = thing.opened
+    if operation & fcntl.LOCK_UN:
+        opened.lock.leave(opened)
+        return True
+    return opened.lock.take(opened, bool(operation & fcntl.LOCK_EX))
+
+
+def lock_of(fd: Any) -> FileLock:
+    """The lock of an open file or folder of a node."""
+    found: FileLock = behind(fd if isinstance(fd, int) else fd.fileno())[1].opened.lock
+    return found
+
+
+def no_lock(host: FileHost, fd: Any, *args: Any) -> Any:
+    """fcntl.lockf, fcntl.fcntl: such locks are between processes, and a node is one."""
+    return 0
+
+
+def truncate(host: FileHost, path: Any, size: int) -> None:
+    """os.truncate, os.ftruncate."""
+    if size < 0:
+        raise failed(errno.EINVAL)
+    if isinstance(path, int):
+        raw = behind(path)[1]
+        if not isinstance(raw, Raw) or not raw.writable():  # those of this machine are only read
+            raise failed(errno.EINVAL)
+        raw.truncate(size)
+        return
+    disk, name = on_disk(host, path)
+    if disk.find(name) == FOLDER:
+        raise failed(errno.EISDIR, name)
+    file = disk.own(name)
+    file.cut(size)
+    file.changed = disk.now()
+
+
+def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
+    """os.lseek."""
+    _, raw = behind(fd)
+    if isinstance(raw, str):
+        return offset
+    return int(REAL["lseek"](fd, offset, whence) if raw is None else raw.seek(offset, whence))
+
+
+def access(host: FileHost, path: Any, mode: int, **options: Any) -> bool:
+    disk, name = on_disk(host, path)
+    own = name in disk.files or name in disk.dirs
+    return own or (disk.is_real(name) and REAL["access"](path, mode, **options))
+
+
+def change(host: FileHost, path: Any, *args: Any, **options: Any) -> None:
+    """os.chmod, os.utime: permissions and times are not kept."""
+    if not isinstance(path, int):
+        stat(host, path)
+
+
+def link(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
+    """os.link: a second name of a file."""
+    disk, name = on_disk(host, src)
+    kind, to = disk.find(name), _path(dst)
+    disk.check_folder(to)
+    if disk.kind(to):
+        raise failed(errno.EEXIST, name, to)
+    if kind == FOLDER:
+        raise failed(errno.EPERM, name, to)
+    disk.files[to] = disk.own(name)
+
+
+HELD = {
+    "access": access, "lseek": seek, "chmod": change, "utime": change, "link": link, "fstat": stat,
+    "stat": stat, "lstat": stat, "remove": remove, "unlink": remove, "rename": rename, "replace": rename,
+    "fsync": fsync, "fdatasync": fsync, "open": low_open, "close": close, "write": write, "read": read,
+    "truncate": truncate, "ftruncate": truncate, "writev": write_many, "pread": read_at, "pwrite": write_at,
+    "dup": duplicate,
+}  # fmt: skip
+
+
+def listdir(host: FileHost, path: Any = ".") -> Any:
+    """os.listdir."""
+    if isinstance(path, int):
+        if path not in OPEN_FILES:
+            return REAL["listdir"](path)
+        path = behind(path)[1]
+    disk, name = on_disk(host, path)
+    if disk.find(name) == FILE:
+        raise failed(errno.ENOTDIR, name)
+    return disk.names(name)
+
+
+class FoundFile:
+    """One entry of `os.scandir`."""
+
+    def __init__(self, host: FileHost, folder: str, name: str) -> None:
+        self.name = name
+        self.path = os.path.join(folder, name)
+        self._host = host
+
+    def stat(self, *, follow_symlinks: bool = True) -> os.stat_result:
+        made: os.stat_result = stat(self._host, self.path)
+        return made
+
+    def is_dir(self, *, follow_symlinks: bool = True) -> bool:
+        return modes.S_ISDIR(self.stat().st_mode)
+
+    def is_file(self, *, follow_symlinks: bool = True) -> bool:
+        return not self.is_dir()
+
+    def is_symlink(self) -> bool:
+        return False
+
+    def __fspath__(self) -> str:
+        return self.path
+
+
+class Scan:
+    """What `os.scandir` gives for a directory on a host's disk."""
+
+    def __init__(self, entries: list[FoundFile]) -> None:
+        self._entries = iter(entries)
+
+    def __iter__(self) -> Iterator[FoundFile]:
+        return self
+
+    def __next__(self) -> FoundFile:
+        return next(self._entries)
+
+    def __enter__(self) -> Scan:
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        """Nothing is open."""
+
+    close = __exit__
+
+
+def scandir(host: FileHost, path: Any = ".") -> Any:
+    """os.scandir: a directory of the host's own, or a real one."""
+    return Scan([FoundFile(host, os.fsdecode(path), one) for one in listdir(host, path)])
+
+
+def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
+    disk, name = on_disk(host, path)
+    disk.check_folder(name)
+    if disk.kind(name):
+        raise failed(errno.EEXIST, name)
+    disk.dirs.add(name)
+
+
+def rmdir(host: FileHost, path: Any, **options: Any) -> None:
+    disk, name = on_disk(host, path)
+    if disk.find(name) == FILE:
+        raise failed(errno.ENOTDIR, name)
+    if disk.names(name):
+        raise failed(errno.ENOTEMPTY, name)
+    _forget_folder(disk, name)
+
+
+HELD_FOLDERS = {"listdir": listdir, "scandir": scandir, "mkdir": mkdir, "rmdir": rmdir}
+REAL = {name: getattr(os, name) for name in (*HELD, *HELD_FOLDERS)}
+
+
+def remove_tree(
+    host: FileHost, path: Any, ignore_errors: bool = False, *args: Any, **options: Any
+) -> None:
+    """shutil.rmtree."""
+    disk, name = on_disk(host, path)
+    try:
+        if disk.find(name) == FILE:
+            raise failed(errno.ENOTDIR, name)
+    except OSError:
+        if ignore_errors:
+            return
+        raise
+    for one in disk.names(name):
+        inner = f"{name}/{one}"
+        if disk.kind(inner) == FOLDER:
+            remove_tree(host, inner)
+        else:
+            disk.remove(inner)
+    _forget_folder(disk, name)
+
+
+def _names(host: FileHost) -> Iterator[str]:
+    """tempfile._get_candidate_names, from the node's stream."""
+    while True:
+        yield f"{host.random.getrandbits(40):010x}"
+
+
+def _dispatch(name: str, real: Callable[..., Any], held: Callable[..., Any]) -> Callable[..., Any]:
+    """`held(host, ...)` while a node runs, the real function otherwise."""
+
+    def substitute(*args: Any, **kwargs: Any) -> Any:
+        host = running()
+        return real(*args, **kwargs) if host is None else held(host, *args, **kwargs)
+
+    substitute.__name__ = substitute.__qualname__ = name
+    return substitute
+
+
+def _of_file(name: str, real: Callable[..., Any], held: Callable[..., Any]) -> Callable[..., Any]:
+    """`held(host, ...)` for a file of the node that runs, the real function otherwise."""
+
+    def substitute(fd: Any, *args: Any) -> Any:
+        host, number = running(), fd if isinstance(fd, int) else fd.fileno()
+        own = host is not None and number in OPEN_FILES
+        return held(host, fd, *args) if own else real(fd, *args)
+
+    substitute.__name__ = substitute.__qualname__ = name
+    return substitute
+
+
+def _table() -> Iterator[tuple[Any, str, Any]]:
+    held_os: dict[str, Any] = {**HELD, **HELD_FOLDERS}
+    for name, held in held_os.items():
+        yield os, name, _dispatch(name, getattr(os, name), held)
+    yield shutil, "rmtree", _dispatch("rmtree", shutil.rmtree, remove_tree)
+    real = vars(tempfile)["_get_candidate_names"]
+    yield tempfile, "_get_candidate_names", _dispatch("_get_candidate_names", real, _names)
+    real = vars(tempfile)[
+        "_gettempdir"
+    ]  # the first call would try folders, with names that it draws
+    yield tempfile, "_gettempdir", _dispatch("_gettempdir", real, lambda host: "/tmp")
+    yield fcntl, "flock", _of_file("flock", fcntl.flock, lock)
+    for name in ("lockf", "fcntl"):
+        yield fcntl, name, _of_file(name, getattr(fcntl, name), no_lock)
+    yield builtins, "open", held_open
+    yield io, "open", held_open
+
+
+TABLE = PatchTable(_table())
+
+
+def _unlink(path: Any) -> None:
+    os.unlink(path)
+
+
+for _function in vars(vars(tempfile)["_TemporaryFileCloser"]).values():
+    if os.unlink in (
+        getattr(_function, "__defaults__", None) or ()
+    ):  # kept before there was a substitute
+        _function.__defaults__ = tuple(
+            _unlink if one is os.unlink else one for one in _function.__defaults__
+        )

@@ -1,0 +1,398 @@
+"""What intercepted programs may not reach: real sockets, files, processes and threads.
+
+The interpreter reports such calls to audit hooks (PEP 578).  One permanent hook, which is
+asleep unless a program under test is running, sees what a substitute missed, whoever called it, and can stop
+it before it happens.
+
+Compiled libraries with threads and sockets of their own are reached by no hook and no substitute.  Such a
+library asks for the event loop or makes a connection by a few functions of its compiled module, which its
+Python part looks up there for each call; so these are replaced as soon as the module is imported.  Outside of
+nodes they do what they did.
+
+Not here: clocks, which are not reported (`substitutes.py` finds the modules that bound one too early);
+compiled code that only computes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import gc
+import importlib
+import importlib.machinery
+import os
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from importlib.machinery import ExtensionFileLoader, PathFinder
+from types import FrameType, ModuleType
+from typing import Any
+
+from demi.core.errors import UsageError
+from demi.interpose.notices import Notices
+from demi.interpose.python.call_sites import (
+    REMEDIES,
+    EscapeError,
+    call_site,
+    place_in_program,
+    under,
+)
+from demi.interpose.python.patching import node_runs
+
+Opened = Callable[[str, str], bool]
+"""(path, mode) -> may the program open it?"""
+
+
+KINDS = ("socket", "subprocess", "thread", "file")
+_allowed: set[str] = set()  # of this process: the user's decision, on the command line
+
+
+def allow(kinds: Iterable[str]) -> None:
+    """Let programs reach real things of these kinds from now on.  Raises UsageError for an unknown one."""
+    _allowed.update(known_kinds(kinds))
+
+
+def allowed() -> list[str]:
+    """What `allow` was given, sorted."""
+    return sorted(_allowed)
+
+
+def known_kinds(kinds: Iterable[str]) -> frozenset[str]:
+    """Kinds of escapes.  Raises UsageError for an unknown one."""
+    given = frozenset(kinds)
+    for unknown in sorted(given - set(KINDS)):
+        raise UsageError(f"no escape {unknown!r}", remedy="known: " + ", ".join(KINDS))
+    return given
+
+
+class EscapeGuard:
+    """What a running program may reach.  files: allows a path; without it only reading is allowed.
+
+    kinds: real things that are allowed besides.  notices: what is told of those that were used.
+    seen: every escape that was refused, in order, also those that the program caught.
+    """
+
+    def __init__(
+        self, files: Opened | None = None, kinds: Iterable[str] = (), notices: Notices | None = None
+    ) -> None:
+        self.files = files or reading
+        self.kinds = known_kinds(kinds)
+        self.notices = notices or Notices()
+        self.seen: list[EscapeError] = []
+
+    def refuse(self, kind: str, what: str, remedy: str = "") -> str:
+        """Raise EscapeError; or, where the kind is allowed, tell of it and return what is told."""
+        where = call_site(3)
+        if kind in self.kinds or kind in _allowed:
+            told = f"a real {kind}, allowed: {what} at {where}"
+            self.notices.add(told)
+            return told
+        error = EscapeError(
+            f"a real {kind} escaped: {what}",
+            where=where,
+            remedy=(remedy or REMEDIES[kind]) + f"; or --allow-escape {kind}",
+        )
+        self.note(error)
+        raise error
+
+    def note(self, error: EscapeError) -> None:
+        """It ends the run, also where the program catches it."""
+        self.seen.append(error)
+
+
+def reading(path: str, mode: str) -> bool:
+    """Allows reading: code, certificates, configuration; and writing to nowhere."""
+    return not set(mode) & set("wax+") or path == os.devnull
+
+
+_guards: list[EscapeGuard] = []  # innermost last; empty: the hook sleeps
+push = _guards.append
+pop = _guards.pop
+"""`guarded` without the context manager, for hot loops; call `watch` once before."""
+_installed: list[None] = []
+_holding: list[None] = []
+_reaching: list[None] = []  # not empty: `unguarded`
+
+
+@contextlib.contextmanager
+def guarded(guard: EscapeGuard) -> Iterator[EscapeGuard]:
+    """While in force, a real file, socket or process opened by this interpreter raises `EscapeError`."""
+    watch()
+    _guards.append(guard)
+    try:
+        yield guard
+    finally:
+        _guards.remove(guard)
+
+
+def watch() -> None:
+    """Install the hook, once per process: it cannot be taken out again, only put to sleep."""
+    if not _installed:
+        _installed.append(None)
+        gc.callbacks.append(_collects)
+        sys.addaudithook(_hook)
+        for name, real in _STARTERS.items():  # not audited on every release
+            vars(threading)[name] = _starter(real)
+        hold_connectors()
+        libraries = importlib.import_module("ctypes.util")  # here, so that all nodes share it
+        vars(libraries)["find_library"] = _finder(libraries.find_library)
+
+
+def hold_connectors() -> None:
+    """From now on, compiled modules that make connections refuse to while a program runs; see `CONNECTORS`.
+
+    Those that are loaded already are out of reach: whoever imported them has their classes.
+    """
+    if not _holding:
+        _holding.append(None)
+        loader: Any = importlib.machinery.ExtensionFileLoader
+        loader.exec_module = _loading(loader.exec_module)
+
+
+def escaped(error: EscapeError) -> EscapeError:
+    """Note one that no audit sees."""
+    if _guards:
+        _guards[-1].note(error)
+    return error
+
+
+@contextlib.contextmanager
+def unguarded() -> Iterator[None]:
+    """Our own code reaching something real while a program runs."""
+    kept = _guards[:]
+    _reaching.append(None)
+    _guards.clear()
+    try:
+        yield
+    finally:
+        _guards[:] = kept
+        _reaching.pop()
+
+
+_watched: list[int] = []  # not empty: the only thread of this process whose doings count
+
+
+def watch_this_thread() -> None:
+    """All nodes run in this thread; from now on, what others do is a debugger's."""
+    _watched[:] = [threading.get_ident()]
+
+
+def _of_another() -> bool:
+    return bool(_watched) and _watched[0] != threading.get_ident()
+
+
+def _finder(real: Callable[[str], str | None]) -> Callable[[str], str | None]:
+    """`ctypes.util.find_library`: it asks the machine for a name, with child processes of its own."""
+
+    def find_library(name: str) -> str | None:
+        from demi.interpose.python import filesystem as files
+
+        with unguarded(), files.without_nodes():
+            return contextvars.Context().run(real, name)
+
+    return find_library
+
+
+_STARTERS = {
+    name: vars(threading)[name]
+    for name in ("_start_new_thread", "_start_joinable_thread")  # before 3.13, and from there on
+    if name in vars(threading)
+}
+
+
+def _starter(real: Callable[..., Any]) -> Callable[..., Any]:
+    def start(function: Any, *args: Any, **kwargs: Any) -> Any:
+        if _guards and not _of_another():
+            _guards[-1].refuse("thread", getattr(function, "__qualname__", "a thread"))
+        return real(function, *args, **kwargs)
+
+    return start
+
+
+LOADED: list[Callable[[Any], None]] = []
+"""Told of each compiled module that is loaded while a program runs."""
+CONNECTORS = {
+    "psycopg2._psycopg": ("_connect",),
+    "confluent_kafka.cimpl": ("Producer", "Consumer", "_AdminClientImpl"),
+}
+"""Compiled modules that open connections in C, where no audit sees it, and what in them does."""
+
+
+IN_C = "use a client that is written in Python, or run the program with demi.processes"
+
+
+def _loading(real: Callable[..., None]) -> Callable[..., None]:
+    """`ExtensionFileLoader.exec_module`: a connector is refused by name while a program runs."""
+
+    def exec_module(loader: Any, module: Any) -> None:
+        real(loader, module)
+        for told in LOADED if _guards else ():
+            told(module)
+        for name in CONNECTORS.get(module.__name__, ()):
+            if hasattr(module, name):
+                held = _connector(f"{module.__name__}.{name}()", getattr(module, name))
+                setattr(module, name, held)
+
+    return exec_module
+
+
+def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
+    if isinstance(real, type):  # others may inherit from it
+        begin = getattr(real, "__init__")  # noqa: B009 - as an attribute it would be that of any class
+
+        def init(self: Any, *args: Any, **kwargs: Any) -> None:
+            if _guards:
+                _guards[-1].refuse("socket", f"{name}, a client with connections made in C", IN_C)
+            begin(self, *args, **kwargs)
+
+        return type(real.__name__, (real,), {"__init__": init, "__module__": real.__module__})
+
+    def connect(*args: Any, **kwargs: Any) -> Any:
+        if _guards:
+            _guards[-1].refuse("socket", f"{name}, a connection made in C", IN_C)
+        return real(*args, **kwargs)
+
+    return connect
+
+
+_SOCKETS = {"socket.__new__", "socket.connect", "socket.bind", "socket.sendto", "socket.getaddrinfo",
+            "socket.gethostbyname", "socket.gethostbyaddr", "socket.getnameinfo",
+            "socket.sendmsg"}  # fmt: skip
+_PROCESSES = {"subprocess.Popen", "os.system", "os.fork", "os.forkpty", "os.exec", "os.posix_spawn",
+              "os.kill", "os.killpg", "pty.spawn"}  # fmt: skip
+_CHANGES = {"os.remove", "os.rename", "os.mkdir", "os.rmdir", "os.truncate", "os.link",
+            "os.symlink"}  # fmt: skip
+_AUDITED = frozenset({
+    "open", "sqlite3.connect", "time.sleep", "mmap.__new__", "os.chdir",
+    *_SOCKETS, *_PROCESSES, *_CHANGES,
+})  # fmt: skip
+
+
+collecting: list[None] = []
+"""Not empty while garbage is collected."""
+
+
+def _collects(phase: str, info: Mapping[str, int]) -> None:
+    """Garbage may be anybody's, and what its finalizers open or remove is not the program's doing."""
+    collecting[:] = [None] if phase == "start" else []
+
+
+def must_end(frame: FrameType | None) -> bool:
+    """Does a signal come where nobody may leave?
+
+    In a collection of garbage, an error is lost, and a thread that is left there never ends it.  A thread
+    that is left in `unguarded` leaves all programs without their guard.
+    """
+    if collecting or _reaching:
+        return True
+    return frame is not None and frame.f_code is _collects.__code__
+
+
+def _hook(event: str, args: tuple[Any, ...]) -> None:
+    if not _guards or event not in _AUDITED or collecting:  # nearly all are of no interest
+        return
+    if _of_another():
+        return
+    guard = _guards[-1]
+    if event == "open":
+        path, mode = args[0], args[1] or _mode(args[2])
+        if isinstance(path, (str, bytes)) and not _harmless(guard, os.fsdecode(path), mode):
+            guard.refuse("file", f"open({os.fsdecode(path)!r}, {mode!r})")
+    elif event in _SOCKETS:
+        guard.refuse("socket", event.partition(".")[2] if event != "socket.__new__" else "socket()")
+    elif event in _PROCESSES:
+        guard.refuse("subprocess", f"{event} {args[0] if args else ''}".strip())
+    elif event == "sqlite3.connect" and str(args[0]) not in (":memory:", ""):
+        remedy = 'SQLite needs a real disk; let the run open ":memory:"'
+        guard.refuse("file", f"sqlite3.connect({args[0]!r})", remedy)
+    elif event == "time.sleep":  # audited from 3.13 on
+        guard.refuse("clock", "time.sleep()")
+    elif event == "mmap.__new__" and _in_memory(args[0]):
+        guard.refuse("file", "mmap.mmap()", "files of a node are in memory; read and write them")
+    elif event == "os.chdir" and os.path.realpath(args[0]) != os.getcwd():
+        guard.refuse(
+            "file", f"os.chdir({args[0]!r})", "all nodes share this process: use whole paths"
+        )
+    elif event in _CHANGES and not _harmless(guard, str(args[0]), "w"):
+        guard.refuse("file", f"{event}({args[0]!r})")
+
+
+def _in_memory(fd: int) -> bool:
+    from demi.machine.disk import OPEN_FILES  # not for commands that run nothing
+
+    return fd in OPEN_FILES
+
+
+def _harmless(guard: EscapeGuard, path: str, mode: str) -> bool:
+    """May a run touch this file?  Python itself keeps what it has compiled in `__pycache__`."""
+    return "__pycache__" in path or guard.files(path, mode)
+
+
+def _mode(flags: Any) -> str:
+    """`os.open` has flags instead of a mode."""
+    writes = isinstance(flags, int) and flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT)
+    return "w" if writes else "r"
+
+
+# ---- compiled libraries
+
+_GRPC = "grpc._cython.cygrpc"
+_FUNCTIONS = ("get_working_loop", "Channel", "Server")  # the first serves all of grpc.aio
+
+
+def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
+    """The real function while no node runs."""
+
+    def checked(*args: Any, **options: Any) -> Any:
+        if not node_runs():
+            return real(*args, **options)
+        error = EscapeError(
+            "grpcio is refused: its compiled code has threads and sockets of its own",
+            where=_user(),
+            remedy="use grpclib, or run the program in processes of its own: demi init process",
+        )
+        raise escaped(error)
+
+    return checked
+
+
+def _user() -> str:
+    """The line that called grpcio, not one of its own."""
+    frame: FrameType | None = sys._getframe(2)
+    while frame is not None and under(str(frame.f_globals.get("__name__")), ("grpc",)):
+        frame = frame.f_back
+    return place_in_program(frame)
+
+
+def _hold(module: ModuleType) -> None:
+    for name in _FUNCTIONS:
+        setattr(module, name, _refusing(getattr(module, name)))
+
+
+class _Loader(ExtensionFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        _hold(module)
+
+
+class _Finder:
+    """Finds the compiled module of grpcio, and nothing else."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: Any = None) -> Any:
+        if name != _GRPC:
+            return None
+        spec = PathFinder.find_spec(name, path, target)
+        if spec is not None and isinstance(spec.loader, ExtensionFileLoader):
+            spec.loader = _Loader(spec.loader.name, spec.loader.path)
+        return spec
+
+
+_FINDER: Any = _Finder()
+
+
+def refuse_compiled() -> None:
+    """From now on, nodes are refused what would end the process."""
+    if _FINDER not in sys.meta_path:
+        sys.meta_path.insert(0, _FINDER)
+        if _GRPC in sys.modules:
+            _hold(sys.modules[_GRPC])

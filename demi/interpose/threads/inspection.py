@@ -1,0 +1,92 @@
+"""Threaded programs for somebody who looks at them; see `demi/interpose/python/inspection.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from demi.core.errors import is_users
+from demi.interpose.python.inspection import (
+    NodeNames,
+    Resting,
+    Wake,
+    files_of,
+    register,
+    stack_from,
+)
+from demi.interpose.threads.host import CURRENT, LOOKS_MAX, rewind, unread
+from demi.interpose.threads.kernel import Kernel
+from demi.interpose.threads.program import Image
+from demi.interpose.threads.watchdog import suspend
+
+_FIELDS = "kernel", "host", "inside", "now", "task", "stopping"
+
+
+def _sleep() -> Wake:
+    """Whatever node runs, it does not for now; its modules are out of sight, and no time passes for it."""
+    current, alarm = CURRENT, suspend()
+    kept = [getattr(current, name) for name in _FIELDS]
+    looks = LOOKS_MAX + 1 - unread()
+    back = current.inside.modules.aside() if current.inside is not None else None
+    current.kernel = current.host = current.inside = current.task = current.stopping = None
+    current.now = 0.0
+
+    def wake() -> None:
+        for name, value in zip(_FIELDS, kept, strict=True):
+            setattr(current, name, value)
+        rewind(looks)
+        if back is not None:
+            back()
+        alarm()
+
+    return wake
+
+
+register(_sleep)
+
+
+class ThreadsInside:
+    """The part of `ThreadsWorld` for somebody who looks."""
+
+    names: Sequence[str]
+    kernel: Kernel
+    _images: list[Image]
+
+    def inside(self, node: int) -> Any:
+        host, image = self.kernel.hosts[node], self._images[node]
+        if not host.up:
+            return None
+        own = [
+            vars(module)
+            for module in image.modules.values()
+            if is_users(getattr(module, "__file__", None) or "<")
+        ]
+        return NodeNames(self.names[node], image.names(), *own, image.modules)
+
+    def resting(self, node: int) -> Sequence[Resting]:
+        found = []
+        for task in self.kernel.hosts[node].tasks:
+            if task.green.gr_frame is not None:  # else it has not begun, or runs now
+                frames = stack_from(task.green.gr_frame)
+                found.append(Resting(f"{task.name}, waits for {task.waits}", frames))
+        return found
+
+    def files(self) -> list[str]:
+        return [file for image in self._images for file in files_of(image.modules)]
+
+    def packages(self) -> Sequence[str]:
+        return sorted({root for image in self._images for root in image.roots})
+
+    def running(self) -> bool:
+        return CURRENT.task is not None and CURRENT.inside is not None
+
+    @contextmanager
+    def looking(self, node: int) -> Iterator[None]:
+        host, current = self.kernel.hosts[node], CURRENT
+        kept = current.kernel, current.host, current.now
+        current.kernel, current.host, current.now = self.kernel, host, self.kernel.now(host)
+        try:
+            yield
+        finally:
+            current.kernel, current.host, current.now = kept

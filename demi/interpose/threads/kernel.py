@@ -1,0 +1,445 @@
+"""Threads as greenlets, and the one place where an intercepted thread waits.
+
+If every blocking call of a program ends in `block`, then between two blocks a thread is
+one uninterrupted piece of one node, and who goes next is a decision of ours: quiescence is not guessed,
+it is "no thread can run".
+
+A waiting thread with a timeout is an armed timer, named by its thread.  Threads are named by what they
+run (`handle`, `handle.2`), never by a counter of the process.  A crash drops greenlets without running
+their clean-up code; a greenlet that is left suspended keeps its stack for ever, so when the run is over
+each is ended by an exception thrown into it.
+Not here: what a thread and a host are (`host.py`), which thread or timer goes next (the world).
+"""
+
+from __future__ import annotations
+
+import re
+import traceback
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import greenlet
+
+from demi.core.errors import ContractError, DemiError
+from demi.interpose.network.model import Armed
+from demi.interpose.python.call_sites import call_site
+from demi.interpose.python.sandbox import collecting
+from demi.interpose.threads.host import (
+    CURRENT,
+    LOOKS_MAX,
+    Task,
+    ThreadHost,
+    Threadlets,
+    here,
+    rewind,
+    unread,
+)
+from demi.interpose.threads.watchdog import WallBudget, set_aside
+
+_NOT_IN_A_WORD = re.compile(r"[^\w.-]")
+_KILLS_MAX = 50  # a thread that catches its own end this often is left where it is
+PEER_GONE = ConnectionResetError, BrokenPipeError, ConnectionAbortedError
+_END_SECONDS = 0.3  # of wall time, for what a thread does at its end without waiting
+SPINS = "spins on the clock in "  # how a line of `Kernel.spun` about the clock begins
+
+
+def finalize_all(kernel: Threadlets, tasks: Sequence[Task], endless: set[tuple[int, str]]) -> None:
+    """End all greenlets of a run that is over.
+
+    endless: threads, by node and name, that did not end when they were told to; they are told once.
+    """
+    if not tasks:
+        return
+    CURRENT.dying = True
+    kept = CURRENT.kernel, CURRENT.host, CURRENT.task
+    formats = traceback.format_exc  # programs print what ends their threads, at length
+    vars(traceback)["format_exc"] = lambda *args, **kwargs: ""
+    try:
+        with _ENDING:
+            for task in tasks:
+                green, name = task.green, (task.host.index, task.name)
+                if not green or green.dead:
+                    continue
+                if name in endless:
+                    set_aside(task)
+                    continue
+                task.slot = 0
+                CURRENT.kernel, CURRENT.host, CURRENT.task = kernel, task.host, task
+                green.parent = greenlet.getcurrent()
+                _ENDING.begin()  # each has its own time
+                green.switch()  # it waits in `Kernel.block`, and ends there
+                if not green.dead:
+                    endless.add(name)
+    finally:
+        vars(traceback)["format_exc"] = formats
+        CURRENT.dying = False
+        CURRENT.kernel, CURRENT.host, CURRENT.task = kept
+
+
+_ENDING = WallBudget(_END_SECONDS)
+
+
+def exit_thread() -> bool:
+    """The running thread, whose run is over, would wait: it ends here."""
+    task = CURRENT.task
+    if task is not None:
+        task.slot += 1  # kills so far; the slot is not needed any more
+        if task.slot > _KILLS_MAX:
+            set_aside(task)
+            greenlet.getcurrent().parent.switch()
+    raise greenlet.GreenletExit
+
+
+SPIN_SECONDS = 0.05  # what a thread that spins on the clock is made to wait then
+_now_running = greenlet.getcurrent
+_LATER: Any = CURRENT  # the same after a switch, when it may say something else
+
+
+def kernel() -> Kernel:
+    """The kernel whose node runs."""
+    found = CURRENT.kernel
+    if not isinstance(found, Kernel):
+        here()  # raises
+        raise AssertionError("a host runs without its kernel")
+    return found
+
+
+class Kernel:
+    """All threads of all hosts of one run.  shared: one clock for all hosts, else one each.
+
+    sleepers: the threads whose waits have a timeout, by (host, slot).  on_arm, on_disarm: told of changes.
+    looked: some thread may have read the shared clock since this was set to False.
+    """
+
+    def __init__(self, names: Sequence[str], *, shared: bool = True) -> None:
+        self.hosts = [ThreadHost(i, name, 0 if shared else i) for i, name in enumerate(names)]
+        self._shared = shared
+        self.by_address: dict[str, ThreadHost] = {}
+        for host in self.hosts:
+            self.by_address[host.name] = self.by_address[host.address] = host
+        self.on_arm: Callable[[Task, int], None] = lambda task, n: None
+        self.on_disarm: Callable[[Task, int], None] = lambda task, n: None
+        self.network: Any = None
+        self.failures: list[tuple[ThreadHost, BaseException]] = []
+        self.spun: list[str] = []
+        self._endless: set[tuple[int, str]] = set()
+        self.reset(0)
+
+    def reset(self, seed: int) -> None:
+        """End all threads of the last run and start over."""
+        if hasattr(self, "graves"):
+            tasks = [*self.graves, *(task for host in self.hosts for task in host.tasks)]
+            finalize_all(self, tasks, self._endless)
+        self.seed = seed
+        self.graves: list[Task] = []  # of hosts that crashed
+        self.clocks = [0.0] * len(self.hosts)
+        self.armings: dict[tuple[int, int], int] = {}
+        self.sleepers: dict[tuple[int, int], Task] = {}
+        self.failures.clear()
+        self.looked = False
+        self.spun.clear()
+        for host in self.hosts:
+            host.begin(seed)
+
+    # ---- clocks
+
+    def now(self, host: ThreadHost) -> float:
+        """Virtual seconds at a host."""
+        return self.clocks[host.clock]
+
+    def advance(self, host: ThreadHost, to: float) -> None:
+        """Move a host's clock forward, never back."""
+        self.clocks[host.clock] = max(self.clocks[host.clock], to)
+
+    def spins(self) -> None:
+        """A thread read the clock or polled too often without waiting, and is made to wait."""
+        if CURRENT.dying:
+            exit_thread()
+        if CURRENT.task is not None:
+            self.spun.append(SPINS + call_site(2))
+            self.block(SPIN_SECONDS, "the clock it spins on")
+
+    # ---- threads
+
+    def spawn(
+        self, host: ThreadHost, func: Any, args: Any = (), kwargs: Any = None, name: str = ""
+    ) -> Task:
+        """A new thread, ready to run."""
+        base = name or name_of(func)
+        taken = {task.name for task in host.tasks}
+        name, k = base, 1
+        while name in taken:
+            k += 1
+            name = f"{base}.{k}"
+        task = Task(host, host.idents, name, func, args, kwargs or {})
+        task.nth = self.armings.get(task.key, -1)
+        host.idents += 1
+        task.green = greenlet.greenlet(self._main)
+        host.tasks.append(task)
+        host.runnable.append(task)
+        return task
+
+    def _main(self, task: Task) -> None:
+        try:
+            task.func(*task.args, **task.kwargs)
+        except (SystemExit, greenlet.GreenletExit):
+            pass
+        except BaseException as error:
+            self.failed(task.host, error)
+        task.done = True
+        self.armings[task.key] = task.nth
+        if not CURRENT.dying:
+            if task in task.host.tasks:
+                task.host.tasks.remove(task)
+            if task.sentinel is not None and task.sentinel.locked():
+                task.sentinel.release()
+
+    def failed(self, host: ThreadHost, error: BaseException) -> None:
+        """A thread's function raised; told once, by whoever sees it first.
+
+        Servers lose a thread with each client that is gone, and go on; so that is a line of the log.
+        """
+        task = CURRENT.task
+        if CURRENT.dying or any(known is error for _, known in self.failures):
+            return
+        if isinstance(error, PEER_GONE) and task is not None and task.ident != host.main_ident:
+            line = f"thread {task.name} ended, its peer is gone: {error}"
+            if line not in self.spun[-1:]:
+                self.spun.append(line)
+        else:
+            self.failures.append((host, error))
+
+    def run(self, task: Task) -> None:
+        """Let a runnable thread go on until it waits or ends; its node's code is in place."""
+        host, green, current = task.host, task.green, CURRENT
+        runnable = host.runnable
+        if runnable[0] is task:
+            runnable.popleft()
+        else:
+            runnable.remove(task)
+        task.ready = False
+        outer = _now_running()
+        if green.parent is not outer:
+            green.parent = outer
+        before = current.task
+        current.task, current.now = task, self.clocks[host.clock]
+        rewind(0)
+        try:
+            if green or green.dead:
+                green.switch()
+            else:
+                green.switch(task)
+        finally:
+            current.task = before
+            if self._shared and unread() <= LOOKS_MAX:
+                self.looked = True
+
+    def settle(self, host: ThreadHost, limit: int = 1_000_000) -> int:
+        """Run a host's threads in the order they became ready until all wait; returns how many pieces."""
+        done = 0
+        while host.runnable and done < limit and not host.ended:
+            self.run(host.runnable[0])
+            done += 1
+        return done
+
+    def block(self, timeout: float | None = None, waits: str = "") -> bool:
+        """The running thread waits, at most `timeout` virtual seconds; False when they passed."""
+        task = CURRENT.task
+        if CURRENT.dying:
+            return exit_thread()
+        if collecting:
+            raise self._refuse_to_wait(waits)
+        if task is None:
+            raise ContractError(
+                f"a call would wait for {waits or 'something'} outside any thread, for ever",
+                where=call_site(2),
+                remedy="nothing may block while a module is imported or an observer looks",
+            )
+        end = 0.0
+        while True:
+            task.woken = False
+            task.waits = waits
+            if timeout is not None:
+                now = self.clocks[task.host.clock]
+                task.deadline = end = now + timeout if timeout > 0 else now
+                key = task.key
+                task.nth = n = task.nth + 1
+                self.sleepers[key] = task
+                self.on_arm(task, n)
+            task.green.parent.switch()  # comes back when it is run again
+            if _LATER.dying:
+                exit_thread()
+            if task.killed:
+                task.killed = False
+                raise SystemExit
+            if not task.between:
+                return task.woken
+            woken = task.woken
+            self._answer_interrupts(task)
+            if timeout is not None:
+                timeout = end - self.clocks[task.host.clock]
+            if woken or (timeout is not None and timeout <= 0):
+                return woken
+
+    def _answer_interrupts(self, task: Task) -> None:
+        while task.between:
+            task.between.pop(0)()
+
+    def _refuse_to_wait(self, waits: str) -> ContractError:
+        """The collector is at work, and cannot be left in the middle of it."""
+        error = ContractError(
+            f"code that the garbage collector runs would wait for {waits or 'something'}",
+            where=call_site(3),
+            remedy="a `__del__` may wait; a callback of a weak reference and a `finally` of an"
+            " abandoned generator may not: close the object where it is used last",
+        )
+        self.failures.append((here(), error))
+        return error
+
+    def pause(self) -> None:
+        """The running thread steps back behind the others that are ready."""
+        task = CURRENT.task
+        if task is not None and not collecting:
+            if CURRENT.dying:
+                exit_thread()
+            task.host.runnable.append(task)
+            task.woken, task.ready, task.waits = True, True, "its turn"
+            task.green.parent.switch()
+            if _LATER.dying:
+                exit_thread()
+            if task.between:
+                self._answer_interrupts(task)
+
+    def wait(
+        self, watch: list[Task], ready: Callable[[], Any], timeout: float | None, waits: str
+    ) -> bool:
+        """Wait until `ready()`, which it is not now; `watch` names this thread meanwhile.
+
+        False: timed out.
+        """
+        end = None if timeout is None else self.now(here()) + timeout
+        watches = (watch,)
+        while True:
+            woken = self.watch(watches, timeout, waits)
+            if ready():
+                return True
+            if not woken:
+                return False
+            if end is not None:
+                timeout = end - self.now(here())
+
+    def watch(self, watches: Sequence[list[Task]], timeout: float | None, waits: str) -> bool:
+        """Wait until one of the lists is notified or wait no longer, as `block`."""
+        task = CURRENT.task
+        if task is None:
+            return self.block(timeout, waits)
+        for watch in watches:
+            watch.append(task)
+        try:
+            return self.block(timeout, waits)
+        finally:
+            for watch in watches:
+                if watch and watch[-1] is task:
+                    del watch[-1]
+                elif task in watch:
+                    watch.remove(task)
+
+    def notify(self, watch: list[Task]) -> None:
+        """Wake all threads of a list."""
+        for task in watch:
+            self.wake(task)
+
+    def notify_waiters(self, thing: Any) -> None:
+        """Wake all threads that wait for something with a descriptor."""
+        for task in thing.watch:
+            self.wake(task)
+        for seat in thing.seats:
+            seat.fresh = True
+            if seat.task is not None:
+                self.wake(seat.task)
+
+    def wake(self, task: Task) -> None:
+        """What a thread waited for may have come."""
+        if not task.ready and not task.done and task is not CURRENT.task and not CURRENT.dying:
+            task.woken = task.ready = True
+            if task.deadline is not None:
+                task.deadline = None
+                del self.sleepers[task.key]
+                self.on_disarm(task, task.nth)
+            task.host.runnable.append(task)
+        elif task.between:
+            task.woken = True  # it would have gone on without the interrupt, too
+
+    def interrupt(self, task: Task, call: Callable[[], object], *, wakes: bool = True) -> None:
+        """A waiting thread makes a call before it waits on; what the call raises ends its wait.
+
+        wakes: at once, not when it goes on.
+        """
+        if wakes and not task.ready:
+            self.wake(task)
+            task.woken = False
+        task.between.append(call)
+
+    def kill(self, task: Task) -> None:
+        """A waiting thread ends where it waits, with its clean-up code, as green threads can be told to."""
+        task.killed = not task.ready and not task.done
+        self.wake(task)
+
+    # ---- timers
+
+    def armed(self) -> Armed:
+        """As `demi.interpose.network.model` wants them."""
+        return {key: (t.nth, t.name, t.deadline or 0.0) for key, t in self.sleepers.items()}
+
+    def fire(self, host: int, slot: int) -> Task:
+        """A wait is over by time: the clock moves to its deadline; the thread becomes ready."""
+        task = self.sleepers.pop((host, slot))
+        deadline, clocks, clock = task.deadline, self.clocks, task.host.clock
+        assert deadline is not None
+        clocks[clock] = max(clocks[clock], deadline)
+        task.deadline = None
+        task.woken = False
+        task.ready = True
+        task.host.runnable.append(task)
+        return task
+
+    def due(self) -> tuple[int, int] | None:
+        """(host, slot) of the earliest timer; ties by host, then by thread name."""
+        if not self.sleepers:
+            return None
+        return min(self.sleepers.values(), key=lambda t: (t.deadline, t.key[0], t.name)).key
+
+    # ---- ends
+
+    def crash(self, host: ThreadHost) -> None:
+        """All threads of a host are gone; no clean-up code runs."""
+        for task in host.tasks:
+            if task.deadline is not None:
+                task.deadline = None
+                del self.sleepers[task.key]
+                self.on_disarm(task, task.nth)
+            self.armings[task.key] = task.nth
+            task.done = True  # what still arrives at an old connection wakes nobody
+            self.graves.append(task)
+        host.tasks, host.runnable = [], deque()
+        host.up = False
+
+    def raise_own(self) -> None:
+        """Errors of ours that a thread ended with are not the program's."""
+        for _, error in self.failures:
+            if isinstance(error, DemiError):
+                raise error
+
+
+def name_of(func: Any) -> str:
+    """What a thread runs, as a word."""
+    owner = getattr(func, "__self__", None)
+    target = getattr(owner, "_target", None)
+    if target is not None:
+        func = target
+    elif owner is not None and getattr(func, "__name__", "") == "_bootstrap":
+        return type(owner).__name__
+    func = getattr(func, "func", func)  # a partial
+    word = getattr(func, "__name__", None) or type(func).__name__
+    return word if word.isidentifier() else _NOT_IN_A_WORD.sub("_", word) or "thread"

@@ -1,0 +1,403 @@
+"""Define `ThreadsWorld`, which runs threaded Python programs on greenlets."""
+
+from __future__ import annotations
+
+import weakref
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from demi.core.errors import TargetError
+from demi.core.events import Event, Kind, remove_sorted
+from demi.core.world import STATEMENTS, Capabilities, Step, node_names
+from demi.interpose.framing.base import MakeDecoder
+from demi.interpose.framing.recognize import shown
+from demi.interpose.network.connection_faults import ConnectionFaults
+from demi.interpose.network.faults import DURATIONS_MAX, awake
+from demi.interpose.network.model import (
+    DELIVERY_SECONDS,
+    TIMER,
+    parse_policy,
+    turn_slot,
+)
+from demi.interpose.network.streams import WirePacket
+from demi.interpose.notices import Notices
+from demi.interpose.payload import Freezer
+from demi.interpose.python import process_setup
+from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
+from demi.interpose.threads.host import CURRENT, LONG, STOPPED, Task, ThreadHost
+from demi.interpose.threads.inspection import ThreadsInside
+from demi.interpose.threads.kernel import Kernel
+from demi.interpose.threads.lifecycle import RESERVED, Observe, ThreadLifecycle, ThreadsView
+from demi.interpose.threads.output import release_streams, route_streams
+from demi.interpose.threads.program import Image, Program
+from demi.interpose.threads.stdlib.os import entropy
+from demi.interpose.threads.stdlib.time import date
+from demi.interpose.threads.watchdog import (
+    WALL_SECONDS,
+    WallBudget,
+    interrupt_now,
+    release_signals,
+    start_alarm,
+)
+from demi.machine.disk import Disk, forget_descriptors
+from demi.machine.lanes import MODEL
+
+DELIVER = int(Kind.DELIVER)
+
+BOOT: Event = (int(Kind.START), -1, -1, 0)
+
+DOUBLINGS = 6  # a step is taken to have 2, 4, 8 ... 64 statements
+
+_TURN = "its turn to resume"
+
+
+class ThreadsWorld(ThreadLifecycle, ThreadsInside):
+    """A World of programs.
+
+    programs: node name -> Program, whose main function is called with the node's name if it takes one
+    argument.  observe(threads, modules): what invariants see of a node, given its threads (name -> what
+    it waits for, as text) and its modules by name; by default the threads.
+    inputs: label -> (modules, args) -> None, run in a thread of its own on the node.
+    decoder(port) -> how to cut the streams of connections to a port; by default HTTP is recognized, and other
+    messages are what one send wrote.  show(message) -> what readers see.
+    timers: see `demi/interpose/network/model.py`.
+    """
+
+    def __init__(
+        self,
+        programs: Mapping[str, Program],
+        *,
+        observe: Observe | None = None,
+        inputs: Mapping[str, Callable[[Mapping[str, Any], Any], None]] | None = None,
+        decoder: Callable[[int], MakeDecoder | None] = lambda port: None,
+        show: Callable[[bytes], Any] | None = None,
+        timers: str = "ordered",
+        wall: float = WALL_SECONDS,
+    ) -> None:
+        taken = sorted(set(inputs or ()) & {*RESERVED})
+        if taken:
+            raise TargetError(f"an input may not be called {taken[0]!r}", remedy="it names a fault")
+        process_setup.open_for_runs()
+        self._process = weakref.finalize(self, process_setup.close_for_runs)
+        self.names: Sequence[str] = node_names(programs)
+        self.index = {name: i for i, name in enumerate(self.names)}
+        self.capabilities = Capabilities(
+            MODEL, timers, clocks=timers == "free", given="threads switch where they wait",
+            turns=STATEMENTS, machine=self.rules.machine,
+        )  # fmt: skip
+        self.seed = 0
+        self._policy = parse_policy(timers)
+        self._free = self._policy.word == "free"
+        self._observe = observe or (lambda threads, modules: dict(threads))
+        self._inputs = dict(inputs or {})
+        self._show = show or shown
+        self._budget = WallBudget(wall)
+        self.kernel = Kernel(self.names, shared=not self._free)
+        self.kernel.on_arm, self.kernel.on_disarm = self._armed, self._disarmed
+        self._decoder, self._log = decoder, []
+        self.notices = Notices()
+        self.freezer = Freezer()
+        self._view: ThreadsView | None = None
+        self._no_messages()
+        self._begin(BOOT)
+        try:
+            self._load(programs.values())
+            self.reset(0)
+        except BaseException:
+            self._process()
+            raise
+
+    def _load(self, programs: Iterable[Program]) -> None:
+        """Import each node's copy of its program."""
+        for host in self.kernel.hosts:
+            self.net.begins(host)
+        self._images = [
+            Image(program, self.kernel, host)
+            for program, host in zip(programs, self.kernel.hosts, strict=True)
+        ]
+        failures, spun = self.kernel.failures, self.kernel.spun
+        for image in self._images:
+            image.host.signs = failures, spun, image.log, image.lines, image.guard.seen
+            image.guard.notices = self.notices
+
+    # ---- the life of a run
+
+    def reset(self, seed: int) -> Step:
+        """Start over; every node's main thread has run until it waits."""
+        self.seed = seed
+        self._end_run(seed)
+        start_alarm()
+        route_streams()
+        process_setup.seed_numpy(seed, entropy)
+        self._no_messages()
+        self._durations: set[float] = set()
+        self._resumed: dict[tuple[int, int], int] = {}
+        self._labels: dict[int, str] = {}
+        self._last: tuple[Event, WirePacket] | None = None
+        self._log.clear()
+        self._begin(BOOT)
+        self._outside = ConnectionFaults(self, "a threaded program", self.net)
+        forget_descriptors()
+        for host, image in zip(self.kernel.hosts, self._images, strict=True):
+            host.up, host.disk = True, None if image.program.files else Disk(date)
+        for node in range(len(self.names)):
+            self.boot(node)
+        self._view = None
+        step = self.current
+        step.log = tuple(self._log)
+        return step
+
+    def _begin(self, event: Event) -> Step:
+        self.current = self.links.step = step = Step(event)
+        return step
+
+    def enabled(self) -> Sequence[Event]:
+        events, paused = self.events, self.paused
+        if paused:
+            events = awake(events, paused)
+        if self._free or not self.kernel.sleepers:
+            return events
+        kernel = self.kernel
+        middle = bisect_left(events, (TIMER, -1, -1, -1))
+        last = bisect_left(events, (TIMER + 1, -1, -1, -1))
+        armed = kernel.armed()
+        if paused:
+            armed = {key: timer for key, timer in armed.items() if key[0] not in paused}
+        timers = self._may_fire(armed, last > 0)
+        if not timers:
+            return events
+        return events[:middle] + sorted([*timers, *events[middle:last]]) + events[last:]
+
+    def _seconds(self) -> float:
+        return self.kernel.clocks[0]
+
+    def due(self, event: Event) -> float:
+        """When the timer of a waiting thread is due, in virtual seconds; 0 for a thread that may resume."""
+        task = self.kernel.sleepers.get((event[1], event[2]))
+        return 0.0 if task is None or task.deadline is None else task.deadline
+
+    def allowed(self, event: Event) -> bool:
+        events = self.enabled() if event[0] == TIMER or self.paused else self.events
+        at = bisect_left(events, event)
+        return at < len(events) and events[at] == event
+
+    def _working(self, node: int) -> list[tuple[str, int]]:
+        """See `CallTree`."""
+        call = self.kernel.hosts[node].serving
+        return [(call, 0)] if call else []
+
+    def late(self, node: int, seconds: float | None) -> None:
+        """So much time has passed for a node that did nothing, or None: as much as for the others."""
+        self.links.wakes(node)
+        host, clocks = self.kernel.hosts[node], self.kernel.clocks
+        now = clocks[host.clock]
+        clocks[host.clock] = max(clocks) if seconds is None else now + seconds
+        host.past.append(clocks[host.clock])
+
+    def turns(self, event: Event, draw: Callable[[int], int] = lambda bound: 0) -> int:
+        """Before how many locks its step may be stopped, as many as the last like it took; or statements.
+
+        How many statements a request takes is not known before the first, which may be the one that matters;
+        so in half of the draws each power of two is as likely as another.  draw(n): a number below n.
+        """
+        host = self.kernel.hosts[event[1]]
+        if host.switches:
+            return 2 << draw(DOUBLINGS) if draw(2) else max(LONG, host.longest)
+        known = 0 if event[0] > TIMER else host.lengths.get(event[2], 0)
+        return known or max(LONG, host.statements)
+
+    def durations(self) -> Sequence[float]:
+        """What threads have waited for so far, in seconds, sorted."""
+        return sorted(self._durations)
+
+    def take(self, event: Event) -> Step:  # noqa: PLR0912 - hot
+        """`step` for an event known to be enabled."""
+        self.current = self.links.step = step = Step(event)
+        kind, node, peer, _ = event
+        kernel = self.kernel
+        if kind == DELIVER:
+            lane, packet = self.links.take(event)
+            self._last = (event, packet)
+            host, clocks = kernel.hosts[node], kernel.clocks
+            clock, now = host.clock, clocks[host.clock]
+            host.past.append((peer, packet.label, packet.data))
+            if self._free and (sent := self.links.sent_at.pop(event, 0.0)) > now:
+                now += sent - now  # a clock is never behind what its causes have waited
+                host.past.append(now)
+            clocks[clock] = now + DELIVERY_SECONDS
+            host.serving = ""
+            if host.up:
+                self._run(host, partial(self.net.arrive, lane, packet))
+                host.lengths[peer] = host.statements
+            else:
+                self.net.arrive(lane, packet)
+        elif kind == TIMER:
+            task = self._resumes.pop(event, None) if self._resumes else None
+            if task is not None or self._free:
+                events = self.events
+                del events[bisect_left(events, event)]
+            task = task or kernel.fire(node, peer)
+            host = task.host
+            host.past.append(peer)
+            host.serving = task.serving
+            self._run(host, None, task)
+            host.lengths[peer] = host.statements
+        else:
+            self._outside.take(event)
+        if self._outside.watching:
+            self._outside.refresh()
+        if self._log:
+            step.log = tuple(self._log)
+            self._log.clear()
+        if len(step.sent) > 1:  # the program's sets may have decided the order among channels
+            step.sent.sort()
+        view = self._view
+        if view is not None:
+            now = self.look(node)
+            if now is view.fixed[node]:
+                view.touched = view.unchanged[node]
+            else:
+                view.update(node, now)
+        return step
+
+    def observe(self) -> ThreadsView:
+        if self._view is None:  # until somebody asks, nodes are not read
+            self._view = ThreadsView(self)
+        return self._view
+
+    def close(self) -> None:
+        """End all threads."""
+        self._end_run(0)
+        release_signals()
+        release_streams()
+        self._process()
+
+    def _end_run(self, seed: int) -> None:
+        """Nothing of the last run runs any more, nor does what it left as garbage in the next."""
+        with SilentFinalizers():
+            self.kernel.reset(seed)
+            self.events, self._last, self._view, self._resumes = [], None, None, {}
+            if should_collect_garbage() or any(image.finalizers.exist for image in self._images):
+                CURRENT.dying = True
+                try:
+                    sweep()
+                finally:
+                    CURRENT.dying = False
+
+    # ---- a node runs
+
+    def _run(
+        self, host: ThreadHost, first: Callable[[], Any] | None, task: Task | None = None
+    ) -> None:
+        """Do something at a node, and run a thread, or else what that woke, until it waits."""
+        kernel, budget, modules, runnable = self.kernel, self._budget, host.modules, host.runnable
+        host.statements = 0
+        if host.stops or host.stop:
+            host.next_stop()
+        modules.enter()
+        budget.begin()
+        locks = CURRENT.locks
+        try:
+            if first is not None:
+                first()
+            if task is not None:
+                kernel.run(task)
+            elif len(runnable) == 1:
+                if runnable[0].waits is not _TURN:
+                    kernel.run(runnable[0])
+            elif runnable:
+                self._run_each([t for t in runnable if t.waits is not _TURN])
+            if modules.finalizers.exist:
+                self._finalize(host)
+        finally:
+            budget.end()
+            modules.leave()
+            CURRENT.stopping = None
+        interrupt_now()
+        if not host.switches:
+            host.statements = CURRENT.locks - locks
+        elif host.statements > host.longest:
+            host.longest = host.statements
+        if runnable or self.net.unfinished or not self._free:
+            self._rest(host)
+        if host.ended or any(host.signs):
+            self._account(host.index)
+
+    def _run_each(self, woken: list[Task]) -> None:
+        for task in woken:
+            if not task.host.ended:
+                self.kernel.run(task)
+
+    def _finalize(self, host: ThreadHost) -> None:
+        """The garbage of a step is found, and its finalizers run."""
+        finalizers = host.modules.finalizers
+        if not host.ended and finalizers.collect():
+            self.kernel.run(self.kernel.spawn(host, finalizers.run, name="finalizers"))
+
+    def _rest(self, host: ThreadHost) -> None:
+        """The node waits: who may go on becomes an event, what it has begun to send arrives so far."""
+        self.current.stopped = host.stop == STOPPED
+        for woken in host.runnable:
+            if woken.waits is not _TURN:
+                self._resume(woken)
+        if not host.runnable:
+            self.net.flush()
+        if not self._free and self.kernel.looked:  # all have one time, and now it is in this node
+            self.kernel.looked = False
+            host.past.append(self.kernel.clocks[0])
+
+    def _resume(self, task: Task) -> None:
+        """A thread that another one woke becomes an event."""
+        name = f"{task.name}:resume"
+        slot = turn_slot(name)
+        self._labels[slot] = name
+        key = (task.host.index, slot)
+        n = self._resumed.get(key, 0)
+        self._resumed[key] = n + 1
+        event = (TIMER, task.host.index, slot, n)
+        task.waits, task.serving = _TURN, task.host.serving
+        self._resumes[event] = task
+        insort(self.events, event)
+        self.current.armed = sorted([*self.current.armed, event])
+
+    # ---- what the kernel and the network tell
+
+    def _armed(self, task: Task, n: int) -> None:
+        node, slot = task.key
+        event = (TIMER, node, slot, n)
+        task.serving = task.host.serving
+        if not n:
+            self._labels[slot] = task.name
+        if self._free:
+            insort(self.events, event)
+            if len(self._durations) < DURATIONS_MAX and task.deadline is not None:
+                self._durations.add(task.deadline - self.kernel.clocks[node])
+        step = self.current
+        step.armed = sorted([*step.armed, event]) if step.armed else [event]
+
+    def _disarmed(self, task: Task, n: int) -> None:
+        node, slot = task.key
+        event = (TIMER, node, slot, n)
+        if self._free:
+            remove_sorted(self.events, event)
+        step = self.current
+        if step.armed and event in step.armed:  # armed and cancelled in one step: it never was
+            step.armed = [other for other in step.armed if other != event]
+        else:
+            step.cancelled = sorted([*step.cancelled, event]) if step.cancelled else [event]
+
+    # ---- what faults ask for
+
+    def work(self, node: int, function: Callable[[], None]) -> None:
+        self._run(self.kernel.hosts[node], function)
+
+    def later(self, node: int, seconds: float, function: Callable[[], None]) -> None:
+        kernel, host = self.kernel, self.kernel.hosts[node]
+
+        def wait() -> None:
+            kernel.block(seconds, "the end of a delay")
+            function()
+
+        self._run(host, lambda: kernel.spawn(host, wait, name="delay"))

@@ -1,0 +1,266 @@
+"""Minimize a failing run: replay it, apply a pipeline of passes and report the result."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+
+from demi.core.errors import DivergenceError, UsageError
+from demi.core.invariant import same_bug
+from demi.minimizer.certificate import EXPLANATION, RemovalResult, annotated, explained
+from demi.minimizer.engine import Engine, Pass
+from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, Stage, homes_of
+from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
+from demi.minimizer.problem import Problem, Progress
+from demi.scheduler.candidate import CandidateRecorder
+from demi.scheduler.execute import Subject, execute, record
+from demi.scheduler.outcome import Observers
+from demi.scheduler.replay import Replayed, StrictReplay, replay
+from demi.scheduler.sources import differences, versions_of
+from demi.trace.codec import digest
+from demi.trace.model import CHOSEN, Trace
+
+ROUNDS_MAX = 12  # each round must shrink the run; four are typical
+
+DEFAULT = "default"  # stands for the pipeline that a target asks for
+
+VERIFYING = "verify"  # what progress is told when the search is over
+
+VERIFICATIONS = 3  # strict replays of the result: one could be luck on a nondeterministic target
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The outcome.  trace: minimized and strictly verified `verified` times.
+
+    reached: replays after which the size was that of the result; the rest looked for a smaller one.
+    others: the shortest run met of each other violation, by fingerprint; never mixed with this one.
+    refusals: candidates that the target could not run, and the last reason.
+    accepted: how many candidates each level of the oracle accepted, `lenient` first.
+    unread: events of the original behind its violation, which came earlier than recorded; left out.
+    """
+
+    trace: Trace
+    stages: tuple[Stage, ...]
+    replays: int
+    seconds: float
+    verified: int
+    interrupted: bool = False
+    exhausted: bool = False
+    reached: int = 0
+    others: dict[str, Trace] = field(default_factory=dict)
+    refusals: tuple[int, str] = (0, "")
+    accepted: dict[str, int] = field(default_factory=dict)
+    unread: int = 0
+
+
+Keep = Callable[[Trace], None]
+
+"""Gets every better trace as soon as it is known, so that a killed process leaves it."""
+
+
+def minimize(
+    subject: Subject,
+    trace: Trace,
+    *,
+    budget: Budget | None = None,
+    progress: Progress | None = None,
+    pipeline: str | Pipeline = DEFAULT,
+    prove: int = 0,
+    keep: Keep | None = None,
+    levels: Sequence[OracleLevel[Problem]] = (),
+    workers: int = 1,
+) -> Report:
+    """Shrink a violating trace of `subject` with a pipeline, by name or as it is; `default` is the target's.
+
+    levels: what is tried for candidates in which lenient replay finds no violation, see `oracles.py`.
+    prove: steps of the world that the final search may take to prove the length, 0 for the usual.
+    workers: processes for replays that take long; they change nothing but the time.
+
+    Ctrl-C and a spent budget end with the best so far.  Raises UsageError when the trace has no
+    violation, DivergenceError when it does not replay.
+    """
+    if trace.violation is None:
+        raise UsageError(
+            "the trace shows no violation, so there is nothing to minimize",
+            remedy="record one with: demi fuzz " + trace.header.target,
+        )
+    name = subject.target.pipeline_of(subject.config) if pipeline == DEFAULT else pipeline
+    chosen = name if isinstance(name, Pipeline) else find_pipeline(name)
+    first = first_run(subject, trace)
+    problem = Problem(subject, trace, first, budget or Budget(), progress, chosen.oracle)
+    problem.prove = prove
+    problem.levels = levels
+    recorder = RecordedRun(problem, trace, keep)
+    problem.keep = recorder.better if keep is not None else None
+    engine = Engine(problem, workers)
+    stages: list[Stage] = []
+    interrupted = exhausted = False
+    whys: Sequence[RemovalResult | None] = ()
+    try:
+        whys = _shrunk(engine, chosen, stages)
+    except BudgetSpent:
+        exhausted = True
+    except KeyboardInterrupt:
+        interrupted = True
+    finally:
+        engine.close()
+    if progress:
+        progress(VERIFYING, len(problem.best.plan), problem.replays)
+    verified = 1 if interrupted else VERIFICATIONS  # who presses Ctrl-C waits for this
+    minimal = _verified(problem, recorder.best(), whys, verified)
+    problem.subject = problem.home
+    others = {name: _recorded(problem, run, trace) for name, run in sorted(problem.others.items())}
+    return Report(
+        minimal, tuple(stages), problem.replays, problem.elapsed(), verified, interrupted, exhausted,
+        problem.reached, others, (problem.refusals, problem.refusal), problem.accepted,
+        _earlier(trace, first),
+    )  # fmt: skip
+
+
+def _earlier(trace: Trace, first: ShorterRun) -> int:
+    """By how many events the original broke earlier than it says."""
+    assert trace.violation is not None  # `minimize` refused others
+    return max(0, trace.violation.step - first.violation.step)
+
+
+class RecordedRun:
+    """The best run as a trace, made once for each.  keep: gets every better one, without a certificate."""
+
+    def __init__(self, problem: Problem, original: Trace, keep: Keep | None) -> None:
+        self._problem, self._original, self._keep = problem, original, keep
+        self._last: tuple[Subject, ShorterRun, Trace] | None = None
+
+    def better(self, run: ShorterRun) -> None:
+        """Record a better run and hand it over."""
+        trace = _recorded(self._problem, run, self._original)
+        self._last = self._problem.subject, run, trace
+        assert self._keep is not None  # else nobody calls this
+        self._keep(annotated(trace, ()))
+
+    def best(self) -> Trace:
+        """The record of the best run."""
+        problem = self._problem
+        if self._last is not None:
+            subject, run, trace = self._last
+            if subject is problem.subject and run is problem.best:
+                return trace
+        return _recorded(problem, problem.best, self._original)
+
+
+def _shrunk(
+    engine: Engine, pipeline: Pipeline, stages: list[Stage]
+) -> Sequence[RemovalResult | None]:
+    """All passes, and rounds until nothing changes; then the certificate, and anew if it found less."""
+    whys: list[RemovalResult | None] = []
+    problem, certify = engine.problem, pipeline.certificate
+    for name, work in pipeline.once.items():
+        timed(engine, name, work, stages)
+    while True:
+        _rounds(engine, pipeline, stages)
+        before = problem.best.size
+        for name, work in pipeline.last.items():
+            timed(engine, name, work, stages)
+        if certify is not None:
+
+            def attempt(
+                problem: Problem, run: ShorterRun, certify: Certify = certify
+            ) -> ShorterRun:
+                whys[:] = engine.result(certify(problem))
+                return problem.best
+
+            timed(engine, "certify", attempt, stages)
+        if problem.best.size == before:
+            return tuple(whys)
+
+
+def _rounds(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> None:
+    problem = engine.problem
+    for _ in range(ROUNDS_MAX if pipeline.rounds else 0):
+        before = problem.best.size
+        for name, work in by_yield(pipeline.rounds, pipeline.free, stages):
+            timed(engine, name, work, stages)
+            if problem.proven:
+                return
+        if problem.best.size == before:
+            return
+
+
+def timed(engine: Engine, name: str, work: Pass, stages: list[Stage]) -> None:
+    """One pass, and what it gave."""
+    problem = engine.problem
+    before, replays, started = len(problem.best.plan), problem.replays, problem.elapsed()
+    problem.stage = name
+    try:
+        engine.run(work, problem.best)
+    finally:
+        after = len(problem.best.plan)
+        spent = problem.replays - replays, problem.elapsed() - started
+        stages.append(Stage(name, before, after, *spent))
+
+
+def first_run(subject: Subject, trace: Trace) -> ShorterRun:
+    """The original as a Run, by strict replay.  Raises DivergenceError with the first difference."""
+    follower = StrictReplay(trace, subject.world, len(trace))
+    planner = CandidateRecorder(subject.world)
+    outcome = execute(subject, follower, trace.header.seed, observer=Observers(follower, planner))
+    violation = outcome.violation
+    if violation is None or follower.divergence is not None:
+        what = follower.divergence.brief() if follower.divergence else "no violation appeared"
+        other = differences(trace.header.versions, versions_of(subject.target))
+        what += f"; it was recorded with {other}" if other else ""
+        versions = (trace.header.target_version, subject.target.version(subject.config))
+        if versions[0] != versions[1]:
+            what += (
+                f"; it was recorded with version {versions[0] or '?'}, this is {versions[1] or '?'}"
+            )
+        raise DivergenceError(
+            f"the trace does not replay: {what}",
+            where=f"event {len(planner.plan)} of {len(trace)}",
+            remedy="demi replay --lenient shows whether it fails all the same; for a target that does not"
+            " repeat exactly: demi minimize --repeat 5",
+        )
+    if trace.violation is not None and not same_bug(
+        trace.violation.fingerprint, violation.fingerprint
+    ):
+        raise DivergenceError(
+            f"the trace records {trace.violation.fingerprint} but shows {violation.fingerprint}",
+            remedy="demi replay shows where",
+        )
+    return ShorterRun(tuple(planner.plan), violation, tuple(planner.causes))
+
+
+def _verified(
+    problem: Problem, recorded: Trace, whys: Sequence[RemovalResult | None], times: int
+) -> Trace:
+    """The record of the best run with its certificate, replayed strictly so many times."""
+    minimal = annotated(recorded, whys, problem.bound)
+    if whys and minimal.footer is not None:
+        homes = homes_of(problem.subject.world.names, problem.best.plan)
+        text = explained(problem.best, homes, problem.races, minimal.entries)
+        footer = replace(minimal.footer, extra={**minimal.footer.extra, EXPLANATION: text})
+        minimal = replace(minimal, footer=footer)
+    for _ in range(times):
+        result: Replayed = replay(problem.subject, minimal, exact=True)
+        if result.divergence is not None:
+            raise DivergenceError(
+                "the minimized run does not replay strictly: " + result.divergence.brief()
+            )
+    return minimal
+
+
+def _recorded(problem: Problem, run: ShorterRun, original: Trace) -> Trace:
+    choices = [want.choice for want in run.plan]
+    trace = record(problem.subject, choices, problem.seed, strategy="minimized")
+    if run.chosen is not None and trace.footer is not None:
+        chosen = [trace.entries[at].id for at in run.chosen]
+        footer = replace(trace.footer, extra={**trace.footer.extra, CHOSEN: chosen})
+        trace = replace(trace, footer=footer)
+    return descended(trace, original)
+
+
+def descended(trace: Trace, original: Trace) -> Trace:
+    """The record of a smaller run, with what it came from in its header."""
+    found = original.violation
+    said = original.header.original or (found.detail.text if found else "")
+    return replace(trace, header=replace(trace.header, parent=digest(original), original=said))

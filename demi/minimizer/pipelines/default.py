@@ -1,0 +1,199 @@
+"""Define the built-in pipelines, which decide in which order the passes run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from demi.core.target import find
+from demi.minimizer.certificate import RemovalResult, certify
+from demi.minimizer.engine import Asking, Pass, Questioning
+from demi.minimizer.model import Candidate, ShorterRun, Stage
+from demi.minimizer.passes.clusters import (
+    cut_tails,
+    exchange_nodes,
+    leave_out,
+    leave_out_loosely,
+    remove_clocks,
+    replace_trees,
+)
+from demi.minimizer.passes.forward_search import races, search
+from demi.minimizer.passes.inputs import external_ddmin, postpone, remove_externals, shrink_values
+from demi.minimizer.passes.internals import (
+    drop_beginnings,
+    fold_timers,
+    remove_chunks,
+    remove_long_stretches,
+    remove_stretches,
+    remove_windows,
+    remove_with_more_time,
+    shorten_time,
+)
+from demi.minimizer.passes.reorder import reorder
+from demi.minimizer.problem import Oracle, Problem, lenient
+from demi.scheduler.lenient import Lenient
+
+GROUP = "demi.pipelines"  # of the entry points by which other packages add pipelines
+
+PIPELINES = {
+    "default": "demi.minimizer.pipelines.default:DEFAULT",
+    "events": "demi.minimizer.pipelines.default:DEFAULT",
+    "deviations": "demi.minimizer.pipelines.chosen:DEVIATIONS",
+    "inputs": "demi.minimizer.pipelines.chosen:INPUTS",
+    "inputs-or-deviations": "demi.minimizer.pipelines.chosen:EITHER",
+}
+
+Whys = Sequence[RemovalResult | None]
+
+Certify = Callable[[Problem], Whys | Questioning[Whys]]
+
+"""What happens without each event of the best run, which may become smaller on the way."""
+
+REPEATED: Mapping[str, Pass] = {"externals": external_ddmin, "internals": remove_chunks}
+
+
+@dataclass(frozen=True, slots=True)
+class Pipeline:
+    """once, rounds: passes by name, in order; rounds are repeated until one changes nothing.
+
+    free: names of `rounds` that delete and may run in any order, so they go by what they gave.
+    last: passes that change the order of what is left, never its size.
+    repeated: passes for what does not repeat exactly, where each candidate costs several runs.
+    plain: replays inputs alone, where a trace that does not repeat exactly may be started from them.
+    oracle: how a candidate is replayed.  certificate: leaves out remaining events alone, at the end.
+    The published pipelines did not do that, and it would make their results smaller.
+    """
+
+    doc: str
+    once: Mapping[str, Pass] = field(default_factory=dict)
+    rounds: Mapping[str, Pass] = field(default_factory=dict)
+    free: frozenset[str] = frozenset()
+    last: Mapping[str, Pass] = field(default_factory=dict)
+    repeated: Mapping[str, Pass] = field(default_factory=lambda: REPEATED)
+    plain: Callable[[Candidate], Lenient] | None = None
+    oracle: Oracle = lenient
+    certificate: Certify | None = None
+
+
+def certified(problem: Problem) -> Questioning[Whys]:
+    """Every event is left out alone, and races are reversed."""
+    whys = yield from certify(problem)
+    problem.races = races(problem, problem.best)
+    return whys
+
+
+def by_yield(
+    passes: Mapping[str, Pass], free: Collection[str], done: Sequence[Stage]
+) -> list[tuple[str, Pass]]:
+    """The passes of a round in their order.  free: names that may change places.  done: all so far."""
+    names = [name for name in passes if name in free]
+    best = iter(sorted(names, key=lambda name: -rate(name, done)))
+    order = [next(best) if name in free else name for name in passes]
+    return [(name, passes[name]) for name in order]
+
+
+def rate(name: str, done: Sequence[Stage]) -> float:
+    """Events removed per replay by a pass, 0.0 while it has made no replay."""
+    mine = [stage for stage in done if stage.name == name]
+    replays = sum(stage.replays for stage in mine)
+    return sum(stage.before - stage.after for stage in mine) / replays if replays else 0.0
+
+
+def find_pipeline(name: str) -> Pipeline:
+    """A pipeline by name.  Raises UsageError naming the nearest."""
+    found: Pipeline = find(PIPELINES, GROUP, name, "pipeline", "--pipeline")
+    return found
+
+
+STEPS = 8_000  # of the world, each search: under a second; a proof may have more (`minimize(prove=...)`)
+
+FEW_STEPS = 1_000  # before the dearer passes: enough where few events may happen at a time
+
+FAR = 40_000  # for a run of at most FAR_EVENTS, where a proof is near and ends everything
+
+FAR_EVENTS = 30
+
+FAR_TIMES = 2  # in the rounds of a minimization; the last run has such a search in any case
+
+
+def bounded_search(problem: Problem, run: ShorterRun) -> ShorterRun:
+    """A short forward search, once for each run."""
+    if not problem.proven and problem.known.begun is not run:
+        run = problem.known.begun = search(problem, run, FEW_STEPS)
+    return run
+
+
+def early_search(problem: Problem, run: ShorterRun) -> ShorterRun:
+    """The same for a long run, before many replays; a short one takes few."""
+    return bounded_search(problem, run) if len(run.plan) > FAR_EVENTS else run
+
+
+def early_delay(problem: Problem, run: ShorterRun) -> Asking:
+    """Where no search can follow, what only keeps an early input waiting leaves before single events."""
+    if problem.subject.world.capabilities.checkpoint or len(run.plan) <= FAR_EVENTS:
+        return run
+    later = yield from postpone(problem, run)
+    return run if later is run else (yield from remove_long_stretches(problem, later))
+
+
+def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
+    """Forward search within a fixed effort, once for each run."""
+    if problem.proven or problem.known.searched is run:
+        return run
+    steps, known = STEPS, problem.known
+    if len(run.plan) <= FAR_EVENTS and known.far < FAR_TIMES:
+        known.far, known.far_events = known.far + 1, len(run.plan)
+        steps = FAR
+    known.searched = search(problem, run, steps)
+    return known.searched
+
+
+def proof(problem: Problem, run: ShorterRun) -> ShorterRun:
+    """The same in the final order of events, with the effort that was asked for."""
+    known = problem.bound if problem.proven else None
+    if known is None or problem.prove:
+        near = len(run.plan) <= FAR_EVENTS and problem.known.far_events != len(run.plan)
+        steps = problem.prove or (FAR if near else STEPS)
+        problem.known.far_events = len(run.plan)
+        run = search(problem, run, steps, ordered=not problem.prove)
+    if known is not None and not problem.proven and known.events == len(run.plan):
+        problem.bound = known
+    return run
+
+
+DELETE = (
+    "prefixes", "clock-values", "externals", "loose-topology", "causal-tails",
+    "internals",
+)  # fmt: skip
+
+
+DEFAULT = Pipeline(
+    "all passes of demi, repeated until nothing changes",
+    rounds={
+        "periodic-timers": fold_timers,
+        "prefixes": drop_beginnings,
+        "clock-values": remove_clocks,
+        "long-stretches": remove_long_stretches,
+        "externals": remove_externals,
+        "timers-between": fold_timers,
+        "values": shrink_values,
+        "loose-topology": leave_out_loosely,
+        "causal-tails": cut_tails,
+        "early-delay": early_delay,
+        "early-search": early_search,
+        "internals": remove_chunks,
+        "topology": leave_out,
+        "short-search": bounded_search,
+        "delay-inputs": postpone,
+        "stretches": remove_stretches,
+        "more-time": remove_with_more_time,
+        "other-messages": replace_trees,
+        "windows": remove_windows,
+        "other-nodes": exchange_nodes,
+        "delay-again": postpone,  # a proof ends the rounds, and is of the order that inputs have then
+        "forward-search": searched,
+    },
+    free=frozenset(DELETE),
+    last={"time": shorten_time, "values": shrink_values, "order": reorder, "proof": proof},
+    certificate=certified,
+)

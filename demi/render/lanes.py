@@ -1,0 +1,381 @@
+"""Draw a trace as rows of text, with one vertical lane for each node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from demi.core.events import THREAD_STOPPED_PREFIX, EventName, Kind
+from demi.core.invariant import Violation
+from demi.core.quoting import spoken
+from demi.render.cells import (
+    ASCII,
+    UNICODE,
+    Glyphs,
+    Layout,
+    Row,
+    Strip,
+    ansi,
+    brief,
+    clip,
+    clip_label,
+    plan,
+    safe,
+    short_names,
+    width,
+)
+from demi.render.differences import phrases
+from demi.render.outline import Outline, outline
+from demi.render.summary import WORD, WORDS_SCANNED, ending, guilty, heading, stories
+from demi.render.timeline import Change, Fold, StepDiff, is_crash, losses, story_of, why_lost
+from demi.trace.model import Entry, RunHeader, Trace
+
+Parts = list[tuple[str, str]]
+
+"""Texts beside the lanes, each with its style."""
+
+
+PAYLOAD_MAX = 80  # characters of a payload beside its arrow
+
+COUNTED_MIN = 10  # steps that are left out; of fewer, the numbers of the others say enough
+
+THREAD = "a thread "
+
+LOST_MAX = 2  # ids of lost messages named in one row
+
+_STYLE = {Kind.DELIVER: "deliver", Kind.TIMER: "timer", Kind.INJECT: "input"}
+
+
+def render(
+    trace: Trace,
+    cells: int,
+    *,
+    ascii: bool = False,
+    colour: bool = False,
+    first: int | None = None,
+    last: int | None = None,
+) -> list[str]:
+    """`rows` as lines for a terminal of `cells` columns, with escape sequences only for colour."""
+    picture = rows(trace, cells, ascii=ascii, first=first, last=last)
+    return [ansi(row) if colour else row.text for row in picture]
+
+
+def rows(
+    trace: Trace,
+    cells: int,
+    *,
+    ascii: bool = False,
+    first: int | None = None,
+    last: int | None = None,
+) -> list[Row]:
+    """The whole picture: heading, lanes of the steps `first` to `last` (both shown), ending.
+
+    Without `first` and `last` it is the outline of the run.
+    """
+    steps, cells = len(trace), max(1, cells)
+    shown = outline(trace) if first is None and last is None else Outline()
+    first = max(1, first or 1)
+    last = steps if last is None else min(last, steps)
+    glyphs = ASCII if ascii else UNICODE
+    window = trace.entries[first - 1 : max(last, first - 1)]
+    if shown.steps:
+        window = tuple(trace.entries[step - 1] for step in sorted(shown.steps))
+    apart = idle(trace.header.nodes, trace.entries, [trace.violation])
+    painter = Painter(trace.header, steps, trace.violation, cells, glyphs, ascii, window, apart)
+    return [
+        *heading(trace, cells, glyphs, ascii, (first, last), shown.told),
+        painter.titles(),
+        *_lanes(painter, trace, first, last, shown),
+        *ending(trace, cells, glyphs, ascii, stories(trace, ascii) if last == steps else ()),
+    ]
+
+
+def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline) -> Iterator[Row]:
+    """The rows of the window; the steps outside are folded and counted.
+
+    A row that stands for others has the step of the first.
+    """
+    if first > 1 and len(trace):
+        yield painter.left_out(min(first - 1, len(trace)), "earlier")
+    story, hidden = story_of(trace), 0
+    for step in range(first, last + 1):
+        if shown.steps and step not in shown.steps:
+            hidden += not shown.repeated
+            continue
+        if hidden >= COUNTED_MIN:
+            yield replace(painter.left_out(hidden, "ordinary"), step=step - hidden)
+        hidden = 0
+        yield painter.step(step, *story.look(step), repeated=shown.repeated.get(step, ""))
+        if step == painter.bad_step:
+            yield painter.violated(story.after(step))
+    if hidden:
+        yield replace(painter.left_out(hidden, "ordinary"), step=last - hidden + 1)
+    if last < len(trace):
+        yield painter.left_out(len(trace) - max(last, first - 1), "later")
+
+
+def idle(
+    nodes: Iterable[str], entries: Iterable[Entry], violations: Iterable[Violation | None]
+) -> frozenset[str]:
+    """The nodes that no event and no violation names."""
+    busy = {end for entry in entries for end in (*entry.touched, entry.name.peer)}
+    guilty = {node for found in violations if found for node in found.detail.nodes}
+    return frozenset(nodes) - busy - guilty
+
+
+class Painter:
+    """Paints single steps of one run, in any order, each with what is diff of it.
+
+    steps: how many there are.  window: entries whose labels decide how wide lanes are.
+    idle: nodes that get no lane where the names of all have no room.
+    """
+
+    def __init__(
+        self,
+        header: RunHeader,
+        steps: int,
+        violation: Violation | None,
+        cells: int,
+        glyphs: Glyphs,
+        plain: bool,
+        window: Iterable[Entry],
+        idle: frozenset[str] = frozenset(),
+    ) -> None:
+        self.found = violation
+        told = violation.detail.text[:WORDS_SCANNED] if violation else ""
+        self._words = {*WORD.findall(told)} - {*header.nodes}
+        self._read = frozenset(violation.detail.read) if violation else frozenset()
+        self.glyphs = glyphs
+        self.plain = plain
+        names, self._left_out = header.nodes, ""
+        labels = [(width(self.label(e, name := e.name)), _ends(name)) for e in window]
+        self.layout: Layout = plan(cells, names, labels, steps)
+        if idle and len(idle) < len(names) and self._titles(names) != list(names):
+            self._left_out = ", ".join(safe(name, plain) for name in names if name in idle)
+            names = tuple(name for name in names if name not in idle)
+            self.layout = plan(cells, names, labels, steps)
+        self.lanes = dict(zip(names, self.layout.lanes, strict=False))
+        self.bad_step = violation.step + 1 if violation and steps else 0
+        self._loop = range(self.bad_step - violation.detail.loop + 1, steps) if violation else ()
+
+    # ---- rows
+
+    def titles(self) -> Row:
+        """The names of the nodes over their lanes."""
+        layout, strip = self.layout, Strip(self.layout.cells)
+        strip.put(layout.gutter - 4, "step", "dim")
+        for at, name in zip(layout.lanes, self._titles(list(self.lanes)), strict=True):
+            strip.put(at, name, "head")
+        if self._left_out:
+            told = clip(f"idle: {self._left_out}", layout.cells - layout.side, self.glyphs.more)
+            strip.put(layout.side, told, "dim")
+        return strip.row()
+
+    def _titles(self, names: Sequence[str]) -> list[str]:
+        """The names as far as there is room for them; none where no lane has room."""
+        rooms = [end - at for at, end in zip(self.layout.lanes, self.layout.ends, strict=True)]
+        return short_names(names, rooms, self.glyphs.more) if rooms else []
+
+    def left_out(self, count: int, word: str) -> Row:
+        """The row in place of steps that are not shown."""
+        dots = self.glyphs.dot * 3
+        text = f"{dots} {count} {word} {'step' if count == 1 else 'steps'} {dots}"
+        return Row(clip(text, self.layout.cells, self.glyphs.more))
+
+    def step(
+        self,
+        step: int,
+        entry: Entry,
+        name: EventName,
+        diff: StepDiff,
+        flight: str = "",
+        repeated: str = "",
+    ) -> Row:
+        """One step: its number, the lanes with its mark or arrow, what it says and changed.
+
+        flight: the node on whose lane a message waits to be delivered.  repeated: see `Outline`.
+        """
+        layout = self.layout
+        strip = Strip(layout.cells)
+        if step == self.bad_step:
+            strip.put(0, self.glyphs.here, "bad")
+        elif step in self._loop:
+            strip.put(0, self.glyphs.round, "bad")
+        strip.put(1, f"{step:>{layout.gutter - 1}}", "dim")
+        self._paint_lanes(strip, diff)
+        if flight in self.lanes:
+            strip.put(self.lanes[flight], self.glyphs.flight, "flight")
+        said = self._draw(strip, entry, name)
+        caption = [] if said else [self._caption(entry, name)]
+        if repeated:
+            caption = [(safe(repeated, self.plain), "timer")]
+        self._beside(strip, caption + self.parts(entry, name, diff))
+        return strip.row(step)
+
+    def violated(self, fold: Fold) -> Row:
+        """The row below the violating step: marks on the nodes involved, and the invariant.
+
+        fold: after the step.  Beside each mark stand the values that the violation speaks of.
+        """
+        found = self.found
+        assert found is not None
+        strip = Strip(self.layout.cells)
+        strip.put(0, self.glyphs.here, "bad")
+        self._paint_lanes(strip, fold)
+        for node in found.detail.nodes:
+            if node in self.lanes:
+                words = "  ".join(guilty(found, fold.node(node), self.plain))
+                self._mark(strip, node, self.glyphs.involved, words, "bad")
+        self._beside(strip, [(f"VIOLATED {safe(found.fingerprint, self.plain)}", "bad")])
+        return strip.row(self.bad_step)
+
+    # ---- lanes
+
+    def _paint_lanes(self, strip: Strip, now: StepDiff | Fold) -> None:
+        glyphs = self.glyphs
+        for node, at in self.lanes.items():
+            alive = glyphs.paused if node in now.paused else glyphs.lane
+            strip.put(at, glyphs.down if node in now.down else alive, "lane")
+
+    def _draw(self, strip: Strip, entry: Entry, name: EventName) -> str:
+        """Paint the event on the lanes; returns as much of its label as found room there."""
+        ends = _ends(name)
+        if not ends or any(end not in self.lanes for end in ends):
+            return ""
+        label = self.label(entry, name)
+        style = self._style(entry, name)
+        if len(ends) == 1:
+            return self._mark(strip, ends[0], self._glyph(entry, name), label, style)
+        start, end = self.lanes[ends[0]], self.lanes[ends[1]]
+        return self._arrow(strip, start, end, self._line(entry, name, start < end), label, style)
+
+    def _mark(self, strip: Strip, node: str, glyph: str, label: str, style: str) -> str:
+        at = self.lanes[node]
+        strip.put(at, glyph, style)
+        room = self.layout.ends[self.layout.lanes.index(at)] - at - 2
+        text = clip_label(label, room, self.glyphs.more) if self.layout.wide else ""
+        strip.put(at + 2, text, style)
+        return text
+
+    def _arrow(
+        self, strip: Strip, start: int, end: int, line: tuple[str, str], label: str, style: str
+    ) -> str:
+        """A line from lane to lane; `line` is its dash and its head."""
+        low, high = min(start, end), max(start, end)
+        dash, head = line
+        strip.put(low + 1, dash * (high - low - 1), style)
+        for at in self.lanes.values():
+            if low < at < high:
+                strip.put(at, self.glyphs.cross, style)
+        strip.put(start, self.glyphs.tail_right if start < end else self.glyphs.tail_left, style)
+        strip.put(end, head, style)
+        text = clip_label(label, high - low - 3, self.glyphs.more) if self.layout.wide else ""
+        strip.put(low + 1 + (high - low - 1 - width(text)) // 2, text, style)
+        return text
+
+    def _line(self, entry: Entry, name: EventName, right: bool) -> tuple[str, str]:
+        glyphs = self.glyphs
+        head = glyphs.head_right if right else glyphs.head_left
+        if entry.fell or name.kind == Kind.DROP:
+            return glyphs.dash_lost, glyphs.lost
+        if name.kind in (Kind.CUT, Kind.HEAL):
+            both = glyphs.tail_left if right else glyphs.tail_right
+            dash = glyphs.dash_lost if name.kind == Kind.CUT else glyphs.dash
+            return dash, head if ">" in entry.id else both
+        return glyphs.dash, head
+
+    def _glyph(self, entry: Entry, name: EventName) -> str:
+        glyphs = self.glyphs
+        if entry.fell:
+            return glyphs.lost
+        if is_crash(name):
+            return glyphs.crash
+        marks = {
+            Kind.DELIVER: glyphs.loop,
+            Kind.TIMER: glyphs.timer,
+            Kind.INJECT: glyphs.inject,
+            Kind.RESTART: glyphs.restart,
+            Kind.START: glyphs.start,
+        }
+        return marks.get(name.kind, glyphs.loop)
+
+    # ---- words
+
+    def label(self, entry: Entry, name: EventName) -> str:
+        """What stands on the lanes: `Vote#2`, `election#1`, `crash`, `drop Vote#3`."""
+        if name.kind in (Kind.DELIVER, Kind.TIMER, Kind.INJECT):
+            return f"{safe(name.label, self.plain)}#{name.nth}"
+        touched = entry.lost if name.kind == Kind.DROP else entry.out
+        word = name.kind.name.lower()
+        if name.kind in (Kind.DROP, Kind.DUPLICATE) and touched:
+            return f"{word} {safe(touched[0].rpartition(':')[2], self.plain)}"
+        return word
+
+    def _caption(self, entry: Entry, name: EventName) -> tuple[str, str]:
+        """What the text names when the lanes cannot: the label, or the id where no label fits."""
+        text = self.label(entry, name) if self.layout.wide else safe(entry.id, self.plain)
+        return text, self._style(entry, name)
+
+    def _style(self, entry: Entry, name: EventName) -> str:
+        return "lost" if entry.fell else _STYLE.get(name.kind, "fault")
+
+    def parts(self, entry: Entry, name: EventName, diff: StepDiff) -> Parts:
+        """What is said beside the lanes, what matters most first."""
+        parts: Parts = []
+        if entry.decides:
+            share = entry.decides.replace(UNICODE.to, self.glyphs.to)
+            parts.append((f"DECIDES {share}", "bad"))
+        if entry.fell:
+            parts.append((f"lost: {why_lost(entry, name, diff)}", "lost"))
+        if diff.repeats:
+            parts.append((f"{self.glyphs.same} {diff.repeats}", "same"))
+        if entry.fail is not None:
+            error, where, text = (entry.fail.get(key, "") for key in ("error", "where", "text"))
+            said = f"{self.glyphs.crash} raised {error} in {where}: {text}"
+            parts.append((safe(said, self.plain), "bad"))
+        payload = brief(spoken(entry.msg), PAYLOAD_MAX, self.glyphs.more, self.plain)
+        if name.kind == Kind.INJECT and entry.msg is not None:
+            parts.append((payload, "input"))
+        stops = [
+            line.removeprefix(THREAD)
+            for line in entry.log
+            if line.startswith(THREAD_STOPPED_PREFIX)
+        ]
+        parts += [(safe(line, self.plain), "timer") for line in stops]
+        changed = sorted(diff.changes, key=lambda one: self._rank(name.node, one))
+        changes = phrases(changed, self.glyphs, self.plain)
+        parts += [(change, "change") for change in changes]
+        if name.kind != Kind.DROP and (lost := losses(entry)):
+            named = " ".join(safe(gone, self.plain) for gone in lost[:LOST_MAX])
+            more = f" +{len(lost) - LOST_MAX}" if len(lost) > LOST_MAX else ""
+            parts.append((f"lost {named}{more}", "lost"))
+        others = [line for line in entry.log if not line.startswith(THREAD_STOPPED_PREFIX)]
+        parts += [(f'"{safe(line, self.plain)}"', "dim") for line in others]
+        if name.kind == Kind.DELIVER and entry.msg not in (None, {}, []):
+            parts.append((payload, "payload"))
+        return parts
+
+    def _rank(self, node: str, change: Change) -> int:
+        """Where there is little room: values that the violation names, then fields that its property read."""
+        told = isinstance(change.new, str) or change.field in self._words
+        if told and str(change.new) in self._words:
+            return 0
+        return 1 if f"{node}.{change.field}" in self._read else 2
+
+    def _beside(self, strip: Strip, parts: Parts) -> None:
+        """What is too long moves into the last lane, where that is free and makes all of it fit."""
+        at, cells = self.layout.side, self.layout.cells
+        first = self.layout.lanes[-1] + 2 if self.layout.wide else at
+        needed = sum(width(text) + 2 for text, _ in parts) - 2
+        if first <= cells - needed < at and strip.is_free(first, at):
+            at = first
+        for text, style in parts:
+            if cells - at < 2:
+                break
+            at = strip.put(at, clip(text, cells - at, self.glyphs.more), style) + 2
+
+
+def _ends(name: EventName) -> tuple[str, ...]:
+    """The lanes that an event is drawn on: one for a mark, two for an arrow."""
+    ends = (name.peer, name.node) if name.kind == Kind.DELIVER else name.nodes[:2]
+    return ends[:1] if ends[:1] == ends[1:] else ends

@@ -1,0 +1,506 @@
+"""One model of the steps of a recorded run, for text, viewer, pages, exports, reports and comparisons.
+
+A trace stores only new values, so who shows `1→2` must remember `1`: a `Fold` goes from the start step by
+step, and knows which nodes are down, which links are cut, since when a field has its value, and which
+message says the same as the one before it on its link.  What it has is copied on write and bounded in size.
+A `Story` keeps a mark of it every few hundred steps, so any step of a run of any length is a short fold
+away.
+
+A story of a file is read in slices (`advance`), which also say who sent a message, what a step led to, and
+what happened before what: `i` happens before `j` exactly when `j`'s clock at `i`'s home has reached `i`'s
+place there (`demi/trace/causality.py`).  Not here: words and pictures (`demi/render`), files
+(`demi/trace/reader.py`).
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Generic, Protocol, TypeVar
+
+import msgspec
+
+from demi.core.events import EventName, Kind
+from demi.machine.disk import CRASHES
+from demi.machine.tcp import FIN
+from demi.trace.model import Entry, RunHeader, Trace
+
+VALUE_MAX = 24  # characters of one value in a change
+ITEMS_MAX = 64
+"""Items and characters of one observed value that are kept; beyond, its brief form is."""
+TEXT_MAX = 2000
+HEARD_MAX = 512  # links and types of messages remembered per node; more is a flood nobody reads
+_LIFE = (Kind.START, Kind.RESTART, Kind.CRASH)
+
+
+def is_crash(name: EventName) -> bool:
+    """Does the event end a node?  A loss of power is an input."""
+    return name.kind == Kind.CRASH or (name.kind == Kind.INJECT and name.label in CRASHES)
+
+
+UNKNOWN: Any = object()
+"""The prior value of a field that had none."""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A field got a value.  old: the one before, or UNKNOWN.  grown: new holds only what was appended.
+
+    field: of another node than the step's own with the name of that node: `s3 port 2`.
+    """
+
+    field: str
+    old: Any
+    new: Any
+    grown: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class StepDiff:
+    """One step in its context.
+
+    down, cut, paused: before the step.  repeats: the step whose message said the same on this link, or 0.
+    """
+
+    changes: tuple[Change, ...] = ()
+    down: frozenset[str] = frozenset()
+    cut: frozenset[tuple[str, str]] = frozenset()
+    repeats: int = 0
+    paused: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True)
+class Observed:
+    """One node.  fields: what it shows.  since: the step of each field's value.
+
+    heard: for a sender and type of message, the last step with its content's hash.
+    """
+
+    fields: dict[str, Any] = field(default_factory=dict)
+    since: dict[str, int] = field(default_factory=dict)
+    heard: dict[tuple[str, str], tuple[int, int]] = field(default_factory=dict)
+
+    def copy(self) -> Observed:
+        return Observed(dict(self.fields), dict(self.since), dict(self.heard))
+
+
+@dataclass(frozen=True, slots=True)
+class FoldMark:
+    """A place to fold on from: everything after `steps` steps.  Its nodes are never written to."""
+
+    steps: int
+    nodes: Mapping[str, Observed]
+    down: frozenset[str]
+    cut: frozenset[tuple[str, str]]
+    paused: frozenset[str] = frozenset()
+
+
+class Fold:
+    """The observed state, nodes down or paused, and links cut, step by step from the start or a mark."""
+
+    __slots__ = ("_nodes", "_owned", "cut", "down", "paused", "steps")
+
+    def __init__(self, mark: FoldMark) -> None:
+        self.steps = mark.steps
+        self.down = mark.down
+        self.cut = mark.cut
+        self.paused = mark.paused
+        self._nodes: dict[str, Observed] = dict(mark.nodes)
+        self._owned: set[str] = set()
+
+    def mark(self) -> FoldMark:
+        """Where it is now; what it holds is copied before it is next written to."""
+        self._owned.clear()
+        return FoldMark(self.steps, dict(self._nodes), self.down, self.cut, self.paused)
+
+    def node(self, name: str) -> Observed:
+        """What a node shows now; not to be written to."""
+        return self._nodes.get(name) or Observed()
+
+    def _own(self, name: str) -> Observed:
+        if name not in self._owned:
+            self._nodes[name] = self.node(name).copy()
+            self._owned.add(name)
+        return self._nodes[name]
+
+    def take(self, entry: Entry, name: EventName) -> StepDiff:
+        self.steps += 1
+        down, cut, paused = self.down, self.cut, self.paused
+        word = name.label if name.kind == Kind.INJECT else ""
+        if word == "pause" and not entry.msg:  # one with a time is over at once
+            self.paused |= {name.node}
+        elif word == "resume" or is_crash(name):
+            self.paused -= {name.node}
+        if is_crash(name) or entry.fail is not None:
+            self.down |= {name.node}
+        elif name.kind in _LIFE:
+            self.down -= {name.node}
+        elif name.kind in (Kind.CUT, Kind.HEAL) and len(name.nodes) == 2:
+            first, second = name.nodes
+            links = {(first, second)} if ">" in entry.id else {(first, second), (second, first)}
+            self.cut = cut | links if name.kind == Kind.CUT else cut - links
+        changes = self._changes(name.node, entry.delta) if entry.delta else ()
+        for node, delta in entry.also.items() if entry.extra else ():
+            changes += tuple([
+                replace(change, field=f"{node} {change.field}") for change in self._changes(node, delta)
+            ])  # fmt: skip
+        return StepDiff(changes, down, cut, self._repeats(entry, name), paused)
+
+    def _changes(self, node: str, delta: dict[str, Any]) -> tuple[Change, ...]:
+        if delta == {"up": False}:
+            return ()  # the crash mark says it; what the node knew stays, to compare a restart with
+        seen = self._own(node)
+        changes: list[Change] = []
+        for name, value in delta.items():
+            old = seen.fields.get(name, UNKNOWN)
+            items = _grown(value)
+            if items is not None:
+                seen.fields[name] = _longer(old, items)
+                changes.append(Change(name, old, kept(items), grown=True))
+            else:
+                now = kept(value)
+                if old is not UNKNOWN and old == now:
+                    continue
+                seen.fields[name] = now
+                changes.append(Change(name, old, now))
+            seen.since[name] = self.steps
+        return tuple(changes)
+
+    def _repeats(self, entry: Entry, name: EventName) -> int:
+        if name.kind != Kind.DELIVER or entry.fell or entry.msg in (None, {}, []):
+            return 0
+        seen = self._own(name.node)
+        key = name.peer, name.label
+        content = self._content(entry.msg)
+        step, before = seen.heard.pop(key, (0, 0))
+        if len(seen.heard) >= HEARD_MAX:
+            del seen.heard[next(iter(seen.heard))]
+        seen.heard[key] = self.steps, content
+        return step if before == content else 0
+
+    def _content(self, message: Any) -> int:
+        try:
+            return hash(msgspec.json.encode(message))
+        except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
+            return -self.steps  # not JSON: a trace made by hand; it equals no other
+
+
+def start(header: RunHeader, first: Iterable[Entry]) -> FoldMark:
+    """Before the first step.  first: entries up to where every node has started."""
+    nodes = {
+        node: Observed({name: kept(value) for name, value in fields.items()})
+        for node, fields in header.boot.get("state", {}).items()
+    }
+    return FoldMark(0, nodes, _unborn(first), frozenset())
+
+
+def kept(value: Any) -> Any:
+    """A value as it is, or its brief form when it is long: what is kept must be bounded."""
+    if value is None or isinstance(value, (bool, int, float)):
+        return value
+    left = [TEXT_MAX]
+    if not isinstance(value, (list, tuple)) or len(value) <= ITEMS_MAX:
+        _weigh(value, left)
+        if left[0] >= 0:
+            return value
+    from demi.render.cells import Abbreviated, brief  # whose package shows what is told here
+
+    count = len(value) if isinstance(value, (list, tuple)) else 0
+    return Abbreviated(brief(value, 4 * VALUE_MAX), count)
+
+
+def _weigh(value: Any, left: list[int]) -> None:
+    """Take the size of a value from what is left; stops when nothing is."""
+    left[0] -= len(value) if isinstance(value, str) else 1
+    if left[0] < 0 or not isinstance(value, (dict, list, tuple)):
+        return
+    for part in value.items() if isinstance(value, dict) else value:
+        _weigh(part, left)
+        if left[0] < 0:
+            return
+
+
+def _longer(old: Any, items: list[Any]) -> Any:
+    """A list with items appended; a long one only counts them."""
+    from demi.render.cells import Abbreviated, brief  # whose package shows what is told here
+
+    if isinstance(old, Abbreviated):
+        return Abbreviated(f"[… {brief(items, 2 * VALUE_MAX)[1:]}", old.count + len(items))
+    return kept([*old, *items] if isinstance(old, (list, tuple)) else items)
+
+
+def _grown(value: Any) -> list[Any] | None:
+    """The items of `{"+": [items]}`, None for another value."""
+    if isinstance(value, dict) and len(value) == 1 and isinstance(value.get("+"), list):
+        items: list[Any] = value["+"]
+        return items
+    return None
+
+
+def _unborn(entries: Iterable[Entry]) -> frozenset[str]:
+    """The nodes that are down at first: those whose life begins with a start or restart."""
+    seen: set[str] = set()
+    unborn: set[str] = set()
+    for entry in entries:
+        if entry.id.startswith("ext:"):
+            name = entry.name
+            if (name.kind in _LIFE or is_crash(name)) and name.node not in seen:
+                seen.add(name.node)
+                if not is_crash(name):
+                    unborn.add(name.node)
+        elif entry.fail is not None:
+            seen.add(entry.name.node)
+    return frozenset(unborn)
+
+
+def why_lost(entry: Entry, name: EventName, diff: StepDiff) -> str:
+    """Why a message reached nobody, "" for one that arrived."""
+    if not entry.fell:
+        return ""
+    if name.node in diff.down:
+        return f"{name.node} is down"
+    return "the link is cut" if (name.peer, name.node) in diff.cut else "not received"
+
+
+STREAM_ENDS = (FIN, "eof", "closed")
+"""The labels of the end of a stream, in the worlds that have connections."""
+
+
+def ends_stream(event_id: str) -> bool:
+    """Is this the id of a message that ends a stream?"""
+    return event_id.rpartition("#")[0].partition(":")[2] in STREAM_ENDS
+
+
+def losses(entry: Entry) -> tuple[str, ...]:
+    """The messages that a step lost.  The end of a stream is none where its reader closes before it."""
+    if not entry.lost or entry.is_external or entry.fail is not None:
+        return entry.lost
+    reader = f">{entry.name.node}:"
+    return tuple(gone for gone in entry.lost if not (reader in gone and ends_stream(gone)))
+
+
+MARK_EVERY = 128  # steps; a screen of 60 filtered rows folds 60 * 64 steps in about 20 ms
+BIRTHS_SCANNED = 2000  # steps in which every node has started
+TOLD_KEPT = 4096
+EFFECTS_MAX = 10_000  # of one step that are looked through; more is a flood
+EFFECTS_SHOWN = 100
+PENDING_MAX = 500_000  # messages and timers under way that are remembered; the oldest go first
+CLOCK_CELLS_MAX = 16_000_000  # 64 MB; steps * nodes
+
+
+Source = TypeVar("Source", bound="RecordedSteps")
+
+
+class RecordedSteps(Protocol):
+    """The events of a run: a file that may still grow, or a trace in memory."""
+
+    header: RunHeader
+
+    def __len__(self) -> int: ...
+
+    def entry(self, at: int) -> Entry:
+        """The event at index `at` from 0."""
+
+
+class InMemory:
+    """A trace as its events."""
+
+    def __init__(self, trace: Trace) -> None:
+        self.header = trace.header
+        self._entries = trace.entries
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def entry(self, at: int) -> Entry:
+        """The event at index `at` from 0."""
+        return self._entries[at]
+
+
+class Story(Generic[Source]):
+    """What is known of each step of a run.  Steps are counted from 1.
+
+    known: the steps that can be asked for: of a file, those that `advance` has read.
+    """
+
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self._whole = isinstance(source, InMemory)
+        names = source.header.nodes
+        self._column = {node: at for at, node in enumerate(names)}
+        first = (source.entry(at) for at in range(min(len(source), BIRTHS_SCANNED)))
+        self._marks: list[FoldMark] = [start(source.header, first)]
+        self._fold = Fold(self._marks[0])
+        self._cursor = Fold(self._marks[0])
+        self._told: OrderedDict[int, StepDiff] = OrderedDict()
+        self._home = array("i")  # column of the node, -1 for none
+        self._place = array("I")  # which event of its node, from 1
+        self._previous = array("I")  # the step before on that node
+        self._following = array("I")  # the step behind on that node
+        self._source = array("I")  # the step that sent or armed it
+        self._effect = array("I")  # the last step that it caused
+        self._sibling = array("I")  # the effect of its source before it
+        self._clocks = array("I")
+        self._last = [0] * len(names)
+        self._count = [0] * len(names)
+        boot = source.header.boot
+        self._made: dict[str, int] = dict.fromkeys(
+            [*boot.get("out", ()), *boot.get("armed", ())], 0
+        )
+
+    @property
+    def known(self) -> int:
+        """How many steps can be asked for."""
+        return len(self.source) if self._whole else self._fold.steps
+
+    @property
+    def complete(self) -> bool:
+        """Has every step its facts?"""
+        return self._fold.steps >= len(self.source)
+
+    def advance(self, steps: int) -> bool:
+        """Fold some more; True while something is left."""
+        end = min(len(self.source), self._fold.steps + steps)
+        for at in range(self._fold.steps, end):
+            entry = self.source.entry(at)
+            name = entry.name
+            self._link(at, entry, name)
+            self._fold.take(entry, name)
+            if self._fold.steps == len(self._marks) * MARK_EVERY:
+                self._marks.append(self._fold.mark())
+        return not self.complete
+
+    def _link(self, at: int, entry: Entry, name: EventName) -> None:
+        step = at + 1
+        made = self._made
+        source = made.pop(entry.id, 0)
+        others = [made.pop(gone, 0) for gone in entry.lost]
+        touched = [self._column[node] for node in entry.touched if node in self._column]
+        home = touched[0] if touched else -1
+        causes = {self._last[one] for one in touched} | {source, *others}
+        causes.discard(0)
+        self._clock(causes, home, touched)
+        self._home.append(home)
+        self._place.append(self._count[home] if home >= 0 else 0)
+        self._previous.append(self._last[home] if home >= 0 else 0)
+        self._following.append(0)
+        self._source.append(source)
+        self._effect.append(0)
+        self._sibling.append(self._effect[source - 1] if source else 0)
+        if source:
+            self._effect[source - 1] = step
+        if home >= 0 and self._last[home]:
+            self._following[self._last[home] - 1] = step
+        for one in touched:
+            self._last[one] = step
+        for produced in (*entry.out, *entry.armed):
+            made[produced] = step
+        while len(made) > PENDING_MAX:
+            del made[next(iter(made))]
+
+    def _clock(self, causes: set[int], home: int, touched: list[int]) -> None:
+        width = len(self._column)
+        if home >= 0:
+            self._count[home] += 1
+        if not width or len(self._clocks) + width > CLOCK_CELLS_MAX:
+            return
+        clock = [0] * width
+        for cause in causes:
+            other = self._clocks[(cause - 1) * width : cause * width]
+            clock = list(map(max, clock, other)) if other else clock
+        if home >= 0:
+            clock[home] = self._count[home]
+        self._clocks.extend(clock)
+
+    # ---- questions
+
+    def entry(self, step: int) -> Entry:
+        return self.source.entry(step - 1)
+
+    def look(self, step: int) -> tuple[Entry, EventName, StepDiff]:
+        entry = self.entry(step)
+        return entry, entry.name, self.diff(step)
+
+    def diff(self, step: int) -> StepDiff:
+        """A step in its context; without one where nothing is known yet."""
+        found = self._told.get(step)
+        if found is not None:
+            return found
+        if step > self.known:
+            return StepDiff()
+        fold = self.after(step - 1)
+        entry = self.entry(step)
+        told = fold.take(entry, entry.name)
+        self._told[step] = told
+        if len(self._told) > TOLD_KEPT:
+            self._told.popitem(last=False)
+        return told
+
+    def after(self, steps: int) -> Fold:
+        """The fold after so many steps (fewer where less is known); valid until the next question."""
+        steps = min(steps, self.known)
+        mark = self._marks[min(steps // MARK_EVERY, len(self._marks) - 1)]
+        if not mark.steps <= self._cursor.steps <= steps:
+            self._cursor = Fold(mark)
+        while self._cursor.steps < steps:
+            entry = self.source.entry(self._cursor.steps)
+            self._cursor.take(entry, entry.name)
+            if self._cursor.steps == len(self._marks) * MARK_EVERY:
+                self._marks.append(self._cursor.mark())
+        return self._cursor
+
+    def seen(self, node: str, steps: int) -> Observed:
+        """What a node shows after so many steps."""
+        return self.after(steps).node(node)
+
+    def relation(self, one: int, other: int) -> str:
+        """How `other` stands to `one`: past, future, concurrent, self; "" where not known."""
+        if one == other:
+            return "self"
+        if max(one, other) * len(self._column) > len(self._clocks) or not one or not other:
+            return ""
+        if self._before(other, one):
+            return "past"
+        return "future" if self._before(one, other) else "concurrent"
+
+    def _before(self, one: int, other: int) -> bool:
+        home = self._home[one - 1]
+        if home < 0:
+            return False
+        return self._clocks[(other - 1) * len(self._column) + home] >= self._place[one - 1]
+
+    def cause(self, step: int) -> int:
+        """The step that sent the message or armed the timer, 0 when there is none or it is unknown."""
+        return self._source[step - 1] if 0 < step <= self.known else 0
+
+    def previous(self, step: int) -> int:
+        """The step before on the same node, 0 for none."""
+        return self._previous[step - 1] if 0 < step <= self.known else 0
+
+    def next(self, step: int) -> int:
+        """The step behind on the same node, 0 for none."""
+        return self._following[step - 1] if 0 < step <= self.known else 0
+
+    def effects(self, step: int) -> list[int]:
+        """The first steps that deliver what a step sent, or fire what it armed."""
+        found: list[int] = []
+        at = self._effect[step - 1] if 0 < step <= self.known else 0
+        while at and len(found) < EFFECTS_MAX:
+            found.append(at)
+            at = self._sibling[at - 1]
+        return found[::-1][:EFFECTS_SHOWN]
+
+    def __iter__(self) -> Iterator[tuple[Entry, EventName, StepDiff]]:
+        """The steps in order, each as `look` tells it."""
+        fold = Fold(self._marks[0])
+        for at in range(self.known):
+            entry = self.source.entry(at)
+            name = entry.name
+            yield entry, name, fold.take(entry, name)
+
+
+def story_of(trace: Trace) -> Story[InMemory]:
+    """The story of a trace in memory."""
+    return Story(InMemory(trace))

@@ -1,0 +1,408 @@
+"""`demi.Serial()` for any system: what clients are told at once is what its inputs give one after the other.
+
+The system itself takes the place of the model that `demi.Linearizable` needs.  Inputs are
+what can be repeated, so each operation belongs to the one that began it, and a second world of the same
+target gets the inputs of a run in other orders, each when the last operation has ended and no message is
+under way.
+
+What is judged ends at the first fault, at an input that begins no operation, and where more operations
+overlap than orders can be tried.  A timer that fires between two operations, such as the end of a lease,
+fires between them in the other orders as well.
+
+Not here: the search for an order (`demi/history/request_history.py`), web applications, whose requests and
+tables say more (`applications.py`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import weakref
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from demi.core.errors import TargetError
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
+from demi.core.invariant import Detail, View
+from demi.core.world import World, due_of
+from demi.history.invariants import fresh, history_of
+from demi.history.operations import FAIL, INFO, INVOKE, OK, ClientEvent, brief
+from demi.history.request_history import (
+    AnsweredRequest,
+    HistoryJudge,
+    HistoryLimit,
+    UnsteadyService,
+    parts_of,
+)
+from demi.history.serial import (
+    AT_ONCE_MAX,
+    BACK_TO_BACK,
+    PLAIN,
+    HttpResult,
+    Scenario,
+    SerialViolation,
+    ServiceRequest,
+    ServiceRun,
+)
+
+INPUTS_MAX = 3000  # that are repeated to judge one history; some hundred orders of a long one
+STEPS_MAX = 2000  # events until an operation has ended
+KNOWN_MAX = 20_000  # serial runs that are kept
+CLOCK_SHIFT_SECONDS = 3.3 * 86_400  # seconds by which equal runs differ, to learn what is generated
+STATUSES = {OK: 200, FAIL: 409}  # 409: nothing was done, or nothing that can be seen
+PASSES = "time passes"
+
+
+class _FiredTimer(NamedTuple):
+    """A timer that fired, the check before which it did, and the timers before it."""
+
+    moment: int
+    node: str
+    label: str
+    before: _FiredTimer | None
+
+
+class _RepeatedOperation(NamedTuple):
+    """An operation with the input that began it.
+
+    sent, answered: the check before which it was so; 0: never.
+    """
+
+    external: External
+    process: str
+    f: str
+    asked: str
+    sent: int
+    answered: int = 0
+    status: int = 0
+    value: Any = None
+
+
+class _Past(NamedTuple):
+    """What is remembered of a run.
+
+    last: the event that was seen last.  calm: no message was under way then.  waiting: inputs that have begun
+    nothing yet.  open: process -> which operation.  fired: the last timer.
+    over: nothing more can be judged.
+    """
+
+    progress: Any = ()
+    moment: int = 0
+    last: Event | None = None
+    calm: bool = False
+    waiting: tuple[External, ...] = ()
+    operations: tuple[_RepeatedOperation, ...] = ()
+    open: tuple[tuple[str, int], ...] = ()
+    fired: _FiredTimer | None = None
+    overlapped: bool = False
+    over: bool = False
+
+
+class InputOrders:
+    """What clients are told is what some order of the inputs, one after the other, gives.
+
+    world: of the runs that are judged.  make: makes another one of the same system.
+    """
+
+    name = "Serial"
+    doc = "some order of the same inputs, one after the other, gives the clients the same answers"
+    local = False
+
+    def __init__(self, world: World, make: Callable[[], World]) -> None:
+        self._world: Any = world
+        self._runs = _InputRuns(make)
+        self._asked = False
+        weakref.finalize(self, self._runs.close)
+
+    def premise(self, view: View) -> bool:
+        """See `Conditional`: have operations overlapped?"""
+        return self._asked
+
+    def start(self) -> _Past:
+        return _Past()
+
+    def check(self, view: View, memory: _Past) -> tuple[_Past, Detail | None]:
+        view.ask_every_step()
+        if memory.over:
+            return memory, None
+        ended = sum(one.answered > 0 for one in memory.operations)
+        past = self._seen(view, memory)
+        if past.over or past.open or past.waiting or not past.overlapped:
+            return past, None
+        if sum(one.answered > 0 for one in past.operations) == ended:
+            return past, None
+        self._asked = True
+        return self._judged(past)
+
+    # ---- what happened
+
+    def _seen(self, view: View, past: _Past) -> _Past:
+        """With the last event, and with what the clients have noted since."""
+        event: Event = self._world.current.event
+        progress, events = fresh(view, past.progress, history_of)
+        past = past._replace(progress=progress, moment=past.moment + 1)
+        source = None
+        if event != past.last and event[1] >= 0:
+            if event[0] >= FIRST_EXTERNAL:
+                source = self._world.external(event)
+                if source.kind != Kind.INJECT:
+                    return past._replace(over=True)
+            elif event[0] == Kind.TIMER:
+                label = self._world.label(event)
+                timer = _FiredTimer(past.moment, view.names[event[1]], label, past.fired)
+                past = past._replace(fired=timer)
+        past = past._replace(last=event)
+        if source is not None:
+            (node,) = source.nodes
+            begins = any(name == node and one.type == INVOKE for name, one in events)
+            busy = any(process.partition("/")[0] == node for process, _ in past.open)
+            if not begins and not busy:  # else the client does one thing at a time
+                past = past._replace(waiting=(*past.waiting, source))
+        for node, one in events:
+            past = _begun(past, node, one, source) if one.type == INVOKE else _ended(past, one)
+            if past.over:
+                return past
+        if not past.operations:
+            enabled = self._world.enabled()
+            past = past._replace(calm=not enabled or enabled[0][0] != Kind.DELIVER)
+        return past
+
+    # ---- judging
+
+    def _judged(self, past: _Past) -> tuple[_Past, Detail | None]:
+        why = None
+        for exact in (False, True):
+            parts = parts_of(_history(past, exact))
+            if any(len(part.at_once) > AT_ONCE_MAX for part in parts):
+                return past._replace(over=True), None
+            try:
+                fault = HistoryJudge(self._runs, INPUTS_MAX).explain(parts)
+            except (HistoryLimit, UnsteadyService):
+                return past._replace(over=True), None
+            if fault is None:
+                return past, None
+            why = why or fault.why
+        assert why is not None
+        nodes = dict.fromkeys(one.external.nodes[0] for one in past.operations)
+        text = why.text.replace("requests", "operations")
+        return past, Detail(tuple(nodes), text, why.key, rows=_rows(why))
+
+
+def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) -> _Past:
+    """Raises TargetError for an operation that no input has begun, as it cannot be repeated."""
+    mine = [one for one in past.waiting if one.nodes == (node,)]
+    if source is None or source.nodes != (node,) or source in past.waiting:
+        if not mine:
+            raise TargetError(
+                f"the operation {event.f!r} of {event.process} was begun by no input of its own",
+                remedy="demi.Serial() repeats inputs, so each may begin one operation; or check a model,"
+                " as in demi.Linearizable(demi.Register())",
+            )
+        if len(mine) > 1:
+            return past._replace(over=True)  # nobody knows which
+        source = mine[0]
+        past = past._replace(waiting=tuple(one for one in past.waiting if one is not source))
+    if any(one.external == source for one in past.operations):
+        raise TargetError(
+            f"the input {source.label} of {node} began two operations",
+            remedy="demi.Serial() repeats inputs, so each may begin one operation",
+        )
+    if not past.operations and not past.calm:
+        return past._replace(over=True)  # the system was still starting
+    inside = ", ".join(brief(one) for one in (event.key, event.value) if one is not None)
+    begun = _RepeatedOperation(
+        source, event.process, event.f, f"{event.process}: {event.f}({inside})", past.moment
+    )
+    return past._replace(
+        operations=(*past.operations, begun),
+        open=(*past.open, (event.process, len(past.operations))),
+        overlapped=past.overlapped or bool(past.open),
+    )
+
+
+def _ended(past: _Past, event: ClientEvent) -> _Past:
+    at = next((at for process, at in past.open if process == event.process), None)
+    if at is None or event.type == INFO:  # it may happen later, or never
+        return past._replace(over=True)
+    value = event.value if event.type == OK else None
+    done = past.operations[at]._replace(
+        answered=past.moment, status=STATUSES[event.type], value=value
+    )
+    return past._replace(
+        operations=(*past.operations[:at], done, *past.operations[at + 1 :]),
+        open=tuple(one for one in past.open if one[1] != at),
+    )
+
+
+def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
+    """The operations, and the timers that fired between them, in the order in which they began.
+
+    exact: timers that fired while operations were under way have their place as well, which makes more
+    orders; else they fire behind these operations, if they are still armed.
+    """
+    rows: list[tuple[int, int, dict[str, Any], HttpResult]] = []
+    for one in past.operations:
+        request: dict[str, Any] = {"node": one.external.nodes[0], "label": one.external.label}
+        request |= {"args": one.external.args, "nth": one.external.nth}
+        begun, ended = 2 * one.sent, 2 * one.answered  # odd moments are behind them
+        answer = HttpResult(one.f, one.status, one.value, begun, ended, one.asked)
+        rows.append((begun, ended, request, answer))
+    fired, timer = list[tuple[int, list[str]]](), past.fired
+    while timer is not None:
+        fired.append((timer.moment, [timer.node, timer.label]))
+        timer = timer.before
+    groups: dict[int, list[list[str]]] = {}
+    ends = {ended for _, ended, _, _ in rows}
+    last, group = 0, 1
+    for moment, name in reversed(fired):
+        over = max((ended for begun, ended, _, _ in rows if begun < 2 * moment <= ended), default=0)
+        if over and not exact:
+            group = over + 1
+        elif moment > last + 1 or 2 * last in ends or group % 2:  # else it follows at once
+            group = 2 * moment
+        groups.setdefault(group, []).append(name)
+        last = moment
+    for moment, names in groups.items():
+        answer = HttpResult(PASSES, 200, None, moment, moment, PASSES)
+        rows.append((moment, moment, {"fired": names}, answer))
+    rows.sort(key=lambda row: row[:2])
+    return [
+        AnsweredRequest(
+            {"at": at, "operation": answer.operation, "method": "", "made": [], **request}, answer
+        )
+        for at, (_, _, request, answer) in enumerate(rows)
+    ]
+
+
+def _rows(why: SerialViolation) -> tuple[tuple[str, str, str], ...]:
+    """Without times, and with what operations are told in the place of the statuses of requests."""
+    return tuple(
+        (word, asked, re.sub(r"^200\b", OK, re.sub(r"^409\b", FAIL, told)))
+        for word, asked, told in why.rows
+        if asked != PASSES
+    )
+
+
+class _InputRuns:
+    """A `SerialRun`, in a world of its own that each process makes when it first needs it."""
+
+    def __init__(self, make: Callable[[], World]) -> None:
+        self._make = make
+        self._world: Any = None
+        self._owner = 0
+        self._known: dict[str, tuple[HttpResult, ...]] = {}
+
+    def close(self) -> None:
+        """Give the world back; the next run makes another."""
+        if self._world is not None and self._owner == os.getpid():
+            self._world.close()
+        self._world = None
+
+    def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
+        asked = (*program.first, *(program.at_once[at] for at in order), *program.then)
+        key = json.dumps([how, [{**one, "at": 0} for one in asked]], sort_keys=True)
+        if key not in self._known:
+            if len(self._known) >= KNOWN_MAX:
+                self._known.clear()
+            self._known[key] = self._run(asked, how)
+        return ServiceRun(self._known[key], (), ())
+
+    def _run(self, asked: Sequence[ServiceRequest], how: int) -> tuple[HttpResult, ...]:
+        if self._world is None or self._owner != os.getpid():
+            self._world, self._owner = self._make(), os.getpid()
+        world, seed = self._world, max(how, PLAIN)
+        failed = world.reset(seed).failure is not None
+        self._deliver()
+        if seed:
+            self._later(seed * CLOCK_SHIFT_SECONDS)
+        answers = []
+        for one in asked:
+            nothing = HttpResult(one["operation"], 0)
+            if "fired" in one:
+                for node, label in one["fired"]:
+                    self._fire(node, label)
+                answers.append(replace(nothing, status=200))
+                continue
+            answer = None if failed else self._answer(one)
+            failed = failed or answer is None
+            answers.append(answer or nothing)
+            if how != BACK_TO_BACK:
+                self._deliver()
+        return tuple(answers)
+
+    def _later(self, seconds: float) -> None:
+        """The clocks of all nodes go forward, where they can."""
+        for name in self._world.names:
+            try:
+                (event,) = self._world.offer(
+                    (External(Kind.INJECT, (name,), "skew", {"seconds": seconds}),)
+                )
+            except TargetError:
+                return
+            self._world.step(event)
+
+    def _answer(self, request: ServiceRequest) -> HttpResult | None:
+        """What the operation that an input begins is told; None where it does not end."""
+        world, view = self._world, self._world.observe()
+        node = world.names.index(request["node"])
+        before = len(self._events(view, node))
+        external = External(
+            Kind.INJECT, (request["node"],), request["label"], request["args"], request["nth"]
+        )
+        (event,) = world.offer((external,))
+        if not world.allowed(event) or world.step(event).failure is not None:
+            return None
+        for _ in range(STEPS_MAX):
+            new = self._events(view, node)[before:]
+            end = next(
+                (one for one in new if one.type != INVOKE and one.process == new[0].process), None
+            )
+            if end is not None:
+                value = end.value if end.type == OK else None
+                return HttpResult(
+                    new[0].f, STATUSES.get(end.type, 0), value, asked=_text_of(request, new[0])
+                )
+            enabled = [one for one in world.enabled() if one[0] < FIRST_EXTERNAL]
+            if not enabled:
+                return None
+            following = enabled[0]
+            if following[0] == Kind.TIMER:
+                following = min(enabled, key=lambda one: due_of(world, one))
+            if world.step(following).failure is not None:
+                return None
+        return None
+
+    @staticmethod
+    def _events(view: View, node: int) -> Sequence[ClientEvent]:
+        state = view.state(node)
+        return () if state is None else history_of(state)
+
+    def _deliver(self) -> None:
+        """Until no message is under way."""
+        for _ in range(STEPS_MAX):
+            enabled = self._world.enabled()
+            if not enabled or enabled[0][0] != Kind.DELIVER:
+                return
+            if self._world.step(enabled[0]).failure is not None:
+                return
+
+    def _fire(self, node: str, label: str) -> None:
+        """A timer of that name, if one is armed, and what it sends."""
+        world = self._world
+        for event in world.enabled():
+            if (
+                event[0] == Kind.TIMER
+                and world.names[event[1]] == node
+                and world.label(event) == label
+            ):
+                world.step(event)
+                self._deliver()
+                return
+
+
+def _text_of(request: ServiceRequest, begun: ClientEvent) -> str:
+    inside = ", ".join(brief(one) for one in (begun.key, begun.value) if one is not None)
+    process = f"{request['node']}/{begun.process}" if begun.process else request["node"]
+    return f"{process}: {begun.f}({inside})"

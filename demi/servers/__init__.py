@@ -1,0 +1,1 @@
+"""Find and configure real servers: databases, Compose files, images and TOML targets."""

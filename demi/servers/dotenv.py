@@ -1,0 +1,137 @@
+"""Variables as Docker Compose has them: files of NAME=VALUE, and `${NAME:-default}` in texts.
+
+The rules are those of Compose's own parsers, as `docker-compose config` shows them; they differ from those of
+shells and of other readers of `.env`: a comment begins at a blank and `#`, quotes count only where a value
+begins, and only double quotes know escapes.
+
+Not here: where the files are, and which fields of a service have variables (`compose_files.py`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from demi.core.errors import DemiError
+
+_NAME = re.compile(r"(?:export\s+)?([^\s=:#'\"]*)[ \t]*([=:]|(?=\n|$))[ \t]*")
+_BLANK = re.compile(r"(?:\s+|#[^\n]*)*")
+_QUOTED = re.compile(r"""(["'])((?:\\.|(?!\1)[^\\])*)\1""", re.S)
+_ESCAPE = re.compile(r"\\([abfnrtv\\\"$])")
+_ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "$": "$$"}
+_DOLLAR = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|(\{))", re.ASCII)
+_BRACED = re.compile(r"([A-Za-z_]\w*)(:?[-?+]|(?=\}))", re.ASCII)
+
+
+class VariableError(ValueError):
+    """A variable has no value where it needs one, or a text is none with variables."""
+
+
+def read_variables(
+    text: str, where: str, kind: type[DemiError], known: Mapping[str, str]
+) -> dict[str, str]:
+    """The variables of a file.  known: those of others, which its values may name.
+
+    Raises `kind` with the line of what is wrong.
+    """
+    found: dict[str, str] = {}
+    at = _end(_BLANK, text, 0)
+    while at < len(text):
+        line = text.count("\n", 0, at) + 1
+        place = f"{where}:{line}"
+        name = _NAME.match(text, at)
+        if name is None:
+            said = text[at:].split("\n")[0][:40]
+            raise kind(f"no variable: {said!r}", where=place, remedy="write NAME=VALUE")
+        at = name.end()
+        if not name[2]:  # a name alone stands for the variable of that name
+            if name[1] in known:
+                found[name[1]] = known[name[1]]
+        else:
+            try:
+                found[name[1]], at = _value(text, at, {**known, **found})
+            except VariableError as error:
+                raise kind(f"{name[1]}: {error}", where=place) from None
+        at = _end(_BLANK, text, at)
+    return found
+
+
+def _end(pattern: re.Pattern[str], text: str, at: int) -> int:
+    match = pattern.match(text, at)
+    return match.end() if match else at
+
+
+def _value(text: str, at: int, known: Mapping[str, str]) -> tuple[str, int]:
+    """The value that begins there, and where it ends."""
+    if text[at : at + 1] in ("'", '"'):
+        quoted = _QUOTED.match(text, at)
+        if quoted is None:
+            raise VariableError(f"the quote {text[at]} is not closed")
+        if quoted[1] == "'":
+            return quoted[2].replace("\\'", "'"), quoted.end()
+        plain = _ESCAPE.sub(lambda match: _ESCAPED.get(match[1], match[1]), quoted[2])
+        return filled(plain, known), quoted.end()
+    end = text.find("\n", at)
+    end = len(text) if end < 0 else end
+    return filled(text[at:end].split(" #")[0].rstrip(), known), end
+
+
+def filled(text: str, known: Mapping[str, str], missing: str | None = "") -> str:
+    """The text with the values of its variables: `$A`, `${A}`, `${A:-default}`, `${A:?why}`, `${A:+other}`.
+
+    missing: what a variable without a value is; None to refuse it.  Raises VariableError.
+    """
+    parts: list[str] = []
+    at = 0
+    while True:
+        match = _DOLLAR.search(text, at)
+        if match is None:
+            return "".join([*parts, text[at:]])
+        parts.append(text[at : match.start()])
+        at = match.end()
+        if match[1]:
+            parts.append("$")
+        elif match[2]:
+            parts.append(_known(match[2], known, missing))
+        else:
+            end = _closing(text, at)
+            parts.append(_braced(text[at : end + 1], known, missing))
+            at = end + 1
+
+
+def _closing(text: str, at: int) -> int:
+    """The position of the brace that ends what began before `at`."""
+    depth = 1
+    for match in re.compile(r"\$\{|\}").finditer(text, at):
+        depth += 1 if match[0] == "${" else -1
+        if not depth:
+            return match.start()
+    raise VariableError(f"{text[at - 2 :][:40]!r} is not closed; $$ stands for a dollar")
+
+
+def _braced(text: str, known: Mapping[str, str], missing: str | None) -> str:
+    """`A:-default}` without what opened it."""
+    match = _BRACED.match(text)
+    if match is None:
+        raise VariableError(f"'${{{text[:40]}' is no variable; $$ stands for a dollar")
+    name, rest = match[1], text[match.end() : -1]
+    if not match[2]:
+        return _known(name, known, missing)
+    value = known.get(name)
+    given = value if value or not match[2].startswith(":") else None
+    if match[2][-1] == "+":
+        return "" if given is None else filled(rest, known, missing)
+    if given is not None:
+        return given
+    if match[2][-1] == "-":
+        return filled(rest, known, missing)
+    raise VariableError(
+        f"the variable {name} is needed: {filled(rest, known, missing) or 'it has no value'}"
+    )
+
+
+def _known(name: str, known: Mapping[str, str], missing: str | None) -> str:
+    value = known.get(name, missing)
+    if value is None:
+        raise VariableError(f"the variable {name} has no value")
+    return value

@@ -1,0 +1,105 @@
+"""What an image of a container would run: a known server as it is installed, or what its Dockerfile says.
+
+An image of a database is its server, a new folder of data, and a few variables that name the
+first database and its user; so the installed server with a folder made once does the same.
+
+Not here: the servers (`databases.py`), which service has which image (`compose_files.py`).
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from demi.core.errors import TargetError
+from demi.core.text_files import read_text
+from demi.servers.databases import DATABASES, Data
+
+Table = Mapping[str, Any]
+
+
+def server_of(image: str, words: Sequence[str], environment: Table) -> Table | None:
+    """The fields of a `Server` for an image; None where its program is not known, or `words` name another.
+
+    words: the command of its service.  Raises TargetError where the server is not installed.
+    """
+    kind = DATABASES.get(image_name(image))
+    if kind is None or (words and not words[0].startswith("-") and words[0] != kind.program):
+        return None
+    named = bool(words) and words[0] == kind.program
+    if named and kind.make is None:
+        return None  # the file says it all
+    server = kind.server(data_of(environment), words[1:] if named else words)
+    return {"command": server.command, "folder": server.folder, "user": server.user}
+
+
+def image_name(image: str) -> str:
+    """`postgres` of `docker.io/library/postgres:16-alpine`."""
+    return re.sub(r"[:@].*", "", image.rpartition("/")[2])
+
+
+def data_of(environment: Table) -> Data:
+    """What the variables of an image say of its first database."""
+
+    def said(*names: str) -> str:
+        return next((str(environment[name]) for name in names if environment.get(name)), "")
+
+    return Data(
+        said("POSTGRES_USER", "MARIADB_USER", "MYSQL_USER"),
+        said("POSTGRES_DB", "MARIADB_DATABASE", "MYSQL_DATABASE"),
+    )
+
+
+_STEP = re.compile(r"^[ \t]*(FROM|CMD|ENTRYPOINT)[ \t]+(.+?)[ \t]*$", re.M | re.I)
+_STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+as\s+(\S+))?", re.I)
+
+
+def program_in(dockerfile: Path, target: str = "") -> list[str]:
+    """What an image of a Dockerfile runs; [] where it does not say.  target: the stage, "" for the last."""
+    if not dockerfile.is_file():
+        return []
+    text = re.sub(r"\\[ \t]*\n", " ", read_text(dockerfile, TargetError))
+    stages: dict[str, dict[str, list[str]]] = {}
+    said: dict[str, list[str]] = {}
+    for word, rest in _STEP.findall(text):
+        if word.upper() != "FROM":
+            said[word.upper()] = _words(rest)
+            continue
+        match = _STAGE.match(rest)
+        base, name = (match[1], match[2]) if match else (rest, "")
+        if target and target in stages:
+            break
+        said = dict(stages.get(base, {}))
+        stages[name or str(len(stages))] = said
+    said = stages.get(target, said)
+    return [*said.get("ENTRYPOINT", []), *said.get("CMD", [])]
+
+
+_COPY = re.compile(r"^[ \t]*(COPY|ADD|WORKDIR)[ \t]+((?:--\S+[ \t]+)*)(.+?)[ \t]*$", re.M | re.I)
+
+
+def source_in(dockerfile: Path, context: Path) -> Path:
+    """The folder of the context that lies where the program of an image runs."""
+    if not dockerfile.is_file():
+        return context
+    works_in, found = "/", context
+    for word, options, rest in _COPY.findall(read_text(dockerfile, TargetError)):
+        *given, to = rest.split()
+        if word.upper() == "WORKDIR":
+            works_in = rest
+        elif "--from" not in options and to.rstrip("/") in (".", works_in.rstrip("/")):
+            folders = [context / one for one in given if (context / one).is_dir()]
+            found = folders[0] if len(given) == len(folders) == 1 else found
+    return found
+
+
+def _words(text: str) -> list[str]:
+    """A list in JSON, or a line for the shell."""
+    try:
+        found = json.loads(text)
+    except ValueError:
+        found = None
+    return [str(one) for one in found] if isinstance(found, list) else ["sh", "-c", text]

@@ -1,0 +1,277 @@
+"""Targets of processes as files, for those who want no Python: `demi fuzz my.toml`.
+
+A target of processes is commands and patterns, which are data; what is left to say is one
+sentence for each invariant, and that is an expression over what the nodes show.
+
+    [servers.n1]                            # as in demi.Server: command, files, environment, shows, ...
+    command = "./server 700"
+    shows = { value = 'value (\\d+)' }
+    [servers.c1]                            # a client: it runs the commands of inputs
+    [inputs.add]                            # {n1} is an address, {amount} is drawn, {SETTING} is a setting
+    to = ["c1"]
+    run = "./add {n1} {amount}"
+    amount = [1, 2]
+    [invariants.positive]
+    holds = "int(n1.value or 0) >= 0"       # judged while the nodes that it names are up
+
+Each wrong field is named with its line and the nearest name.  Not here: what the fields mean (`programs.py`),
+files of Docker Compose (`compose_files.py`).
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import os
+import re
+import tomllib
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import fields
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from msgspec import ValidationError, convert
+
+from demi.authoring.builder import TargetBuilder
+from demi.authoring.options import faults_of, places_of
+from demi.authoring.programs import processes_in
+from demi.core.errors import DemiError, TargetError, nearest
+from demi.core.invariant import View
+from demi.core.text_files import read_text
+from demi.history.invariants import Linearizable
+from demi.history.models import find_model
+from demi.interpose.framing.base import Lines
+from demi.interpose.processes.program import Server, unknown_names
+
+Table = dict[str, Any]
+_OPTIONS = ("doc", "settings", "items", "spacing", "steps", "strategy")
+_SERVER = tuple(field.name for field in fields(Server))
+_TOP = (
+    "name",
+    "timers",
+    "lines",
+    "servers",
+    "inputs",
+    "faults",
+    "invariants",
+    "linearizable",
+    *_OPTIONS,
+)
+_FUNCTIONS: Table = {
+    one.__name__: one
+    for one in (abs, all, any, bool, float, int, len, max, min, set, sorted, str, sum)
+}  # fmt: skip
+
+
+def read_target(path: Path) -> TargetBuilder:
+    """The target of a file.  Raises TargetError with the line of what is wrong."""
+    place, text = os.path.relpath(path), read_text(path, TargetError)
+    try:
+        return TargetFile(path, tomllib.loads(text), partial(_line, text.split("\n"))).target()
+    except tomllib.TOMLDecodeError as error:
+        found = re.search(r" \(at line (\d+)", str(error))
+        where = f"{place}:{found[1]}" if found else place
+        raise TargetError(f"this is no TOML: {error}", where=where) from None
+
+
+class TargetFile:
+    """The content of a file.  line: where a field stands, named by the tables that it is in."""
+
+    def __init__(self, path: Path, content: Table, line: Callable[[tuple[str, ...]], int]) -> None:
+        self._path, self._place = path, os.path.relpath(path)
+        self._all, self._line = content, line
+
+    def target(self) -> TargetBuilder:
+        every = self._all
+        self.know(every, _TOP)
+        servers = {name: self._server(name) for name in self._table("servers")}
+        options: Any = {name: every[name] for name in _OPTIONS if name in every}
+        for name in ("items", "spacing"):
+            if isinstance(options.get(name), list):
+                options[name] = tuple(options[name])
+        options.setdefault("doc", f"processes, from {self._path.name}")
+        framing = {port: Lines() for port in every.get("lines", ())}
+        name = every.get("name", self._path.stem)
+        made: TargetBuilder = self._at(
+            (),
+            lambda: processes_in(
+                self._path.parent, name, servers, framing, every.get("timers", "ordered"), options
+            ),
+        )
+        for label in self._table("inputs"):
+            self._input(made, label)
+        self._faults(made)
+        for label in self._table("invariants"):
+            self._invariant(made, label, [*servers])
+        if "linearizable" in every:
+            self._at(
+                ("linearizable",),
+                lambda: made.check(Linearizable(find_model(every["linearizable"]))),
+            )
+        self._at((), lambda: made.target)
+        return made
+
+    # ---- the parts
+
+    def _server(self, name: str) -> Server | Callable[..., Server]:
+        given = self._table("servers", name)
+        self.know(given, _SERVER, "servers", name)
+        server = self._made(given, name)
+        settings = self._all.get("settings", {})
+        self._check_names(
+            server.words, [*self._all["servers"], *settings], "servers", name, "command"
+        )
+        used = [setting for setting in settings if f"{{{setting}}}" in str(given)]
+        if not used:
+            return server
+        return _taking(used, lambda **values: self._made(_filled(given, values), name))
+
+    def _made(self, given: Table, name: str) -> Server:
+        """The server with these fields, whose types are checked."""
+        try:
+            made: Server = self._at(("servers", name), lambda: convert(given, Server))
+        except ValidationError as error:
+            what, _, field = str(error).partition(" - at `$.")
+            path = "servers", name, *re.findall(r"^\w+", field)
+            raise self.wrong(f"{path[-1]}: {what}".replace("`", ""), "", *path) from None
+        return made
+
+    def _input(self, made: TargetBuilder, label: str) -> None:
+        given = dict(self._table("inputs", label))
+        run, to, weight = given.pop("run", None), given.pop("to", []), given.pop("weight", 1.0)
+        if not isinstance(run, str | dict):
+            raise self.wrong(
+                "an input needs run, a command or a line of text",
+                'as in run = "./add {n1}"',
+                "inputs",
+                label,
+            )
+        settings = self._all.get("settings", {})
+        known = [*self._table("servers"), *given, *settings]
+        texts = [run] if isinstance(run, str) else [str(one) for one in run.values()]
+        self._check_names(texts, known, "inputs", label, "run")
+        used = [*given, *(name for name in settings if f"{{{name}}}" in str(run))]
+
+        function = _taking(used, lambda **values: _filled(run, values))
+        function.__name__ = label
+        self._at(("inputs", label), lambda: made.input(*to, weight=weight, **given)(function))
+
+    def _faults(self, made: TargetBuilder) -> None:
+        """A list of words; or word -> how often it is drawn, or word -> the nodes where it may happen."""
+        given: Any = self._all.get("faults", ())
+        if not isinstance(given, dict):
+            given = dict.fromkeys(self._at(("faults",), partial(faults_of, given)), 1.0)
+        for word, how in given.items():
+            nodes, weight = self._at(("faults", word), partial(places_of, how))
+            self._at(("faults", word), partial(made.fault, word, *nodes, weight=weight))
+
+    def _invariant(self, made: TargetBuilder, label: str, nodes: Iterable[str]) -> None:
+        given = self._table("invariants", label)
+        self.know(given, ("holds", "doc"), "invariants", label)
+        text = str(given.get("holds", ""))
+        try:
+            code = compile(text, f"{self._place}: {label}", "eval")
+        except SyntaxError as error:
+            raise self.wrong(
+                f"holds is no expression: {error.msg}",
+                'as in holds = "int(n1.value) < 5"',
+                "invariants",
+                label,
+                "holds",
+            ) from None
+        nodes = [*nodes]
+        names = [name for name in code.co_names if name in nodes]
+        for name in _free_names(text):
+            if name not in (*nodes, *_FUNCTIONS):
+                raise self.wrong(
+                    f"unknown name {name!r}", nearest(name, nodes), "invariants", label, "holds"
+                )
+
+        def function(view: View) -> str | None:
+            seen = {name: view[name] for name in names}
+            if not all(seen.values()):
+                return None
+            holds = eval(code, {"__builtins__": _FUNCTIONS}, seen)
+            return None if holds else f"{', '.join(names)}: not {text}"
+
+        function.__name__, function.__doc__ = label, str(given.get("doc", text))
+        self._at(("invariants", label, "holds"), lambda: made.invariant(function))
+
+    # ---- what is wrong, and where
+
+    def _check_names(self, texts: Sequence[str], known: Sequence[str], *path: str) -> None:
+        for name in unknown_names(texts, known):
+            remedy = f"{nearest(name, known)}; braces that the program is to see are doubled"
+            raise self.wrong(f"unknown name {{{name}}}", remedy, *path)
+
+    def _table(self, *path: str) -> Table:
+        found: Any = self._all
+        for name in path:
+            found = found.get(name, {})
+        if not isinstance(found, dict):
+            raise self.wrong(f"{path[-1]} is a table", f"as in [{'.'.join(path)}]", *path)
+        return found
+
+    def know(self, given: Mapping[str, Any], known: Iterable[str], *path: str) -> None:
+        for name in given:
+            if name not in known:
+                raise self.wrong(f"unknown field {name!r}", nearest(name, known), *path, name)
+
+    def wrong(self, what: str, remedy: str, *path: str) -> TargetError:
+        return TargetError(what, where=f"{self._place}:{self._line(path)}", remedy=remedy)
+
+    def _at(self, path: tuple[str, ...], make: Callable[[], Any]) -> Any:
+        """What `make` gives; an error names the line of a field."""
+        try:
+            return make()
+        except DemiError as error:
+            raise self.wrong(error.what, error.remedy, *path) from None
+
+
+def _line(lines: Sequence[str], path: tuple[str, ...]) -> int:
+    """Where a field stands, or the table that it is in."""
+    table, best = "", (0, 1)
+    for number, line in enumerate(lines, 1):
+        header = re.match(r"\s*\[+([^\]]+)\]", line)
+        key = re.match(r"\s*([\w.\"'-]+)\s*=", line)
+        if header is not None:
+            table = header[1]
+        named = ".".join(filter(None, [table, key[1] if key and not header else ""]))
+        parts = re.sub(r"[\s\"']", "", named).split(".")
+        same = 0
+        while same < min(len(parts), len(path)) and parts[same] == path[same]:
+            same += 1
+        if same > best[0]:
+            best = same, number
+    return best[1]
+
+
+def _free_names(expression: str) -> list[str]:
+    """Names that an expression uses and does not give a value to."""
+    names = [
+        node for node in ast.walk(ast.parse(expression, mode="eval")) if isinstance(node, ast.Name)
+    ]
+    given = {node.id for node in names if isinstance(node.ctx, ast.Store)}
+    return [node.id for node in names if node.id not in given]
+
+
+def _taking(names: Sequence[str], function: Callable[..., Any]) -> Callable[..., Any]:
+    """The same function, which says that it takes these by name."""
+    parameters = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY) for name in names]
+    function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
+    return function
+
+
+def _filled(text: Any, values: Mapping[str, Any]) -> Any:
+    """With the value of each name in braces; in a table or list, in each of its texts."""
+    if isinstance(text, dict):
+        return {name: _filled(one, values) for name, one in text.items()}
+    if isinstance(text, list):
+        return [_filled(one, values) for one in text]
+    for name, value in values.items():
+        if text == f"{{{name}}}":
+            return value
+        shown = str(value).lower() if isinstance(value, bool) else str(value)
+        text = text.replace(f"{{{name}}}", shown) if isinstance(text, str) else text
+    return text

@@ -1,0 +1,192 @@
+"""Define the keys of the viewer and the moves between steps that they trigger."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from demi.core.events import Kind
+from demi.viewer.lanes import has_calls, toggle_calls
+from demi.viewer.model import ViewerModel
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    """keys: as Textual names them, comma-separated.  shown: as people read them.  action: `action_X`.
+
+    word: for the bottom line, "" to leave it out there.  help: one sentence.
+    """
+
+    keys: str
+    shown: str
+    action: str
+    word: str
+    help: str
+
+
+MOVES = (
+    Key("j,down", "j down", "down", "", "Select the next step."),
+    Key("k,up", "k up", "up", "", "Select the previous step."),
+    Key("pagedown,space", "pgdn", "page_down", "", "Scroll down one screen."),
+    Key("pageup", "pgup", "page_up", "", "Scroll up one screen."),
+    Key("g,home", "g home", "first", "", "Go to the first step."),
+    Key("G,end", "G end", "last", "", "Go to the last step."),
+    Key("J,right", "J right", "next_on_node", "", "Go to the next step on the same node."),
+    Key("K,left", "K left", "previous_on_node", "", "Go to the previous step on the same node."),
+)
+
+JUMPS = (
+    Key("c", "c", "cause", "cause", "Go to the cause: where this was sent or armed."),
+    Key("e", "e", "effect", "effect", "Go to the first effect of this step."),
+    Key("E", "E", "sibling", "", "Go to the next effect of the same cause."),
+    Key("m", "m", "follow", "follow", "Follow the message: mark its path, go to its other end."),
+    Key("b,backspace", "b", "jump_back", "", "Go back to the step before the last jump."),
+    Key("colon", ":", "goto", "", "Go to a step by its number, or an event by its id."),
+)
+
+FINDS = (
+    Key(
+        "slash", "/", "search", "search", "Search for a text, or for an expression as in a filter."
+    ),
+    Key("n", "n", "next_match", "", "Go to the next match."),
+    Key("N", "N", "previous_match", "", "Go to the previous match."),
+    Key("f", "f", "filter", "filter", "Show only matching steps: kind:deliver node:n1 term>=2."),
+    Key("escape", "esc", "clear", "", "Clear the followed message, the search or the filter."),
+)
+
+BRANCHES = (
+    Key("w", "w", "what_if", "what if", "What if: choose another event for this step and run on."),
+    Key("p", "p", "passing", "", "Show the nearest passing run: one race has the other outcome."),
+    Key("s", "s", "save", "", "Save the run that `w` or `p` made as a trace."),
+)
+
+LOOKS = (
+    Key(
+        "enter",
+        "enter",
+        "details",
+        "all",
+        "Show all facts about the step, with its complete content.",
+    ),
+    Key("tab", "tab", "next_panel", "panel", "Show the next panel."),
+    Key("shift+tab", "shift+tab", "previous_panel", "", "Show the previous panel."),
+    Key(
+        "t",
+        "t",
+        "calls",
+        "calls",
+        "Show the requests between services as a tree; again: the steps.",
+    ),
+    Key("d", "d", "diff", "", "Compare with the trace that this one was made from; again: stop."),
+    Key("D", "D", "debug", "debug", "Stop the program in a debugger at this step, and come back."),
+    Key("z", "z", "fold", "", "Fold or unfold steps that repeat, or that only one trace has."),
+    Key("v", "v", "panels", "", "Show or hide the panels."),
+    Key("y", "y", "copy", "copy", "Copy the command that replays the trace up to this step."),
+    Key("question_mark,f1", "?", "help", "help", "Show this help."),
+    Key("ctrl+p", "^p", "command_palette", "", "Search all actions and themes by name."),
+    Key("q,ctrl+q,ctrl+c", "q", "leave", "quit", "Quit."),
+)
+
+GROUPS = (("move", MOVES), ("jump", JUMPS), ("find", FINDS), ("try", BRANCHES), ("look", LOOKS))
+
+KEYS = (*MOVES, *JUMPS, *FINDS, *BRANCHES, *LOOKS)
+
+
+def hints(model: ViewerModel) -> list[tuple[str, str, str]]:
+    """(key, word, action) for the bottom line, what a newcomer needs first."""
+    first = ["help", "leave", "calls"]
+    known = [(key.shown.split()[0], key.word, key.action) for key in KEYS if key.word]
+    known = [hint for hint in known if hint[2] != "calls" or has_calls(model)]
+    return sorted(known, key=lambda hint: first.index(hint[2]) if hint[2] in first else len(first))
+
+
+def next_on_node(model: ViewerModel) -> None:
+    """The next step on the selected step's node."""
+    _on_node(model, "later", model.facts.next)
+
+
+def previous_on_node(model: ViewerModel) -> None:
+    """The step before on the selected step's node."""
+    _on_node(model, "earlier", model.facts.previous)
+
+
+def _on_node(model: ViewerModel, word: str, find: Callable[[int], int]) -> None:
+    if model.ready():
+        node = model.name(model.step).node
+        model.jump(find(model.step), f"no {word} step on {node or 'no node'}")
+
+
+def cause(model: ViewerModel) -> None:
+    """The step that sent the message or armed the timer."""
+    if not model.ready():
+        return
+    outside = model.look(model.step).is_external
+    said = "comes from outside: no step caused it" if outside else "made at the start"
+    model.jump(model.facts.cause(model.step), said)
+
+
+def effect(model: ViewerModel) -> None:
+    """The first step that this one caused."""
+    if not model.ready():
+        return
+    effects = model.facts.effects(model.step)
+    model.jump(effects[0] if effects else 0, "nothing that it sent or armed happens")
+    if len(effects) > 1:
+        model.note = f"effect 1 of {len(effects)}; E: the next"
+
+
+def sibling(model: ViewerModel) -> None:
+    """The next effect of this step's cause."""
+    if not model.ready():
+        return
+    source = model.facts.cause(model.step)
+    effects = model.facts.effects(source) if source else []
+    if len(effects) < 2:
+        model.note = "its cause has no other effect"
+        return
+    at = (effects.index(model.step) + 1) % len(effects) if model.step in effects else 0
+    model.jump(effects[at])
+    model.note = f"effect {at + 1} of {len(effects)} of step {source}"
+
+
+def follow(model: ViewerModel) -> None:
+    """Pin a message and go to its other end; at either end, to the other."""
+    if not model.ready():
+        return
+    step, facts = model.step, model.facts
+    if model.pinned and step in model.pinned:
+        model.jump(model.pinned[0] if step == model.pinned[1] else model.pinned[1])
+    elif model.name(step).kind == Kind.DELIVER and facts.cause(step):
+        model.pinned = facts.cause(step), step
+        model.jump(model.pinned[0])
+    else:
+        taken = [one for one in facts.effects(step) if model.name(one).kind == Kind.DELIVER]
+        if not taken:
+            model.note = "no message of this step arrives"
+            return
+        model.pinned = step, taken[0]
+        model.jump(taken[0])
+    if model.pinned:
+        model.note = f"follows {model.look(model.pinned[1]).id}; m: other end, esc: clear"
+
+
+ACTS: Mapping[str, Callable[[ViewerModel], None]] = {
+    "down": lambda model: model.move(1),
+    "up": lambda model: model.move(-1),
+    "first": lambda model: model.first(),
+    "last": lambda model: model.last(),
+    "next_on_node": next_on_node,
+    "previous_on_node": previous_on_node,
+    "cause": cause,
+    "effect": effect,
+    "sibling": sibling,
+    "follow": follow,
+    "jump_back": lambda model: model.back(),
+    "next_match": lambda model: model.again(True),
+    "previous_match": lambda model: model.again(False),
+    "clear": lambda model: model.release(),
+    "fold": lambda model: model.fold(),
+    "calls": toggle_calls,
+}
+
+"""Action of a key of the table -> what it does."""

@@ -1,0 +1,1 @@
+"""Find races in a web application by comparing concurrent requests with sequential ones."""

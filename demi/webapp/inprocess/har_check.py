@@ -1,0 +1,91 @@
+"""The web application behind a recording of its requests: who repeats them, and with which data it begins.
+
+Not here: recordings (`demi/importers/har.py`), whether they are explained (`demi/history`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from demi.core.errors import TargetError
+from demi.core.target import Target
+from demi.history.serial import Scenario, Serial, SerialRun, ServiceRun
+from demi.importers.har import as_asked
+from demi.importers.http_session import WORD, word_at
+from demi.webapp.inprocess.discovery import run_until_quiescent
+
+
+class _InItsWords:
+    """Serial runs that say what the recording says in the place of what the service has made up."""
+
+    def __init__(self, run: SerialRun) -> None:
+        self._run = run
+
+    def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
+        run = self._run(program, order, how)
+        said = {
+            one["at"]: {"body": answer.body}
+            for one, answer in zip(program.first, run.first, strict=True)
+        }
+        recorded = {}
+        for request in program.first:
+            for where, source in request["made"]:
+                made, word = word_at(said, source), word_at(request, where)
+                if made and word and not made.isdecimal():  # numbers also count other things
+                    recorded[made] = word
+        first = (
+            replace(answer, body=_renamed(answer.body, recorded), asked=as_asked(request))
+            for request, answer in zip(program.first, run.first, strict=True)
+        )
+        return replace(run, first=tuple(first))
+
+
+def _renamed(value: Any, names: Mapping[str, str]) -> Any:
+    if isinstance(value, dict):
+        return {_renamed(name, names): _renamed(one, names) for name, one in value.items()}
+    if isinstance(value, list):
+        return [_renamed(one, names) for one in value]
+    if isinstance(value, str):
+        return re.sub(WORD, lambda match: names.get(match[0], match[0]), value)
+    return value
+
+
+def repeats(target: Target, spec: str) -> SerialRun:
+    """Serial runs of the application that a target is made of.  spec: what the user calls it.
+
+    Raises TargetError for any other target.
+    """
+    for one in target.invariants(dict(target.defaults)) if target.started is None else ():
+        if isinstance(one, Serial) and one.judge is not None and one.judge.run is not None:
+            return _InItsWords(one.judge.run)
+    what = (
+        "its data are in a database server, so it cannot be started afresh for each order"
+        if target.started is not None
+        else "this is no web application"
+    )
+    raise TargetError(
+        what, where=spec, remedy="name one with SQLite or state in memory: app.main:app"
+    )
+
+
+def changed_since(target: Target, moment: float) -> str:
+    """A SQLite file that the application begins with and that has got rows since then; "" where none has.
+
+    moment: seconds since 1970.
+    """
+    world: Any = target.make(dict(target.defaults))
+    try:
+        run_until_quiescent(world)
+        databases = world.loop.threads.databases
+        if not any(databases.tables(0).values()):
+            return ""
+        files = [Path(one) for one in databases.contents()]
+        return next(
+            (str(one) for one in files if one.is_file() and one.stat().st_mtime > moment), ""
+        )
+    finally:
+        world.close()

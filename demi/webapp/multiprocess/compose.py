@@ -1,0 +1,251 @@
+"""Files of Docker Compose as targets of processes: `demi fuzz compose.yaml`.
+
+A service of Compose is a command with an environment and a folder, so its file is a target
+where its programs are installed.  Compose ignores fields that begin with `x-`: what only demi needs stands
+there, with the names of `target_files.py`.
+
+    services:
+      server: { image: "redis:7", command: redis-server --port 6379 }
+    x-demi:
+      servers: { c1: {} }                     # a client, or more about a service
+      inputs: { add: { to: [c1], run: "redis-cli -h server incr x" } }
+
+No container runs, so volumes, networks and health checks are left out, and that is said.  Not here: what
+Compose makes of its files (`compose_config.py`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from demi.authoring.builder import TargetBuilder
+from demi.core.errors import TargetError
+from demi.core.target import Target
+from demi.interpose.processes.program import Server
+from demi.servers.compose_config import (
+    ComposeService,
+    Config,
+    Table,
+    environment_of,
+    found_at,
+    read_config,
+)
+from demi.servers.databases import DATABASES
+from demi.servers.images import data_of, image_name, program_in, server_of, source_in
+from demi.servers.toml_targets import TargetFile
+from demi.webapp.multiprocess.deployment import (
+    DatabaseNode,
+    Deployment,
+    base_environment,
+    copy_project,
+    deployment_target,
+    when_ready,
+    with_migrations,
+)
+
+OURS = "x-demi"
+_ONCE = '"$0" "$@"; while :; do sleep 10000; done'
+_BRACES = re.compile(r"(?<!\$)\{([\w.\-]+)\}")  # a service, or something that the program is to see
+
+
+def read_compose(path: Path) -> tuple[TargetBuilder, str]:
+    """The target of a file, and what of it is left out or was added.  Raises TargetError with the line."""
+    return _Compose(path).read()
+
+
+def read_stack(path: Path) -> tuple[Target, str] | None:
+    """The target of a file that says nothing to demi, but has a service with a database; None for others.
+
+    The service is judged by itself, so neither inputs nor invariants are needed; see `stacks.py`.
+    """
+    return _Compose(path).stack()
+
+
+class _Compose:
+    def __init__(self, path: Path) -> None:
+        self._path, self._folder = path, path.parent
+        self._config: Config = read_config(path, OURS)
+        self._ours = dict(self._config.content.get(OURS) or {})
+        self._services = self._config.services
+
+    def read(self) -> tuple[TargetBuilder, str]:
+        """The target, and what is left out."""
+        ours, config = self._ours, self._config
+        more = ours.get("servers") or {}
+        self._check_programs(more)
+        servers = {
+            name: self._server(service, more.get(name) or {})
+            for name, service in self._services.items()
+        }
+        ours["servers"] = {**{name: one or {} for name, one in more.items()}, **servers}
+        ours.setdefault("name", config.content.get("name", self._path.stem))
+        made = TargetFile(self._path, ours, self._line_of_ours).target()
+        given = {*config.left_out}
+        given |= {"image" for one in self._services.values() if one.fields.get("image")}
+        left_out = [f"{', '.join(sorted(given))}: no container runs"] if given else []
+        return made, "; ".join([*left_out, *config.notes])
+
+    def stack(self) -> tuple[Target, str] | None:
+        """A service beside its databases, and what is left out."""
+        databases = {
+            name: DatabaseNode(kind.name, data_of(environment_of(one, self._config.variables)))
+            for name, one in self._services.items()
+            if not one.fields.get("build")
+            and (kind := DATABASES.get(image_name(one.fields.get("image") or ""))) is not None
+        }
+        words = {
+            name: found
+            for name, one in self._services.items()
+            if name not in databases and (found := self._started_by(one))
+        }
+        if self._ours or not databases or not words:
+            return None
+        asked = max(words, key=lambda name: self._likely(name, databases))
+        needed = [asked, *(name for name in self._needed(asked) if name in words)]
+        servers = {name: self._served(name, words[name], databases) for name in needed}
+        for name in needed[1:]:  # what is done once, such as migrations, may end
+            servers[name] = replace(
+                servers[name], command=["sh", "-c", _ONCE, *servers[name].words]
+            )
+        for name in databases:
+            fields = self._installed(self._services[name]) or {
+                "command": _words_of(self._services[name])
+            }
+            servers[name] = Server(**fields)
+        idle = [name for name in self._services if name not in servers]
+        stack = Deployment(servers, asked, databases)
+        said = [f"{', '.join(idle)}: not needed by {asked}, which is asked"] if idle else []
+        name = self._config.content.get("name") or self._path.resolve().parent.name
+        made = deployment_target(str(name), lambda config: stack, self._folder)
+        return made, "; ".join([*said, *self._config.notes])
+
+    def _started_by(self, service: ComposeService) -> list[str]:
+        """The command of a service, or that of its Dockerfile; [] where its image alone knows."""
+        words = [*(_words_of(service) or _program_in(service))]
+        if "--workers" in words:  # one has all orders that several have, but for state in memory
+            del words[(at := words.index("--workers")) : at + 2]
+        return [
+            re.sub(r"\s--(reload|workers[ =]\d+)\b", "", word)
+            for word in words
+            if word != "--reload"
+        ]
+
+    def _needed(self, name: str) -> list[str]:
+        """Services that a service depends on, and theirs; and those that make its tables."""
+        services = self._config.content.get("services") or {}
+        found = [one for one in services if re.search("migrat|init", one) and one != name]
+        left = [name]
+        while left:
+            needs = (services.get(left.pop()) or {}).get("depends_on") or ()
+            new = [one for one in needs if one not in found and one != name]
+            found, left = [*found, *new], [*left, *new]
+        return found
+
+    def _likely(self, name: str, databases: Iterable[str]) -> tuple[bool, bool, bool]:
+        """How likely a service is the one that clients ask: it needs a database, and has ports."""
+        said = (self._config.content.get("services") or {}).get(name) or {}
+        needs = set(said.get("depends_on") or ()) & set(databases)
+        page = re.search("front|web-?ui|client|proxy|nginx|worker|celery|beat|migrat", name)
+        return page is None, bool(needs), bool(said.get("ports"))
+
+    def _served(
+        self, name: str, words: Sequence[str], databases: Mapping[str, DatabaseNode]
+    ) -> Server:
+        """A service that is no database; it starts when its databases listen."""
+        service = self._services[name]
+        environment = {**base_environment(), **environment_of(service, self._config.variables)}
+        source = (self._path.parent / (self._source(service) or ".")).resolve()
+        build = service.fields.get("build") or {}
+        if build:
+            source = source_in(source / build.get("dockerfile", "Dockerfile"), source)
+        words = [_BRACES.sub(r"{{\1}}", word) for word in words]  # which the program is to see
+        words = with_migrations(words, source)
+        return Server(
+            when_ready(words, databases), environment=environment, folder=copy_project(source)
+        )
+
+    def _line_of_ours(self, fields: tuple[str, ...]) -> int:
+        """A field of a server stands with its service or with what is ours."""
+        places = [(OURS, *fields), ("services", *fields[1:])][
+            : 2 if fields[:1] == ("servers",) else 1
+        ]
+        return max(found_at(self._config.tree, place) for place in places)[1]
+
+    def _check_programs(self, more: Table) -> None:
+        """Raises TargetError naming all services whose program only their image knows."""
+        unknown = {
+            name: _program_of(service)
+            for name, service in self._services.items()
+            if "command" not in (more.get(name) or {}) and not self._has_program(service)
+        }
+        if not unknown:
+            return
+        one = len(unknown) == 1
+        ways = ", ".join(f"{name}: {{ command: {hint} }}" for name, hint in unknown.items())
+        raise self._services[next(iter(unknown))].wrong(
+            f"{'the program of' if one else 'the programs of'} {', '.join(unknown)} "
+            f"{'is in the image' if one else 'are in the images'}, which demi does not read",
+            f"name {'it' if one else 'them'}: {OURS}: {{ servers: {{ {ways} }} }}",
+            "command",
+        )
+
+    def _has_program(self, service: ComposeService) -> bool:
+        """Does the file name it, or is it known of the image?  Arguments alone are for that of the image."""
+        words = _words_of(service)
+        return (bool(words) and not words[0].startswith("-")) or self._installed(
+            service
+        ) is not None
+
+    def _installed(self, service: ComposeService) -> Table | None:
+        """The fields of the server that the image has, where it is one of those that are installed."""
+        if service.fields.get("entrypoint") or service.fields.get("build"):
+            return None
+        environment = environment_of(service, self._config.variables)
+        try:
+            return server_of(service.fields.get("image") or "", _words_of(service), environment)
+        except TargetError as error:
+            raise service.wrong(error.what, error.remedy, "image") from None
+
+    def _server(self, service: ComposeService, more: Table) -> Table:
+        """A service with the names of `Server`.  more: what stands under `x-demi`, which counts more."""
+        words = [
+            _BRACES.sub(
+                lambda found: found[0] if found[1] in self._services else f"{{{found[0]}}}", word
+            )
+            for word in _words_of(service)
+        ]
+        environment = environment_of(service, self._config.variables)
+        made = {"command": words, "environment": environment, "folder": self._source(service)}
+        installed = None if "command" in more else self._installed(service)
+        return {**made, **(installed or {}), **more}
+
+    def _source(self, service: ComposeService) -> str:
+        """The folder with the files of a service: what its image is built from, or where it works."""
+        context = (service.fields.get("build") or {}).get("context", "")
+        for folder in (context, service.fields.get("working_dir") or ""):
+            place = (self._folder / folder).resolve()
+            if place.is_dir() and not self._folder.resolve().is_relative_to(place):
+                return os.path.relpath(place, self._folder)
+        return ""
+
+
+def _words_of(service: ComposeService) -> list[str]:
+    return [*(service.fields.get("entrypoint") or ()), *(service.fields.get("command") or ())]
+
+
+def _program_in(service: ComposeService) -> list[str]:
+    """What the Dockerfile of a service runs; [] without one."""
+    build = service.fields.get("build") or {}
+    place = Path(build.get("context") or "") / build.get("dockerfile", "Dockerfile")
+    return program_in(place, build.get("target", "")) if build else []
+
+
+def _program_of(service: ComposeService) -> str:
+    """The same as a proposal."""
+    words = _program_in(service)
+    return json.dumps(words) if words else "PROGRAM"

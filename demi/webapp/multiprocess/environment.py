@@ -1,0 +1,203 @@
+"""What an application needs around it, as its folder says: variables, and the addresses of its databases.
+
+Whoever starts an application by hand has variables in a file or in the shell, and each of
+them names its databases by their addresses; so nobody has to be asked.  Only variables whose names are in the
+files of the folder are passed on.
+
+Not here: a world in which these addresses lead somewhere (`stacks.py`).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+from demi.core.errors import TargetError
+from demi.core.text_files import read_loosely
+from demi.servers.databases import DatabaseAddress, database_kind
+from demi.servers.dotenv import read_variables
+
+EXAMPLES = (
+    ".env.example",
+    ".env.sample",
+    ".env.template",
+    ".env.dist",
+    "env.example",
+    ".env.development",
+)
+"""Files that stand for `.env` where there is none."""
+_PROGRAMS = frozenset((
+    ".py", ".js", ".ts", ".mjs", ".cjs", ".go", ".rb", ".java", ".kt", ".rs", ".php",
+))  # fmt: skip
+_SOURCES = _PROGRAMS | {
+    ".json", ".toml", ".ini", ".cfg", ".conf", ".properties", ".txt", ".yaml", ".yml",
+}  # fmt: skip
+_ELSEWHERE = re.compile(
+    r"^(\.|node_modules$|venv$|env$|tests?$|docs?$|dist$|build$|target$|__pycache__$)"
+)
+_FILES_MAX, _BYTES_MAX = 2000, 200_000  # of a folder, and of a file
+_URL = re.compile(
+    r"\b(?:postgres(?:ql)?|mysql|mariadb|rediss?|valkey)(?:\+\w+)?://[^\s\"'`<>(){},;]+"
+)
+_PLACE = re.compile(
+    r"(?:(POSTGRES|POSTGRESQL|PG|MYSQL|MARIADB|REDIS|VALKEY|DB|DATABASE)_?)(?:HOST(?:NAME)?|SERVER)$"
+)
+_KINDS = {"POSTGRESQL": "postgres", "PG": "postgres", "DB": "", "DATABASE": ""}
+_OF_SHELLS = frozenset((
+    "PATH", "HOME", "USER", "SHELL", "PWD", "OLDPWD", "LANG", "TERM", "LOGNAME", "SHLVL", "TMPDIR", "TZ", "_",
+    "PYTHONPATH", "VIRTUAL_ENV", "HOSTNAME", "EDITOR", "PAGER",
+))  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class AppEnvironment:
+    """variables: what the application finds.  addresses: of its databases, those of variables first."""
+
+    variables: Mapping[str, str]
+    addresses: Sequence[str]
+
+
+def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironment:
+    """What the folder of an application says.  wanted: kinds of servers that it needs in any case.
+
+    Raises TargetError where no server is named, here or there.
+    """
+    text = texts_of(folder)
+    names = set(re.findall(r"\b[A-Z][A-Z0-9_]{2,}\b", text)) - _OF_SHELLS
+    around = {name: value for name, value in os.environ.items() if name in names}
+    variables = {**_written(folder), **around}
+    found = [one for value in variables.values() for one in _URL.findall(value)]
+    found += _in_parts(variables, text)
+    said = _kinds(found)
+    found += [one for one in _URL.findall(text) if not (_kinds([one]) & said or "$" in one)]
+    there = _kinds(found)
+    needed = wanted if found else wanted or _by_driver(text)
+    for kind in map(database_kind, needed):
+        if kind.name not in there:
+            address, usual = _usual(kind.name, text)
+            variables = {**usual, **variables}
+            found.append(address)
+    if not found:
+        raise TargetError(
+            "no address of a database is in this folder or in the variables",
+            remedy="name the server that it needs: --with postgres",
+        )
+    return AppEnvironment(variables, [*dict.fromkeys(found)])
+
+
+def _kinds(addresses: Sequence[str]) -> set[str]:
+    return {one.kind for one in map(DatabaseAddress.of, addresses) if one is not None}
+
+
+@cache
+def texts_of(folder: Path) -> str:
+    """What all files of a project say, those that lie higher first."""
+    return "\n".join(read_loosely(path, TargetError)[0] for path in _files(folder))
+
+
+def programs_in(folder: Path) -> tuple[str, ...]:
+    """The files of a project that are programs, in whatever language."""
+    return tuple(str(path) for path in _files(folder.resolve()) if path.suffix in _PROGRAMS)
+
+
+def sockets_in(folder: Path) -> list[str]:
+    """Where the files of a project take WebSockets."""
+    return re.findall(
+        r"""(?:\.websocket|WebSocketRoute|\.ws)\(\s*["'](/[^"']*)""", texts_of(folder)
+    )
+
+
+def _files(folder: Path) -> Iterator[Path]:
+    count = 0
+    for place, folders, files in os.walk(folder):
+        folders[:] = sorted(one for one in folders if not _ELSEWHERE.match(one))
+        for name in sorted(files):
+            path = Path(place, name)
+            if path.suffix not in _SOURCES or "lock" in name or path.stat().st_size > _BYTES_MAX:
+                continue
+            count += 1
+            if count > _FILES_MAX:
+                return
+            yield path
+
+
+def _written(folder: Path) -> dict[str, str]:
+    """The variables of `.env`, or of the file that shows what it needs."""
+    for name in (".env", *EXAMPLES):
+        path = folder / name
+        if path.is_file():
+            text = read_loosely(path, TargetError)[0]
+            return read_variables(text, os.path.relpath(path), TargetError, os.environ)
+    return {}
+
+
+def _in_parts(variables: Mapping[str, str], text: str) -> Iterator[str]:
+    """Addresses whose host, port, user and database have variables of their own, in any case."""
+    variables = {name.upper(): value for name, value in variables.items()}
+    for name, host in variables.items():
+        match = _PLACE.match(name)
+        if match is None or not host or "://" in host:
+            continue
+        stem = re.sub("(HOST(NAME)?|SERVER)$", "", name)
+        kind = _KINDS.get(match[1], match[1].lower())
+        if not kind:
+            other = re.search(r"mysql|mariadb", text, re.I) and "postgres" not in text
+            kind = "mysql" if other else "postgres"
+
+        def said(*ends: str, stem: str = stem) -> str:
+            return next((variables[stem + end] for end in ends if variables.get(stem + end)), "")
+
+        user, port = said("USER", "USERNAME"), said("PORT")
+        yield (
+            f"{kind}://{user}{'@' * bool(user)}{host}{':' * bool(port)}{port}"
+            f"/{said('DB', 'NAME', 'DATABASE', 'DBNAME')}"
+        )
+
+
+_DRIVERS = {
+    "postgres": ("postgresql", ("asyncpg", "psycopg2", "psycopg", "pg8000")),
+    "mariadb": ("mysql", ("aiomysql", "asyncmy", "pymysql")),
+}
+"""What SQLAlchemy calls a server, and the drivers that a project may name."""
+_NAMED_BY = {
+    "postgres": r"\b(psycopg2?|asyncpg|pg8000)\b|\"pg\"|lib/pq|\bpgx\b",
+    "mysql": r"\b(pymysql|aiomysql|asyncmy|mysqlclient|MySQLdb|mysql\.connector|go-sql-driver)\b|\"mysql2?\"",
+    "redis": r"\b(import|from) (redis|valkey)\b|\"(io)?redis\"|go-redis",
+}
+"""What the files of a project have that uses a server of that kind."""
+
+
+def asked_for(text: str) -> list[str]:
+    """The variables in which a project looks for the address of its database."""
+    return re.findall(r"\b([A-Z_]*(?:DATABASE|DB|SQL|POSTGRES|PG)[A-Z_]*(?:URL|URI|DSN))\b", text)
+
+
+def _by_driver(text: str) -> list[str]:
+    """The servers that a project needs whose address is nowhere."""
+    return [kind for kind, sign in _NAMED_BY.items() if re.search(sign, text, re.I)]
+
+
+_LIBPQ = {
+    "PGHOST": "localhost", "PGUSER": "postgres", "PGPASSWORD": "postgres", "PGDATABASE": "app",
+}  # fmt: skip
+
+
+def _usual(kind: str, text: str) -> tuple[str, dict[str, str]]:
+    """The address of a server that a project has none for, and the variables that say it.
+
+    text: of the project, which may need a certain driver.
+    """
+    scheme, drivers = _DRIVERS.get(kind, (kind, ()))
+    if scheme == kind:
+        return f"{kind}://localhost/0", {f"{kind.upper()}_URL": f"{kind}://localhost/0"}
+    if re.search("sqlalchemy|sqlmodel", text, re.I):
+        used = next((one for one in drivers if re.search(rf"\b{one}\b", text, re.I)), "psycopg2")
+        scheme += f"+{used}" if used != "psycopg2" else ""
+    who = "postgres:postgres" if kind == "postgres" else "root:root"
+    address = f"{scheme}://{who}@localhost/app"
+    said = dict.fromkeys(["DATABASE_URL", *asked_for(text)], address)
+    return address, {**said, **(_LIBPQ if kind == "postgres" else {})}
