@@ -15,7 +15,7 @@ from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.servers.databases import installed
-from demi.webapp.multiprocess.deployment import application
+from demi.webapp.multiprocess.deployment import application, stack_of
 from demi.webapp.multiprocess.search import service_engine
 
 pytestmark = [
@@ -61,3 +61,10 @@ def test_a_lost_update_is_found_and_a_right_form_is_not(
         assert words == ["at once", "at once", "but"]
         with Subject(target, dict(one.trace.header.config)) as own:
             assert replay(own, one.trace, exact=True).divergence is None
+
+
+def test_each_of_two_databases_can_be_queried(tmp_path: Path) -> None:
+    addresses = ["redis://localhost", "redis://cache"]
+    deployment = stack_of([sys.executable, "-S", "kiosk.py"], tmp_path, addresses, {})
+    assert list(deployment.databases) == ["redis", "cache"]
+    assert deployment.started.name == "stack"

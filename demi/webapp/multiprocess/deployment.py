@@ -129,8 +129,8 @@ class Deployment:
             self.folder, "stack", nodes, None, "ordered", {}, one_machine=self.one_machine
         )
         made.input(*clients, request=[PLACEHOLDER_REQUEST])(ask)
-        for name in looked_into:
-            made.input(looks_into(name), line=[""])(look)
+        if looked_into:  # an input is declared once, for all nodes that take it
+            made.input(*map(looks_into, looked_into), line=[""])(look)
         if ROUTES in nodes:
             made.input(ROUTES, command=[[""]])(run)
         return made
