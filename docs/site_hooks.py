@@ -50,6 +50,7 @@ MOVED = {
     "17-microservices": "service-calls", "18-shop": "service-calls", "shop": "service-calls",
     "19-boxes-and-resilience": "boxes-and-failures", "21-several-controllers": "several-controllers",
     "22-research": "papers", "comparison": "other-tools", "divergence": "does-not-repeat",
+    "any-moment": "debugging", "measurements": "benchmarks",
 }  # fmt: skip
 """Old names of pages -> where their contents are; their addresses lead on."""
 LEAD_ON = (

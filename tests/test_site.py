@@ -19,21 +19,21 @@ LOADED = re.compile(r'<(?:script|img|link rel="stylesheet")[^>]*(?:src|href)="(h
 CLICKS_MAX = 2
 QUESTIONS: dict[str, tuple[tuple[str, ...], str]] = {
     "Can I test my FastAPI service without changing it?": (("asyncio services",), "FastAPI"),
-    "What do I type to install it?": (("Your first bug",), "pip install"),
-    "How do I say what must never happen?": (("Invariants",), "@\\w+\\.invariant"),
+    "What do I type to install it?": (("Tutorial",), "pip install"),
+    "How do I say what must never happen?": (("Writing invariants",), "@\\w+\\.invariant"),
     "Can it crash a node or cut the network?": (("Targets",), "crash"),
     "It found nothing. How do I let it search for half an hour?": (
-        ("Nothing found",),
+        ("Nothing was found",),
         "--max-time 30m",
     ),
-    "What do the arrows and marks in a picture mean?": (("Read a run",), "is concurrent"),
+    "What do the arrows and marks in a picture mean?": (("Reading a trace",), "is concurrent"),
     "How does my colleague look at the bug without installing demi?": (
-        ("Read a run",),
+        ("Reading a trace",),
         "--to html",
     ),
-    "How do I run it in GitHub Actions?": (("Tests and CI",), "(?i)github"),
-    "Does it work with TLS?": (("Limits",), "TLS"),
-    "Which Python function replays a trace in a test?": (("Tests and CI",), "demi\\.replay"),
+    "How do I run it in GitHub Actions?": (("pytest and CI",), "(?i)github"),
+    "Does it work with TLS?": (("What a result means",), "TLS"),
+    "Which Python function replays a trace in a test?": (("pytest and CI",), "demi\\.replay"),
 }
 """What a new user asks -> the links to click, from the start page on, and what the last page must say."""
 
