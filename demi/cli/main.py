@@ -189,7 +189,7 @@ def _installs(error: DemiError, target: str) -> list[str]:
     """The command that installs what a target lacks, where that is what is wrong."""
     if error.remedy != MISSING:
         return []
-    from demi.engine.loader import missing_packages
+    from demi.engine.importing import missing_packages
 
     packages = missing_packages(target)
     return [f"pip install {' '.join(packages)}"] if packages else []

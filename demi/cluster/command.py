@@ -34,7 +34,8 @@ from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.target import Profile
-from demi.engine.loader import COMPOSE, LoadedTarget, load_code
+from demi.engine.applications import COMPOSE_SUFFIXES
+from demi.engine.loader import LoadedTarget, load_code
 from demi.interpose.python.process_setup import require
 
 if TYPE_CHECKING:
@@ -301,7 +302,7 @@ def remote(address: str, loaded: LoadedTarget, config: dict[str, Any]) -> Remote
 
 
 def _is_file(code: str) -> bool:
-    return code.endswith((".py", ".toml", *COMPOSE))
+    return code.endswith((".py", ".toml", *COMPOSE_SUFFIXES))
 
 
 def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
@@ -315,7 +316,7 @@ def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
     if _is_file(loaded.source.rpartition(":")[0] or loaded.source):
         file = Path(loaded.file).resolve()
         beside, own = file.parent, {file}
-        if loaded.source.endswith(COMPOSE):
+        if loaded.source.endswith(COMPOSE_SUFFIXES):
             own |= {one for one in [beside / ".env"] if one.is_file()}
     while True:
         sources = {one.resolve() for one in sources_of(loaded.target, *own)}
@@ -337,7 +338,9 @@ def _named(source: Path, beside: Path) -> set[Path]:
     if not _is_file(source.name):
         return set()
     text = source.read_text("utf-8", "replace")
-    quoted = r"[\w./+-]+" if source.name.endswith(COMPOSE) else r"(?<=[\"'])[\w./+-]+(?=[\"'])"
+    quoted = (
+        r"[\w./+-]+" if source.name.endswith(COMPOSE_SUFFIXES) else r"(?<=[\"'])[\w./+-]+(?=[\"'])"
+    )
     folders = [beside / word for word in set(re.findall(quoted, text)) if word.strip("./")]
     files = [beside / word for word in set(re.findall(r"[\w./+-]+", text))]
     files += [one for folder in folders if folder.is_dir() for one in folder.rglob("*")]

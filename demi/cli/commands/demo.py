@@ -183,7 +183,7 @@ def _numbers(release: str) -> list[int]:
 
 def _absent(system: str) -> tuple[str, str]:
     """Why a system cannot be shown here, and what to do; both empty where it can."""
-    from demi.engine.loader import missing_packages
+    from demi.engine.importing import missing_packages
     from demi.interpose.processes.launch import missing
 
     packages = [] if system == "library" else missing_packages(SYSTEMS[system].target)

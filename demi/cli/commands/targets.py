@@ -30,7 +30,8 @@ from demi.console.writer import Line, Message, columns
 from demi.core.errors import ExitCode
 from demi.core.formatting import plural
 from demi.core.target import Target
-from demi.engine.loader import LoadedTarget, known_targets, missing_packages, target_names
+from demi.engine.importing import missing_packages
+from demi.engine.loader import LoadedTarget, known_targets, target_names
 from demi.engine.settings import AUTO, DEFAULTS, ENV, RANDOM
 
 if TYPE_CHECKING:

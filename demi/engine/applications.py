@@ -1,0 +1,101 @@
+"""Recognize a web application by the name that a user gives, and build its target.
+
+An application is named as `module:attribute`, as a file, as the command that serves it, or as a
+Compose file. `engine/loader.py` asks here before it treats a name as an ordinary target. The
+`webapp` package is imported only when it is needed, because it is slow to import.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+import sys
+from pathlib import Path
+
+from demi.core.target import Target
+from demi.engine.importing import guarded_import
+
+COMPOSE_SUFFIXES = (".yaml", ".yml")
+_USUAL_NAMES = ("app", "application", "api")
+_IMPORTS_DEMI = re.compile(rb"^\s*(import|from)\s+demi\b", re.M)
+
+
+def is_server_command(spec: str) -> bool:
+    """Tell whether a target name is a command line, such as `uvicorn app.main:app`."""
+    return " " in spec and not Path(spec.partition(":")[0]).exists()
+
+
+def load_server_command(command: str, folder: Path) -> Target:
+    """Build the target of the application that a command serves when it runs in `folder`."""
+    from demi.webapp.multiprocess.command import served_by
+
+    return served_by(command, folder)
+
+
+def load_compose_file(path: Path) -> tuple[Target, str]:
+    """Build the target of a Compose file, and describe the parts of the file that demi ignores."""
+    from demi.webapp.multiprocess.compose import read_compose, read_stack
+
+    application = read_stack(path)
+    if application is not None:
+        return application[0], application[1]
+    builder, ignored = read_compose(path)
+    return builder.target, ignored
+
+
+def find_application_name(file: Path) -> str:
+    """Return the conventional name under which a file assigns its application, or "" if none."""
+    try:
+        names = {
+            assigned.id
+            for statement in ast.parse(file.read_bytes()).body
+            if isinstance(statement, ast.Assign)
+            for assigned in statement.targets
+            if isinstance(assigned, ast.Name)
+        }
+    except (OSError, SyntaxError, ValueError):  # importing the file will report what is wrong
+        return ""
+    return next((name for name in _USUAL_NAMES if name in names), "")
+
+
+def load_application(module: str, attribute: str, folder: Path, spec: str) -> Target | None:
+    """Build the target of a web application, or return None if the name is not one.
+
+    Only a module that imports demi is imported directly. Any other module is imported on a
+    simulated host, so that its side effects stay there.
+
+    Args:
+        module: A dotted module name or the path of a Python file, relative to `folder`.
+        attribute: The name of the application in the module.
+        folder: The folder from which the module is imported.
+        spec: The target's name as the user wrote it, for error messages.
+    """
+    stem = module[:-3] if module.endswith(".py") else module.replace(".", "/")
+    candidates = (folder / f"{stem}.py", folder / stem / "__init__.py")
+    file = next((candidate for candidate in candidates if candidate.is_file()), None)
+    if file is None or _IMPORTS_DEMI.search(file.read_bytes()):
+        return None
+    from demi.webapp.inprocess.discovery import inspect_app
+    from demi.webapp.inprocess.target import target_of
+    from demi.webapp.multiprocess.command import own_python, served_application
+
+    if module.endswith(".py"):
+        folder, module = file.parent, file.stem
+    # Like a web server, search the project first: installed packages may be called `app`, too.
+    if str(folder.resolve()) not in sys.path[:1]:
+        sys.path.insert(0, str(folder.resolve()))
+    import_spec = f"{module}:{attribute}"
+    with guarded_import(spec):
+        try:
+            info = inspect_app(import_spec)
+        except Exception as error:  # perhaps it needs its database in order to be imported
+            if isinstance(error, ModuleNotFoundError) and not own_python(folder):
+                raise  # a separate process would lack the package, too
+            served = served_application(import_spec, folder, fails=True)
+            if served is None:
+                raise
+            return served
+        if info is None:
+            return None
+        served = served_application(import_spec, folder) if info.servers else None
+        return served or target_of(info)
