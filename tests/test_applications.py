@@ -18,8 +18,8 @@ from demi.fuzzer.plan import generate, make_plan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
+from demi.webapp.inprocess.clients import ClientAnswers
 from demi.webapp.inprocess.discovery import run_until_quiescent
-from demi.webapp.inprocess.target import ClientAnswers
 
 pytest.importorskip("fastapi")
 

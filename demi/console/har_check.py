@@ -14,7 +14,7 @@ from demi.core.formatting import plural
 if TYPE_CHECKING:
     from demi.core.target import Target
     from demi.history.request_history import HistoryPart
-    from demi.history.serial import SerialViolation
+    from demi.history.serial_report import SerialViolation
 
 REQUESTS_A_SECOND = 500  # so many are counted as a second of the budget
 
@@ -76,7 +76,7 @@ class _RequestRecording:
 def _read(text: str) -> _RequestRecording:
     """Raises TraceError."""
     from demi.history.request_history import parts_of
-    from demi.history.serial import AT_ONCE_MAX
+    from demi.history.serial_checker import AT_ONCE_MAX
     from demi.importers.har import read_archive
 
     history, begun = read_archive(text)

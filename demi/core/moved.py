@@ -141,9 +141,9 @@ NAMES: dict[str, dict[str, str]] = {
         "Obligation": "demi.authoring.liveness:Obligation",
     },
     "demi.authoring.applications": {
-        "ORDERS": "demi.webapp.inprocess.target:SCHEDULES_PER_SCENARIO",
-        "DAYS": "demi.webapp.inprocess.target:CLOCK_SHIFT_SECONDS",
-        "stops_of": "demi.webapp.inprocess.target:choose_preemption_points",
+        "ORDERS": "demi.webapp.ordering:SCHEDULES_PER_SCENARIO",
+        "DAYS": "demi.history.serial:CLOCK_SHIFT_SECONDS",
+        "stops_of": "demi.webapp.inprocess.preemption_points:choose_preemption_points",
     },
     "demi.authoring.input_orders": {"DAYS": "demi.scheduler.serial_check:CLOCK_SHIFT_SECONDS"},
     "demi.authoring.look": {
@@ -159,7 +159,7 @@ NAMES: dict[str, dict[str, str]] = {
         "migrated": "demi.webapp.multiprocess.deployment:with_migrations",
         "around": "demi.webapp.multiprocess.deployment:base_environment",
         "copied": "demi.webapp.multiprocess.deployment:copy_project",
-        "KnownOrders": "demi.webapp.multiprocess.deployment:RecordedSerialCheck",
+        "KnownOrders": "demi.webapp.multiprocess.recorded:RecordedSerialCheck",
     },
     "demi.authoring.surroundings": {
         "Surroundings": "demi.webapp.multiprocess.environment:AppEnvironment",

@@ -14,19 +14,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import combinations
 
-from demi.history.serial import (
-    AT_ONCE_MAX,
-    PLAIN,
-    REFUSALS,
-    HttpResult,
-    Scenario,
-    SerialChecker,
-    SerialRun,
-    SerialViolation,
-    ServiceRequest,
-    ServiceRun,
-    possible_orders,
-)
+from demi.history.serial import PLAIN, HttpResult, Scenario, SerialRun, ServiceRequest, ServiceRun
+from demi.history.serial_checker import AT_ONCE_MAX, REFUSALS, SerialChecker, possible_orders
+from demi.history.serial_report import SerialViolation
 
 SERVER_ERROR = 500
 READS = ("GET", "HEAD", "OPTIONS")

@@ -37,20 +37,20 @@ from demi.history.request_history import (
     parts_of,
 )
 from demi.history.serial import (
-    AT_ONCE_MAX,
     BACK_TO_BACK,
+    CLOCK_SHIFT_SECONDS,
     PLAIN,
     HttpResult,
     Scenario,
-    SerialViolation,
     ServiceRequest,
     ServiceRun,
 )
+from demi.history.serial_checker import AT_ONCE_MAX
+from demi.history.serial_report import SerialViolation
 
 INPUTS_MAX = 3000  # that are repeated to judge one history; some hundred orders of a long one
 STEPS_MAX = 2000  # events until an operation has ended
 KNOWN_MAX = 20_000  # serial runs that are kept
-CLOCK_SHIFT_SECONDS = 3.3 * 86_400  # seconds by which equal runs differ, to learn what is generated
 STATUSES = {OK: 200, FAIL: 409}  # 409: nothing was done, or nothing that can be seen
 PASSES = "time passes"
 

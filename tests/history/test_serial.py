@@ -7,16 +7,9 @@ from random import Random
 
 import pytest
 
-from demi.history.serial import (
-    ANSWERS,
-    BACK_TO_BACK,
-    ERROR,
-    STATE,
-    HttpResult,
-    Scenario,
-    SerialChecker,
-    ServiceRun,
-)
+from demi.history.serial import BACK_TO_BACK, HttpResult, Scenario, ServiceRun
+from demi.history.serial_checker import SerialChecker
+from demi.history.serial_report import ANSWERS, ERROR, STATE
 
 
 class Shop:

@@ -353,8 +353,9 @@ def _asked_anew(job: ReplayJob) -> tuple[ExitCode, Violation | None]:
     A trace has what each order gave when it was recorded, and changed code may give something else.
     """
     from demi.fuzzer.plan import FuzzPlan
-    from demi.history.serial import Scenario, refused_since
-    from demi.webapp.multiprocess.deployment import ORDERS
+    from demi.history.serial import Scenario
+    from demi.history.serial_report import refused_since
+    from demi.webapp.multiprocess.recorded import ORDERS
     from demi.webapp.multiprocess.search import ServiceHunt
 
     subject, recorded = job.subject, job.trace.violation

@@ -13,7 +13,8 @@ from typing import Any
 
 from demi.core.errors import TargetError
 from demi.core.target import Target
-from demi.history.serial import Scenario, Serial, SerialRun, ServiceRun
+from demi.history.serial import Scenario, SerialRun, ServiceRun
+from demi.history.serial_invariant import Serial
 from demi.importers.har import as_asked
 from demi.importers.http_session import WORD, word_at
 from demi.webapp.inprocess.discovery import run_until_quiescent

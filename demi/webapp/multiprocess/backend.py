@@ -22,6 +22,7 @@ from demi.core.events import External, Kind
 from demi.core.world import Step
 from demi.history.serial import (
     BACK_TO_BACK,
+    CLOCK_SHIFT_SECONDS,
     PLAIN,
     HttpResult,
     Scenario,
@@ -29,33 +30,21 @@ from demi.history.serial import (
     ServiceRun,
 )
 from demi.importers.http_session import HttpSession
-from demi.importers.openapi import base_of
 from demi.interpose.processes.world import BOOT
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.switch import Switch
 from demi.servers.databases import DONE, KEPT, StoredRows, database_kind, shown
-from demi.webapp.multiprocess.deployment import (
-    CLIENTS,
-    ROUTES,
-    Deployment,
-    asked_text,
-    looks_into,
-    tables_of,
-)
+from demi.webapp.config import CLIENTS
+from demi.webapp.multiprocess.deployment import Deployment
+from demi.webapp.multiprocess.recorded import asked_text, looks_into, tables_of
 
 MAX_EVENTS_PER_RESPONSE = (
     3000  # events without an answer: five virtual minutes of a server that looks at its clock
 )
 WORKERS_SECONDS = 1.0  # virtual: gunicorn starts its workers one after the other
-CLOCK_SHIFT_SECONDS = 3.3 * 86_400  # seconds by which equal runs differ, to learn what is generated
 TOO_MANY, LATER = 429, 3700.0  # a status, and the seconds after which no limiter remembers
-DOCUMENTS = (
-    "/openapi.json", "/api/openapi.json", "/swagger.json", "/v3/api-docs", "/api-docs", "/swagger/doc.json",
-    "/api-docs.json", "/docs/json", "/api/schema/?format=json", "/api/v1/openapi.json", "/api-json",
-)  # fmt: skip
-"""Where frameworks offer their OpenAPI document."""
 
 
 class NoAnswerError(TargetError):
@@ -214,40 +203,22 @@ class ProcessBackend:
 
     # ---- requests
 
-    def document(self, given: Any = None) -> Any:
-        """The OpenAPI document of the service; None where it has none at the usual places.
-
-        given: one that somebody has.  What it says of servers is left out where paths are right without.
-        """
-        found = given or self._offered() or (self._routes() if self._stack.place else None)
-        if isinstance(found, Mapping) and (base := base_of(found, usual=True)):
-            plain = next((one for one in found.get("paths") or () if "{" not in one), None)
-            if plain and self._get(base + plain).status == 404 != self._get(plain).status:
-                return {**found, "servers": ()}
-        return found
-
-    def _offered(self) -> Any:
-        for path in DOCUMENTS:
-            said = self._get(path)
-            if said.status == 200 and isinstance(said.body, dict) and "paths" in said.body:
-                return said.body
-        return None
-
-    def _get(self, path: str) -> HttpResult:
+    def get(self, path: str) -> HttpResult:
+        """Send one GET request outside of any scenario."""
         request = {"operation": path, "method": "GET", "path": path}
         return self._talk(HttpSession(), [(0, request, None)])[0]
 
-    def _routes(self) -> Any:
-        """The document that the routes of an application in Python say; None where they cannot be read."""
-        lines = self._lines(ROUTES)
-        self._offer((ROUTES, "run", {"command": self._stack.routes()}))
-        journal = self.world.speech[self.world.index[ROUTES]].journal
+    def run_command(self, node: str, command: Sequence[str]) -> list[str] | None:
+        """Run a command on a node and return its output lines, or None if it never ends."""
+        lines = self._lines(node)
+        journal = self.world.speech[self.world.index[node]].journal
+        before = len(journal.events)
+        self._offer((node, "run", {"command": [*command]}))
         try:
-            self._until(lambda: len(journal.events) > 1)
+            self._until(lambda: len(journal.events) > before + 1)
         except NoAnswerError:
             return None
-        found = [one for one in lines if one.startswith('{"paths"')]
-        return json.loads(found[-1]) if found else None
+        return lines
 
     def serial(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
         """A `SerialRun`."""

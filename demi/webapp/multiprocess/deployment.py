@@ -31,21 +31,17 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.programs import processes_in
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind, valid_node_name
-from demi.core.invariant import Detail, Memory, View
 from demi.core.target import Choice, Config, Profile, Scope, Target
 from demi.core.world import World
-from demi.history.operations import INVOKE
-from demi.history.serial import TABLE, HttpResult, Scenario, SerialChecker, ServiceRun
-from demi.importers.http_session import HttpSession
 from demi.importers.openapi import read_document
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server, split_command
 from demi.servers.databases import DATABASES, Data, DatabaseAddress, database_kind
+from demi.webapp.config import CLIENTS, SETTINGS
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
+from demi.webapp.multiprocess.recorded import ORDERS, RecordedSerialCheck, looks_into
 from demi.webapp.routes import not_tried
 
-CLIENTS = ("c1", "c2", "c3")
-ORDERS = "orders"
 _CLIENT = "http_client.py"
 
 
@@ -157,7 +153,6 @@ print(json.dumps(importlib.import_module("demi.webapp.routes").document_of(app),
 """
 """Reads routes with the interpreter of the application, which need not have what demi needs."""
 PLACEHOLDER_REQUEST = {"method": "GET", "path": "/", "port": 8000}
-SETTINGS = {"api": "", "login": "", "skip": ""}
 STEPS = 100_000  # of a run: servers look at their clocks
 
 
@@ -203,11 +198,6 @@ def _documented(stack: Deployment, config: Config) -> Deployment:
     if not config.get("api"):
         return stack
     return replace(stack, document=read_document(Path(config["api"])))
-
-
-def looks_into(database: str) -> str:
-    """The node of the client that looks into a database."""
-    return f"{database}-rows"
 
 
 def ask(request: dict[str, Any]) -> dict[str, Any]:
@@ -359,99 +349,3 @@ def _sources(folder: Path) -> Path:
         if (folder / name).is_dir():
             (made / name).symlink_to(folder / name)
     return made
-
-
-# ---- judging a recorded run
-
-
-class RecordedSerialCheck:
-    """What requests at once are answered, and what is stored then, is what some order of them gives.
-
-    recorded: the requests, and what each order gave; without them nothing is judged.  The memory: for each
-    client, at which check it had said so much.
-    """
-
-    name = "Serial"
-    doc = "some order of the same requests, one after the other, gives the same answers and state"
-    local = False
-
-    def __init__(self, recorded: str) -> None:
-        known = json.loads(recorded or "{}")
-        self.program = Scenario.of(known.get("program", {}))
-        self._orders = known.get("gave", {})
-        self._clients = CLIENTS[: known.get("clients", 0)]
-        self._databases = known.get("databases", ())
-
-    def start(self) -> Memory:
-        return 0, ((),) * len(self._clients)
-
-    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        if not self._clients:
-            return memory, None
-        moment, before = memory[0] + 1, memory[1]
-        histories = [view[name].history if view[name] else () for name in self._clients]
-        moments = tuple(
-            known + (moment,) * (len(events) - len(known))
-            for known, events in zip(before, histories, strict=True)
-        )
-        told = None
-        rows = [view[looks_into(name)].rows for name in self._databases]
-        if all(rows):
-            tables = [tables_of(json.loads(one)) for one in rows]
-            told = run_of(
-                self.program, histories, moments, [one for part in tables for one in part]
-            )
-        found = None
-        if told is not None:
-            try:
-                found = SerialChecker(None, self._orders).explain(self.program, told)
-            except KeyError:  # another run, of which no order is known
-                found = None
-        if found is None:
-            return (moment, moments), None
-        detail = Detail(self._clients, found.text, found.key, rows=tuple(found.rows))
-        return (moment, moments), detail
-
-
-def run_of(
-    program: Scenario,
-    histories: Sequence[Any],
-    moments: Sequence[Sequence[int]],
-    tables: Sequence[HttpResult],
-) -> ServiceRun | None:
-    """What clients were answered; None while answers are missing.
-
-    The first client asks what comes first, then one request at once, then what is read at the end.
-    """
-    count, talk = len(program.first), HttpSession()
-    ends = [len(events) // 2 for events in histories]
-    wanted = [count + 1 + len(program.then), *(1 for _ in program.at_once[1:])]
-    if any(end < want for end, want in zip(ends, wanted, strict=True)):
-        return None
-
-    def answer(client: int, nth: int, request: Any, number: int | None = None) -> HttpResult:
-        status, headers, body = histories[client][2 * nth + 1].value
-        asked = (
-            dict(histories[client][2 * nth].value)
-            if histories[client][2 * nth].type == INVOKE
-            else {}
-        )
-        said = talk.heard(request, status, dict(headers), body.encode(), number)
-        sent, answered = moments[client][2 * nth : 2 * nth + 2]
-        return HttpResult(request["operation"], status, said, sent, answered, asked_text(asked))
-
-    first = [answer(0, at, one, one.get("at", at)) for at, one in enumerate(program.first)]
-    at_once = [answer(0, count, program.at_once[0])]
-    at_once += [answer(at, 0, one) for at, one in enumerate(program.at_once[1:], 1)]
-    then = [answer(0, count + 1 + at, one) for at, one in enumerate(program.then)]
-    return ServiceRun(tuple(first), tuple(at_once), (*then, *tables))
-
-
-def tables_of(rows: Mapping[str, Any]) -> list[HttpResult]:
-    """What is stored, as answers."""
-    return [HttpResult(f"{TABLE}{name}", 200, rows[name]) for name in sorted(rows)]
-
-
-def asked_text(asked: Mapping[str, Any]) -> str:
-    """`POST /items {"left": 1}`."""
-    return " ".join(str(asked[name]) for name in ("method", "path", "body") if asked.get(name))

@@ -25,7 +25,9 @@ from demi.fuzzer.diagnostics import BAD_STATUS, INPUT, NONDETERMINISTIC_RESPONSE
 from demi.fuzzer.plan import FuzzPlan, counts
 from demi.fuzzer.results import Block, FoundRun
 from demi.fuzzer.run import RunSpan
-from demi.history.serial import Scenario, SerialChecker, SerialViolation, ServiceRun
+from demi.history.serial import Scenario, ServiceRun
+from demi.history.serial_checker import SerialChecker
+from demi.history.serial_report import SerialViolation
 from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.replay import replay
@@ -33,7 +35,9 @@ from demi.scheduler.strategies.switch import Switch
 from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import CHOSEN, Trace
 from demi.webapp.multiprocess.backend import ProcessBackend
-from demi.webapp.multiprocess.deployment import ORDERS, Deployment
+from demi.webapp.multiprocess.deployment import Deployment
+from demi.webapp.multiprocess.document import find_document
+from demi.webapp.multiprocess.recorded import ORDERS
 from demi.webapp.scenarios import Planner, users_of
 
 MAX_SWITCH_DEPTH = 60  # events of a request before a switch; what is longer waits for something
@@ -113,7 +117,7 @@ class ServiceHunt:
         """Start the system if it is not there, and know what can be asked."""
         if self._planner is None:
             self._start()
-            document = self._system.document(self._stack.document)
+            document = find_document(self._system, self._stack)
             if document is None:
                 raise TargetError(
                     "the application has no OpenAPI document at the usual places",

@@ -1,0 +1,215 @@
+"""Is what a service answered to requests at once what some order of them, one after the other, gives?
+
+A service is its own specification.  Line-Up (Burckhardt, Dern, Musuvathi, Tan, PLDI 2010)
+asks this of classes: each answer, and what reads say afterwards, must be those of one serial run of the same
+requests, in which nothing comes before what it was answered after (linearizability, Herlihy and Wing 1990).
+
+Serial runs are made when they are asked for, the likeliest order first, and kept.  What differs between two
+orders without being a defect:
+
+- *generated values* (tokens, times, uuids): the places where two equal serial runs with other seeds and dates
+  differ.  Numbers and times there say nothing; texts are names, and must correspond one to one.
+- *numbers of rows*, in fields that are called so: names, each kind of thing with its own.
+- *the order of a list*.
+- *a refused request* (409, 429, 503, ...): it may have done nothing.
+- *the answer to a DELETE*: that something is deleted, or that it is gone.
+
+Nothing is said where the service is no specification: equal serial runs give other statuses, or the
+comparison has too many ways.  Not here: who runs the service (a `SerialRun`), what is asked (`demi/imports`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import combinations, permutations
+from typing import Any
+
+from demi.history.serial import (
+    BACK_TO_BACK,
+    OTHERS,
+    PLAIN,
+    TABLE,
+    HttpResult,
+    Scenario,
+    SerialRun,
+    ServiceRun,
+    program_key,
+)
+from demi.history.serial_matching import RunMatcher, find_differences
+from demi.history.serial_report import (
+    ANSWERS,
+    ERROR,
+    STATE,
+    OrderMismatch,
+    SerialViolation,
+    is_error,
+)
+
+AT_ONCE_MAX = 5  # requests at once whose orders are searched: 120 serial runs at most
+REFUSALS = (409, 423, 425, 429, 503)  # statuses that say: nothing was done, try again
+
+
+class SerialChecker:
+    """Asks serial runs of a service what a run may give.
+
+    run: makes them; each is made once.  known: what `evidence` of an earlier judge said, which then needs no
+    runs.  runs: made so far.  unsteady: programs about which nothing can be said, as equal serial runs of
+    them gave other statuses.
+    """
+
+    def __init__(self, run: SerialRun | None, known: Mapping[str, Any] | None = None) -> None:
+        self.run = run
+        self._known: dict[str, dict[str, ServiceRun]] = {}
+        self._generated: dict[str, set[str]] = {}
+        for program, runs in (known or {}).items():
+            self._known[program] = {how: ServiceRun.of(data) for how, data in runs.items()}
+        self.runs = 0
+        self.unsteady: set[str] = set()
+
+    def knows_nothing(self, program: Scenario) -> bool:
+        """Is it one about which nothing can be said?"""
+        return program_key(program) in self.unsteady
+
+    def explain(self, program: Scenario, seen: ServiceRun) -> SerialViolation | None:
+        """None where some order gives what was seen, or nothing can be said; else why none does."""
+        key = program_key(program)
+        if key in self.unsteady or len(program.at_once) > AT_ONCE_MAX:
+            return None
+        why = self._search(program, seen, ())
+        while why:  # only now is it worth to learn of each order what is generated in it
+            learnt = self._learn(program, {one.order for one in why})
+            if learnt is None:
+                self.unsteady.add(key)
+                return None
+            if not learnt:
+                break
+            why = self._search(program, seen, ())
+        if why is None or self._hurried(program, seen) or self._refused(program, seen):
+            return None
+        why.sort(key=lambda one: -one.depth)
+        return SerialViolation(program, seen, tuple(why), self._kind(program, seen, why))
+
+    def _kind(self, program: Scenario, seen: ServiceRun, why: Sequence[OrderMismatch]) -> str:
+        """What is worst: an error that no order gives, a wrong state, or answers that exclude each other."""
+        serial = [self.serial(program, one.order, PLAIN) for one in why]
+        for at, one in enumerate(seen.at_once):
+            if is_error(one) and not any(is_error(run.at_once[at]) for run in serial):
+                return ERROR
+        return STATE if any(one.in_state for one in why) else ANSWERS
+
+    def evidence(self, program: Scenario) -> dict[str, Any]:
+        """The serial runs of a program so far, for JSON; a judge that knows them needs no more."""
+        key = program_key(program)
+        return {key: {how: one.as_data() for how, one in self._known.get(key, {}).items()}}
+
+    # ---- serial runs
+
+    def serial(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
+        """The serial run of a program in that order, which is made once."""
+        runs = self._known.setdefault(program_key(program), {})
+        name = f"{','.join(map(str, order))}/{how}"
+        if name not in runs:
+            if self.run is None:
+                raise KeyError(f"no serial run {name}")
+            runs[name] = self.run(program, order, how)
+            self.runs += 1
+        return runs[name]
+
+    def _learn(self, program: Scenario, orders: Iterable[tuple[int, ...]]) -> bool | None:
+        """Look for generated values in these orders: were there more?  None: statuses differ as well."""
+        places = self._generated.setdefault(program_key(program), set())
+        before = len(places)
+        for order in sorted(orders):
+            plain = self.serial(program, order, PLAIN)
+            for how in OTHERS:
+                other = self.serial(program, order, how)
+                for one, same in _pairs(plain, other, order):
+                    if one is None or same is None or one.status != same.status:
+                        return None
+                    find_differences(one.body, same.body, one.operation, places)
+        return len(places) > before
+
+    # ---- orders
+
+    def _search(
+        self, program: Scenario, seen: ServiceRun, out: Sequence[int], how: int = PLAIN
+    ) -> list[OrderMismatch] | None:
+        """None if an order without the requests `out` explains the run; else why each does not."""
+        generated = self._generated.setdefault(program_key(program), set())
+        wrong: list[tuple[int, ...]] = []  # how orders begin that differ before their end
+        why = []
+        for order in possible_orders(seen, out):
+            if any(order[: len(one)] == one for one in wrong):
+                continue
+            gave = self.serial(program, order, how)
+            match = RunMatcher(generated)
+            for at, (one, other) in enumerate(_pairs(seen, gave, order)):
+                if one is None and other is None:
+                    continue
+                if one is None or other is None or not match.also(one, other):
+                    asked = at - len(seen.first)
+                    in_state = asked >= len(order)
+                    why.append(OrderMismatch(order, one, other, in_state, at))
+                    if not in_state:
+                        wrong.append(order[: max(0, asked) + 1])
+                    break
+            else:
+                return None
+        return why
+
+    def _hurried(self, program: Scenario, seen: ServiceRun) -> bool:
+        """Does it fit where work that goes on behind an answer is overtaken by the next request?"""
+        return self._search(program, seen, (), BACK_TO_BACK) is None
+
+    def _refused(self, program: Scenario, seen: ServiceRun) -> bool:
+        """Does it fit if requests that were refused have done nothing?"""
+        refused = [i for i, one in enumerate(seen.at_once) if one and one.status in REFUSALS]
+        return any(
+            self._search(program, seen, out) is None
+            for count in range(1, len(refused) + 1)
+            for out in combinations(refused, count)
+        )
+
+
+def possible_orders(seen: ServiceRun, out: Sequence[int]) -> Iterator[tuple[int, ...]]:
+    """Those that respect real time, first that in which the answers came."""
+    at = {i: one for i, one in enumerate(seen.at_once) if one is not None and i not in out}
+    late = 1 << 62
+
+    def possible(order: tuple[int, ...]) -> bool:
+        return not any(
+            0 < at[after].answered < at[before].sent
+            for place, before in enumerate(order)
+            for after in order[place + 1 :]
+        )
+
+    likely = sorted(at, key=lambda i: (at[i].answered or late, at[i].sent))
+    return filter(possible, permutations(likely))
+
+
+def _pairs(
+    one: ServiceRun, other: ServiceRun, order: Sequence[int]
+) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
+    """The answers of two runs beside each other: what came first, in this order, what was found then."""
+    yield from _beside(one.first, other.first)
+    yield from ((one.at_once[at], other.at_once[at]) for at in order)
+    if not one.then:
+        return
+    tables = [answer for answer in one.then if answer.operation.startswith(TABLE)]
+    there = {
+        answer.operation: answer for answer in other.then if answer.operation.startswith(TABLE)
+    }
+    yield from _beside(
+        one.then[: len(one.then) - len(tables)], other.then[: len(other.then) - len(there)]
+    )
+    for answer in tables:  # one that is made at first use may be missing, which is as good as empty
+        yield answer, there.pop(answer.operation, replace(answer, body=[]))
+    yield from ((replace(answer, body=[]), answer) for answer in there.values())
+
+
+def _beside(
+    some: Sequence[HttpResult], others: Sequence[HttpResult]
+) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
+    for at in range(max(len(some), len(others))):
+        yield some[at] if at < len(some) else None, others[at] if at < len(others) else None

@@ -1,0 +1,80 @@
+"""Start a web application on the simulated host `api`, beside its clients.
+
+The application runs with its threads and its SQLite files. The clients are hosts without programs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from inspect import Parameter, Signature
+from typing import Any
+
+from demi.authoring.builder import TargetBuilder
+from demi.authoring.inputs import InputCall
+from demi.authoring.nodes import services
+from demi.authoring.options import TargetOptions
+from demi.core.errors import TargetError
+from demi.core.target import LATE, Target
+from demi.interpose.asyncio.host import Host
+from demi.interpose.asyncio.serving import serve
+from demi.interpose.asyncio.sqlite import appear
+from demi.webapp.config import API, CLIENTS, SETTINGS
+from demi.webapp.inprocess.discovery import STEPS_MAX, AppInfo, run_until_quiescent
+
+LIFE_SECONDS = 60.0
+
+Prepare = Callable[..., None]
+"""prepare(module): of the application, after its import and before it serves.  Takes settings by name."""
+
+
+def build_services(
+    look: AppInfo, name: str, options: TargetOptions, prepare: InputCall | None = None,
+    when: Callable[[], float] = lambda: 0.0,
+) -> TargetBuilder:  # fmt: skip
+    """The application and its clients.  when: seconds by which the run begins later."""
+    settings = {**SETTINGS, **options.get("settings", {})}
+
+    def begin(host: Host) -> None:
+        host.skew = when()
+        if host.name == API:
+            for path in look.databases:
+                appear(path)
+
+    async def api(host: Host, **config: Any) -> None:
+        if prepare is not None:
+            prepare(look.module(host), given=config)
+        await serve(host, await look.made(host))
+        host.state = look.module(host) if name else look.place
+
+    async def client(host: Host) -> None:
+        host.state = host
+
+    named = [Parameter(one, Parameter.KEYWORD_ONLY) for one in ("host", *settings)]
+    vars(api)["__signature__"] = Signature(named)
+    own: TargetOptions = {
+        "steps": STEPS_MAX, "strategy": "random", **options, "settings": settings,
+        "weights": {**LATE, **options.get("weights", {})},
+    }  # fmt: skip
+    return services(
+        name or look.place.partition(":")[0], {API: api, **dict.fromkeys(CLIENTS, client)},
+        isolate=look.roots, prepare=begin, threads=True, databases=look.databases, clients=CLIENTS,
+        life=LIFE_SECONDS, **own,
+    )  # fmt: skip
+
+
+def check_start(look: AppInfo, target: Target) -> None:
+    """Raises TargetError where the application does not come to serve."""
+    world: Any = target.make(dict(target.defaults))
+    try:
+        said = [*world.current.log]
+        failure = world.current.failure or run_until_quiescent(world)
+        host = world.hosts[0]
+        if host is None or host.state is None:
+            why = failure.message if failure else next(reversed(said), "its start does not end")
+            raise TargetError(
+                f"the application does not start: {why}"[:300],
+                where=look.place,
+                remedy="start it by itself first; it may need a variable, a file or another service",
+            )
+    finally:
+        world.close()
