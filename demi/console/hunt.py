@@ -21,6 +21,7 @@ from demi.console.violation import minimized, save_violating, show
 from demi.core.errors import DivergenceError
 from demi.core.formatting import plural
 from demi.engine import hunt as hunting
+from demi.engine.drivers import driver_for
 from demi.engine.status import ProgressStats
 
 if TYPE_CHECKING:
@@ -226,11 +227,9 @@ def prepare(
     loaded = replace(loaded, target=target)
     known = target.bugs.get(bug) or target.bugs.get(f"{target.name}-{bug}")
     wanted = looked_for.expect or (known.finds if known else "")
-    seed = draw_seed(settings)
-    if target.started is not None:
-        seed = 0  # the number of a run says what it asks, and all orders are tried
-    elif settings.seed == RANDOM and target.scope is not None:
-        seed -= seed % target.scope.period
+    seed = driver_for(target).first_seed(
+        draw_seed(settings), chosen_by_user=settings.seed != RANDOM
+    )
     plan = make_plan(
         target, config, parse_sets(target, sets or []), settings.strategy, settings.depth, settings.steps,
         seed=seed, wanted=wanted, events_min=settings.min_events, each=looked_for.each,

@@ -23,6 +23,7 @@ from demi.core.errors import ExitCode, nearest
 from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH
 from demi.core.target import LATE
+from demi.engine.drivers import driver_for
 from demi.engine.hunt import FindingMatch
 from demi.scheduler.outcome import ExitReason
 
@@ -39,9 +40,6 @@ AT_REST = (
 AT_CALLS = (
     "in most runs, threads of servers were stopped before system calls that others notice, and any worker"
     " could get a connection: races in memory alone were not tried"
-)
-EVERY_PAIR = (
-    "each two requests at once of which one changes something, at every place of one switch"
 )
 ALIKE = "a bug that breaks the same invariant by the same types of events counts as known, too"
 LONGER = 4  # times the steps are proposed where all runs are cut off
@@ -118,6 +116,8 @@ def conclude(
         lines.append(Line("tier", f"{can.tier}, {can.how}: {MAY_DIFFER}"))
     if verdict == "not found":
         lines += _covered(job, result)
+    driver = driver_for(job.loaded.target)
+    lines += [Line("note", text) for text in driver.closing_notes(job.config, result)]
     resumable = memory is not None and memory.ended(result, verdict)
     commands: list[str] = []
     if not result.found:
@@ -140,9 +140,7 @@ def conclude(
                 else ["-n", 1000]
             )
             commands = [command(*again, *same, *more)]
-        elif (
-            job.loaded.target.started
-        ):  # in the same order, and on with other values and a third request
+        elif not driver.seeds_select_runs:  # more runs try other values and a third request
             commands = [command(*again, *same, "-n", 10 * job.settings.runs)]
         else:
             commands = [command(*words) for words in _other_hunts(job, result, again, same, on)]
@@ -184,11 +182,7 @@ def _other_hunts(
 def _covered(job: PreparedHunt, result: HuntResult) -> list[Line]:
     """What the runs of a hunt have tried, and under which assumptions."""
     target, can = job.loaded.target, job.subject.world.capabilities
-    tried = ""
-    if target.started is not None and not result.timed_out and result.runs < job.settings.runs:
-        tried = EVERY_PAIR
-    elif target.scope is not None:
-        tried = target.scope.after(job.config, job.plan.seed, result.runs)
+    tried = driver_for(target).describe_coverage(job.config, job.plan, result, job.settings.runs)
     rows = {"tried": tried, "given": _given(can, job.plan.profile.interruptions)}
     if _cut_off(result):
         rows["limit"] = (

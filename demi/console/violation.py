@@ -14,6 +14,7 @@ from demi.console.minimize import OutOfTime, rated, shrink, target_words
 from demi.console.session import CommandSession, PreparedHunt, trace_path
 from demi.console.writer import Message
 from demi.core.errors import DemiError
+from demi.engine.drivers import driver_for
 from demi.engine.hunt import MinimizedViolation
 from demi.engine.settings import Settings
 from demi.trace.codec import beside
@@ -71,7 +72,7 @@ def minimized(
     from demi.minimizer.model import Budget
     from demi.scheduler.execute import with_config
 
-    small_already = job.loaded.target.started is not None  # by its hunt
+    small_already = driver_for(job.loaded.target).minimizes_findings
     if not wanted or ends_process(trace.violation):
         seen = None
         if memory is not None and (wanted or small_already):
@@ -121,7 +122,7 @@ def show(
     commands = [command("view", small.path, *words)]
     if not deadly:
         commands.append(command("replay", small.path, *words, *often))
-    small_already = job.loaded.target.started is not None  # by its hunt
+    small_already = driver_for(job.loaded.target).minimizes_findings
     if report is None and not deadly and not small_already:
         commands.append(command("minimize", small.path, *words))
     assert trace.violation is not None  # the hunt found it and the record repeated it

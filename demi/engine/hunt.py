@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.errors import DemiError
 from demi.core.target import RUNS
+from demi.engine.drivers import driver_for
 from demi.scheduler.execute import Subject, with_config
 
 if TYPE_CHECKING:
@@ -226,7 +227,7 @@ def hunt(
                 interrupted |= yield from _told(Unsaved(job, one, error))
         for number, (one, path, trace) in enumerate(kept, 1):
             wanted = job.minimize and not interrupted
-            if job.subject.target.started is not None:  # it was made small where a try costs less
+            if driver_for(job.subject.target).minimizes_findings:
                 wanted = False
             small = shrink(path, trace, wanted)
             interrupted |= small.interrupted
@@ -283,11 +284,14 @@ def _search(
     yield Searching(job)
     subject = job.subject
     engine = None if job.engine is None else job.engine(job.plan)
-    if engine is None and subject.target.started is not None:
-        from demi.webapp.multiprocess.search import service_engine  # few need it
-
-        once = not job.seconds and job.runs == RUNS
-        engine = service_engine(subject, job.plan, job.workers, job.keep, once)
+    if engine is None:
+        engine = driver_for(subject.target).make_workers(
+            subject,
+            job.plan,
+            job.workers,
+            keep=job.keep,
+            single_pass=not job.seconds and job.runs == RUNS,
+        )
     result: HuntResult = (
         yield from search(
             lambda: Subject(subject.target, dict(subject.config)),
@@ -314,8 +318,8 @@ def _failed_before(
 
     if job.keep > 1 or job.plan.each or not job.runs:
         return None  # such a hunt does not end at the first violation
-    if job.subject.target.started is not None:
-        return None  # it tries all pairs of requests in their order, whatever the seed
+    if not driver_for(job.subject.target).replays_old_seeds:
+        return None
     seeds = memory.failing_seeds()
     for seed, plan in seeds:
         once = replace(

@@ -35,6 +35,7 @@ from demi.console.session import (
 )
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
+from demi.engine.drivers import driver_for
 from demi.engine.settings import DEFAULTS, NOWHERE, RANDOM
 from demi.interpose.notices import take_notices
 
@@ -159,8 +160,7 @@ def _hunt(session: CommandSession, order: PreparedHunt, resume: bool) -> ExitCod
             )
         )  # fmt: skip
         tell_notices(session, take_notices(order.subject.world))  # before anything runs
-        if target.scope is not None:
-            tell_notices(session, target.scope.before(order.config))
+        tell_notices(session, driver_for(target).describe_plan(order.config))
         blind = missing_invariant_warning(order, finished=False)
         if blind is not None:
             tell_notices(session, [f"{blind.why}: {blind.remedy}"])

@@ -8,8 +8,7 @@ break it?"; the second is the one to ask of another release.
 
 from __future__ import annotations
 
-import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -20,9 +19,10 @@ from demi.console.session import CommandSession, not_default, shows, tell_versio
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
-from demi.core.invariant import same_bug
 from demi.debugger.expressions import Watching
+from demi.engine.drivers import driver_for
 from demi.engine.loader import LoadedTarget, load_recorded
+from demi.fuzzer.driver import RECHECK_MAX_STEPS, is_same_violation
 
 if TYPE_CHECKING:
     from demi.core.invariant import Violation
@@ -32,9 +32,6 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 
-ORDERS_STEPS = 20_000
-"""Of all other orders: a second with actors, about 20 with services and processes."""
-LONGER = 3  # than the trace is a run of the same inputs in another order
 NAMES_MAX = 8  # absent events that are named without -v
 
 
@@ -121,15 +118,14 @@ def replay(
     if recorded:
         text = f"{recorded}; today's defaults: {' '.join(today)}"
         session.writer.detail(notice("settings", text, recorded=recorded, today=today))
-    if orders and loaded.target.started is not None:
-        return int(concluded(job, *_asked_anew(job), expect))
+    if orders and driver_for(loaded.target).recheck_replaces_replay:
+        return int(concluded(job, *_recheck(job, len(run), orders), expect))
     code, seen = (
         _lenient(job, stop, times, expect) if lenient else _strict(job, stop, times, watching)
     )
     whole = subject.target.profile(subject.config).again is not None  # only such runs can be judged
     if orders and (whole or seen is None):
-        seen = _reordered(job, stop, orders)
-        code = ExitCode.VIOLATION if seen else ExitCode.OK
+        code, seen = _recheck(job, stop, orders)
     subject.world.close()
     return int(concluded(job, code, seen, expect))
 
@@ -245,10 +241,6 @@ def _strict(
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 
-def _same(wanted: Violation | None, seen: Violation | None) -> bool:
-    return seen is not None and (wanted is None or same_bug(wanted.fingerprint, seen.fingerprint))
-
-
 def _rate(job: ReplayJob, hits: int, times: int) -> None:
     """How often it failed in the recorded way, where that may differ from run to run."""
     from demi.minimizer.oracles import Rate
@@ -275,7 +267,7 @@ def _lenient(
         strategy = FollowRecorded(plan, world)
         outcome = execute(job.subject, strategy, job.trace.header.seed, observer=strategy)
         found += [outcome.violation] if outcome.violation else []
-        hits += _same(wanted, outcome.violation)
+        hits += is_same_violation(wanted, outcome.violation)
     absent = [plan[at].name for at in strategy.absent]
     left = len(plan) - len(strategy.used) - len(absent)  # behind the violation
     text = f"{count(len(strategy.used))} of {plural(len(plan), 'event')} used"
@@ -300,79 +292,31 @@ def _lenient(
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 
-def _reordered(job: ReplayJob, stop: int, orders: int) -> Violation | None:
-    """The recorded violation, else the first, in random orders of what the inputs lead to.
-
-    Each input comes about when it did, or where the target says.
-    """
-    from demi.core.events import Program, Wait
-    from demi.scheduler.execute import execute
-    from demi.scheduler.strategies.base import make_strategy
-
-    subject = job.subject
-    items = [e.external() if e.is_external else Wait(1) for e in job.trace.entries[:stop]]
-    profile = subject.target.profile(subject.config)
-    strategy = make_strategy(profile.strategy, profile)
-    program, steps = Program(tuple(items)), LONGER * stop
-    if profile.again is not None:
-        inputs, steps = tuple(program.externals()), profile.steps
-    wanted = job.trace.violation
-    tried, seen, left = 0, None, ORDERS_STEPS
-    refused: str | None = None
-    while not _same(wanted, seen) and tried < orders and left > 0:
-        if profile.again is not None:
-            program = profile.again(inputs, tried)
-        outcome = execute(subject, strategy, tried, program=program, steps=steps)
-        tried, left = tried + 1, left - outcome.steps
-        if seen is None or _same(wanted, outcome.violation):
-            seen = outcome.violation
-        if refused != "" and wanted is not None:  # else another order was taken as it was
-            refused = profile.refused(subject.world.observe(), wanted)
-    said = f"no violation in {plural(tried, 'other order')} of its inputs"
-    said += f": {count(ORDERS_STEPS)} events are the limit" if tried < orders else ""
-    if seen is not None:
-        said = f"{seen.fingerprint} in another order of its inputs, the {tried}. of {orders}"
-    _tell_orders(job, said, tried, seen, refused or "")
-    return seen
-
-
-def _tell_orders(
-    job: ReplayJob, said: str, tried: int, seen: Violation | None, refused: str
-) -> None:
+def _recheck(job: ReplayJob, stop: int, orders: int) -> tuple[ExitCode, Violation | None]:
+    """Run the inputs of the first `stop` steps in other orders, and report what appeared."""
     from demi.console.messages import notice
 
-    if refused and seen is None:
-        said = f"{refused}, so {plural(tried, 'other order')} of its inputs can show nothing"
-    found = seen is not None
-    job.session.writer.emit(notice("orders", said, tried=tried, found=found, refused=refused))
-
-
-def _asked_anew(job: ReplayJob) -> tuple[ExitCode, Violation | None]:
-    """What the requests of a run with a database server show today.
-
-    A trace has what each order gave when it was recorded, and changed code may give something else.
-    """
-    from demi.fuzzer.plan import FuzzPlan
-    from demi.history.serial import Scenario
-    from demi.history.serial_report import refused_since
-    from demi.webapp.multiprocess.recorded import ORDERS
-    from demi.webapp.multiprocess.search import ServiceHunt
-
-    subject, recorded = job.subject, job.trace.violation
-    program = Scenario.of(json.loads(subject.config[ORDERS])["program"])
-    config = {name: value for name, value in subject.config.items() if name != ORDERS}
-    subject.world.close()
-    plan = FuzzPlan(subject.target.profile(config), job.trace.header.strategy)
-    hunt = ServiceHunt(subject.target, config, plan, 1, True)
-    try:
-        seen, run, tried = hunt.again(program)
-    finally:
-        hunt.close()
-    refused = refused_since(recorded.detail.rows, run) if recorded and run else ""
-    said = f"no violation in {plural(tried, 'order')} of its requests"
-    if seen is not None:
-        said = f"{seen.fingerprint} in the {tried}. order of its requests"
-    _tell_orders(job, said, tried, seen, refused)
+    driver = driver_for(job.loaded.target)
+    result = driver.recheck(
+        job.subject, replace(job.trace, entries=job.trace.entries[:stop]), orders
+    )
+    seen, tried = result.violation, result.attempts
+    others = f"{plural(tried, 'other order')} of its inputs"
+    if seen is not None and driver.recheck_replaces_replay:
+        text = f"{seen.fingerprint} in the {tried}. order of its requests"
+    elif seen is not None:
+        text = f"{seen.fingerprint} in another order of its inputs, the {tried}. of {orders}"
+    elif result.rejected:
+        text = f"{result.rejected}, so {others} can show nothing"
+    elif driver.recheck_replaces_replay:
+        text = f"no violation in {plural(tried, 'order')} of its requests"
+    else:
+        text = f"no violation in {others}"
+        if result.hit_step_limit:
+            text += f": {count(RECHECK_MAX_STEPS)} events are the limit"
+    job.session.writer.emit(
+        notice("orders", text, tried=tried, found=seen is not None, refused=result.rejected)
+    )
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 

@@ -1,0 +1,20 @@
+"""Choose the search driver of a target."""
+
+from __future__ import annotations
+
+from demi.core.target import Target
+from demi.fuzzer.driver import DefaultDriver, SearchDriver
+
+
+def driver_for(target: Target) -> SearchDriver:
+    """Return the driver that searches a target.
+
+    Outside `webapp`, this is the only reader of `Target.started` and `Target.scope`.
+    """
+    if target.started is None and target.scope is None:
+        return DefaultDriver()
+    from demi.webapp.drivers import InProcessDriver, MultiprocessDriver
+
+    if target.started is None and target.scope is not None:
+        return InProcessDriver(target.scope)
+    return MultiprocessDriver(target.scope)

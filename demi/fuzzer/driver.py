@@ -1,0 +1,155 @@
+"""Define how a kind of target is searched, and the driver that ordinary targets use.
+
+The engine runs every search in the same way and leaves the differences between kinds of targets to
+a `SearchDriver`. `engine/drivers.py` chooses the driver, and `webapp/drivers.py` has those of web
+applications.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
+
+from demi.core.events import Program, Wait
+from demi.core.invariant import Violation, same_bug
+from demi.core.target import Config
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.strategies.base import make_strategy
+
+if TYPE_CHECKING:
+    from demi.fuzzer.plan import FuzzPlan
+    from demi.fuzzer.results import Block, HuntResult
+    from demi.fuzzer.run import RunSpan
+    from demi.scheduler.workers import TaskEngine
+    from demi.trace.model import Trace
+
+RECHECK_MAX_STEPS = 20_000
+"""Steps of all attempts of one recheck: a second with actors, about 20 with processes."""
+
+REORDERED_LENGTH_FACTOR = 3
+"""A run of the same inputs in another order may be this many times as long as the trace."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecheckResult:
+    """The outcome of running the inputs of a trace in other orders."""
+
+    violation: Violation | None
+    """The recorded violation if it appeared, else the first other one, else None."""
+    attempts: int
+    """The number of orders that were run."""
+    rejected: str = ""
+    """Why the attempts prove nothing, if the program now rejects the recorded inputs."""
+    hit_step_limit: bool = False
+    """Whether `RECHECK_MAX_STEPS` ended the recheck before all attempts were made."""
+
+
+class SearchDriver(Protocol):
+    """The parts of a search that depend on the kind of target."""
+
+    minimizes_findings: bool
+    """The workers return findings that are already minimal, so the general minimizer is skipped."""
+    replays_old_seeds: bool
+    """Seeds that failed in earlier hunts are tried first."""
+    seeds_select_runs: bool
+    """Another seed or strategy gives other runs, so it is worth suggesting one."""
+    runs_on_cluster: bool
+    """The runs can be made on other machines, with `--on`."""
+    recheck_replaces_replay: bool
+    """A replay cannot judge changed code, so `recheck` alone says whether a finding is fixed."""
+
+    def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
+        """Return the seed of the first run, given the one that was chosen or drawn at random."""
+
+    def describe_plan(self, config: Config) -> Sequence[str]:
+        """Return notes to show before the search. Raise TargetError if nothing can be tested."""
+
+    def make_workers(
+        self, subject: Subject, plan: FuzzPlan, count: int, *, keep: int, single_pass: bool
+    ) -> TaskEngine[RunSpan, Block] | None:
+        """Return the workers that make the runs, or None for the fuzzer's own.
+
+        Args:
+            subject: The target with its settings.
+            plan: What to search for.
+            count: The number of worker processes.
+            keep: The number of violations to collect.
+            single_pass: The user set no budget, so the search may end once it has tried everything.
+        """
+
+    def recheck(self, subject: Subject, trace: Trace, attempts: int) -> RecheckResult:
+        """Run the inputs of a trace in up to `attempts` other orders, with today's code."""
+
+    def describe_coverage(
+        self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
+    ) -> str:
+        """Say what a search without a finding has tried, or return "" if the counts say it all."""
+
+    def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
+        """Return notes to show at the end of a search, whatever it has found."""
+
+
+class DefaultDriver:
+    """Searches with random schedules, and starts the system anew for every run."""
+
+    minimizes_findings = False
+    replays_old_seeds = True
+    seeds_select_runs = True
+    runs_on_cluster = True
+    recheck_replaces_replay = False
+
+    def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
+        return seed
+
+    def describe_plan(self, config: Config) -> Sequence[str]:
+        return ()
+
+    def make_workers(
+        self, subject: Subject, plan: FuzzPlan, count: int, *, keep: int, single_pass: bool
+    ) -> TaskEngine[RunSpan, Block] | None:
+        return None
+
+    def recheck(self, subject: Subject, trace: Trace, attempts: int) -> RecheckResult:
+        """Run random schedules in which each input comes at about its recorded position.
+
+        A target whose profile has `again` places the inputs itself.
+        """
+        profile = subject.target.profile(subject.config)
+        strategy = make_strategy(profile.strategy, profile)
+        program = Program(
+            tuple(entry.external() if entry.is_external else Wait(1) for entry in trace.entries)
+        )
+        inputs = tuple(program.externals())
+        steps = profile.steps if profile.again else REORDERED_LENGTH_FACTOR * len(trace)
+        recorded = trace.violation
+        seen: Violation | None = None
+        rejected: str | None = None
+        attempt, steps_left = 0, RECHECK_MAX_STEPS
+        while not is_same_violation(recorded, seen) and attempt < attempts and steps_left > 0:
+            if profile.again is not None:
+                program = profile.again(inputs, attempt)
+            outcome = execute(subject, strategy, attempt, program=program, steps=steps)
+            attempt, steps_left = attempt + 1, steps_left - outcome.steps
+            if seen is None or is_same_violation(recorded, outcome.violation):
+                seen = outcome.violation
+            # One order in which the program accepts the inputs settles that it does.
+            if rejected != "" and recorded is not None:
+                rejected = profile.refused(subject.world.observe(), recorded)
+        hit_step_limit = steps_left <= 0 and attempt < attempts
+        return RecheckResult(seen, attempt, rejected or "", hit_step_limit)
+
+    def describe_coverage(
+        self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
+    ) -> str:
+        return ""
+
+    def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
+        return ()
+
+
+def is_same_violation(recorded: Violation | None, seen: Violation | None) -> bool:
+    """Tell whether `seen` is the recorded violation. If none was recorded, any violation is."""
+    return seen is not None and (
+        recorded is None or same_bug(recorded.fingerprint, seen.fingerprint)
+    )
