@@ -25,6 +25,7 @@ from demi.console.writer import HumanWriter
 from demi.core.errors import DemiError, NothingTested, UsageError
 from demi.core.invariant import Invariant, same_bug
 from demi.core.target import Target, as_target, configure, configure_recorded
+from demi.core.world import World
 from demi.engine.api import replay as again
 from demi.engine.api import tests_nothing
 from demi.engine.loader import LoadedTarget, load_recorded, load_target
@@ -169,7 +170,7 @@ def _failed(said: str, trace: Trace) -> FailedTest:
 class HandDriven:
     """`demi_world(target)`: a run to drive by event names; see `Driver`."""
 
-    def __init__(self, driver: Driver, world: Any) -> None:
+    def __init__(self, driver: Driver, world: World) -> None:
         self._driver = driver
         self._world = world
 

@@ -28,7 +28,6 @@ def test_worlds_are_used_by_their_protocols() -> None:
         file
         for file in sorted(DEMI.rglob("*.py"))
         if not INTERCEPTION & set(file.relative_to(DEMI).parts)
-        and file != DEMI / "core" / "world.py"
     ]
     assert len(files) > 100, "the check looks in the wrong place"
     found = [f"{file}, {one}" for file in files for one in asked(file.read_text("utf-8"))]

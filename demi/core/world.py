@@ -1,11 +1,15 @@
-"""Define `World`, the interface through which the scheduler drives a system one event at a time."""
+"""Define `World`, the interface through which the scheduler drives a system one event at a time.
+
+Every world has the methods of `World`. Features that only some worlds have are optional protocols
+named `Supports...`, and the functions at the end of this module read them with a default.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Protocol, TypeGuard, TypeVar, cast, runtime_checkable
 
 import msgspec
 
@@ -15,41 +19,40 @@ from demi.core.events import Event, External, valid_node_name
 from demi.core.invariant import Failure, View
 
 LOOP, STATEMENTS, CALLS = "turns of the event loop", "statements", "system calls"
+"""The values of `Capabilities.turns`. Traces store them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Capabilities:
-    """What a world can promise; written into every trace and report.
-
-    network: fifo, bag, causal or mailbox.  timers: ordered, bounded(h) or free.
-    lossy: a fifo channel may lose its head: a later message may be stepped, what it overtakes is lost.
-    checkpoint: `checkpoint`/`restore` work.  exact: same choices give same bytes in any process.
-    tier: fidelity tier of the report (T0: in our process, exact).
-    turns: between what a node may be stopped: `LOOP`, two turns of its event loop (`asyncio/timers.py`), or
-    `STATEMENTS` or locks of its threads (`threads/program.py`), or `CALLS` of its processes
-    (`processes/supervisor.py`); "" for nothing.
-    clocks: each node has its own, so that it may be late; see `network/faults.py`.
-    given: what of the order inside a node is no choice, in a few words for verdicts; "" for nothing.
-    how: the system runs `in process` or as a `black box`, for reports.
-    machine: raised when digests of states cover something else, or the same run has another number of enabled
-    events; traces of other machines are replayed without comparing these two.
-    """
+    """The guarantees of a world. They are written into every trace and report."""
 
     network: str = "fifo"
+    """The order of delivery: `fifo`, `bag`, `causal` or `mailbox`."""
     timers: str = "free"
+    """The timer policy: `ordered`, `bounded(h)` or `free`."""
     lossy: bool = False
+    """A later message of a FIFO channel may be delivered first; the messages before it are lost."""
     checkpoint: bool = False
+    """`World.checkpoint` and `World.restore` are implemented."""
     exact: bool = True
+    """The same choices give the same bytes in any process."""
     tier: str = "T0"
+    """The fidelity tier for reports. T0 is an exact run inside demi's own process."""
     how: str = "in process"
+    """How the system is run, for reports: `in process` or as a `black box`."""
     turns: str = ""
+    """Where a node can be preempted within a step: `LOOP`, `STATEMENTS`, `CALLS`, or "" for nowhere."""
     clocks: bool = False
+    """Each node has a clock of its own, which can fall behind the others."""
     given: str = ""
+    """Which orders inside a node are fixed rather than searched, as a phrase for verdicts."""
     machine: int = 1
+    """The version of the simulated machine. If a trace has another one, its state digests and its
+    counts of enabled events are not compared during a replay."""
 
 
 def node_names(given: Collection[str]) -> tuple[str, ...]:
-    """The names of a world's nodes.  Raises TargetError for one that cannot stand in an event id."""
+    """Return the node names as a tuple. Raise TargetError for one that cannot be part of an event id."""
     for name in given:
         if not valid_node_name(name):
             raise TargetError(
@@ -58,150 +61,202 @@ def node_names(given: Collection[str]) -> tuple[str, ...]:
     return tuple(given)
 
 
-def batched_steps(world: World) -> AbstractContextManager[object]:
-    """With this, many steps follow one another: a world may keep what each of them needs."""
-    found: AbstractContextManager[object] = getattr(world, "together", nullcontext)()
-    return found
-
-
 Events = list[Event] | tuple[()]
-
-"""What a step did; most lists of it are empty."""
+"""Events of a step. Most steps have none, and the empty tuple saves an allocation."""
 
 
 class Step(msgspec.Struct, eq=False):
-    """What one step did; a Struct, since it is made for every step and no other class is made as quickly.
-
-    enabled: False when the event could not happen (nothing changed, the rest is empty).
-    sent: deliveries created, in send order.  armed, cancelled: timers.  lost: deliveries that will
-    never happen any more (overtaken, dropped, in flight to nobody).  received: False when the message
-    reached a node that is down or across a cut link and so ran no handler.
-    failure: the handler raised.  log: lines the node logged.
-    involved: other nodes that it read or changed, by index.
-    wide: it read or changed something of other nodes that none of these lists shows.
-    stopped: the node is between two turns.  hurried: it ran to rest as no more interruptions are allowed.
-    """
+    """The effects of one event. It is a Struct because one is allocated for every step."""
 
     event: Event
     enabled: bool = True
+    """False if the event could not happen. Nothing changed then, and the other fields are empty."""
     received: bool = True
+    """False if a message ran no handler, because its receiver is down or the link is cut."""
     sent: Events = ()
+    """The deliveries that the step created, in the order in which they were sent."""
     armed: Events = ()
+    """The timers that the step started."""
     cancelled: Events = ()
+    """The timers that the step cancelled."""
     lost: Events = ()
+    """The deliveries that can no longer happen: overtaken, dropped or sent to a crashed node."""
     failure: Failure | None = None
+    """The exception that the handler raised."""
     log: Sequence[str] = ()
+    """The lines that the node logged."""
     involved: Sequence[int] = ()
+    """The indexes of other nodes that the step read or changed."""
     wide: bool = False
+    """The step read or changed other nodes in a way that the fields above do not show."""
     stopped: bool = False
+    """The node was preempted and has more to do."""
     hurried: bool = False
+    """The node ran until it was quiescent, because its preemptions were used up."""
 
 
 class World(Protocol):
-    """A system under test whose every step waits for permission.
-
-    These methods every world has.  What only some can do are parts with names of their own (`Turning`,
-    `Calling`, `Ageing`, `Deferring`), which `turning(world)` and its kin hand out, or None.
-    """
+    """A system under test in which nothing happens until the scheduler chooses an event."""
 
     names: Sequence[str]
-    """Node names; the index of a name is the node of an `Event`.  Canonical order."""
+    """The node names in canonical order. An `Event` refers to a node by its index here."""
     capabilities: Capabilities
 
     def reset(self, seed: int) -> Step:
-        """Go back to the beginning, per-node streams from seed; returns what starting nodes did."""
+        """Start a new run whose random streams derive from `seed`; return the effects of start-up."""
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
-        """Make externals available; each is enabled while its precondition holds, until taken.
+        """Make external events available, and return their events in the same order.
 
-        Returns their events in order.  Raises TargetError for a node or input that does not exist.
+        Each is enabled while its precondition holds, until it is taken.
+        Raises TargetError for a node or input that does not exist.
         """
 
     def withdraw(self, event: Event) -> None:
-        """Take back an external that was offered and not taken."""
+        """Remove an external event that was offered and has not been taken."""
 
     def enabled(self) -> Sequence[Event]:
-        """The events that may happen now, sorted.  Live: read it before the next step only."""
+        """Return the events that may happen now, sorted. The next step may change the sequence."""
 
     def allowed(self, event: Event) -> bool:
-        """May `step(event)` happen now?  Wider than `enabled()` where a lossy channel may skip."""
+        """Return whether an event may happen now. A lossy channel allows more than `enabled` lists."""
 
     def step(self, event: Event) -> Step:
-        """Run one event to quiescence."""
+        """Execute an event, if it is allowed, and run its node until it is quiescent."""
 
     def take(self, event: Event) -> Step:
-        """`step` for an event known to be enabled: what a scheduler that read `enabled()` calls."""
+        """Execute an event that is known to be enabled, without the check of `step`."""
 
     def observe(self) -> View:
-        """The view for invariants; the same object until the next `reset`."""
+        """Return the view that invariants read. It is the same object until the next `reset`."""
 
     def digest(self) -> bytes:
-        """Digest of the whole state: nodes, what is in flight, timers, links.  16 bytes, stable."""
+        """Return a stable 16-byte digest of the nodes, messages in flight, timers and links."""
 
     def node_digest(self, node: int) -> str:
-        """Short digest (hex) of one node's state."""
+        """Return a short hexadecimal digest of one node's state."""
 
     def external(self, event: Event) -> External:
-        """The External behind an event of external kind."""
+        """Return the `External` for which `offer` made an event."""
 
     def label(self, event: Event) -> str:
-        """Message type, timer name or input label of a pending or just-stepped event."""
+        """Return the message type, timer name or input label of a pending or just executed event."""
 
     def fingerprint(self, event: Event) -> object:
-        """Hashable content of a pending delivery, equal in equivalent runs; None for others."""
+        """Return the hashable content of a pending delivery, or None for other events.
+
+        It is equal in equivalent runs.
+        """
 
     def payload(self, event: Event) -> Any:
-        """JSON form of a pending or just-stepped event's content."""
+        """Return the content of a pending or just executed event as JSON data."""
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
-        """Undelivered messages of one channel, oldest first."""
+        """Return the undelivered messages of one channel, oldest first."""
 
     def channels(self) -> Sequence[tuple[int, int]]:
-        """(dst, src) of every channel with a message in flight, sorted."""
+        """Return (receiver, sender) of every channel that has a message in flight, sorted."""
 
     def checkpoint(self) -> object:
-        """An immutable copy of the whole state; raises NotImplementedError without the capability."""
+        """Return an immutable copy of the state. Raise NotImplementedError without the capability."""
 
     def restore(self, saved: object) -> None:
-        """Return to a checkpoint of this world, in any order, any number of times."""
+        """Return to a checkpoint of this world. Checkpoints can be restored repeatedly, in any order."""
 
     def close(self) -> None:
-        """Release what the world holds outside memory."""
+        """Release the world's files, processes and patches."""
 
 
-Facts = tuple[Any, Sequence[str], str]
+# ---- what a world reports at the end of a run
 
-"""What a trace says of a step besides names: the content of its event, the labels of what it sent, and the
-digest of its node, "" where it has none."""
+BY_INPUT, BY_STATE = "input", "state"
+"""The values of `Reply.cause`."""
+
+
+class Reply(NamedTuple):
+    """A program's response to an operation that it read from its standard input."""
+
+    operation: str
+    well: bool
+    """Whether the operation succeeded."""
+    why: str = ""
+    """The error message of an operation that failed."""
+    cause: str = ""
+    """For an operation that should have succeeded: `BY_INPUT` if it never can, `BY_STATE` if it
+    might at another time."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunDiagnostics:
+    """Facts about a finished run that help to explain why it tested little or nothing."""
+
+    unseen_errors: Sequence[str] = ()
+    """Errors of the program that nothing handled, such as those of tasks that nobody awaits."""
+    timers_past_horizon: Sequence[str] = ()
+    """Timers (`host!name`) that did not fire only because the run's time limit was reached."""
+    unobserved_nodes: Sequence[str] = ()
+    """Running nodes that an invariant asked for, but that have no state to show."""
+    last_log_lines: Mapping[str, str] = field(default_factory=dict)
+    """The last log line of each node that may explain why requests went unanswered."""
+    loopback_only_listeners: Sequence[str] = ()
+    """A sentence for each port that another node dialled although it is bound to loopback."""
+    replies: Sequence[Reply] = ()
+    """The responses of programs that read operations from their standard input."""
+
+
+# ---- optional protocols
+
+
+@runtime_checkable
+class SupportsDiagnostics(Protocol):
+    """A world that can explain an uneventful run."""
+
+    def diagnostics(self) -> RunDiagnostics:
+        """Describe the run so far, without changing it."""
 
 
 @runtime_checkable
 class SupportsTurns(Protocol):
-    """A world whose nodes can be stopped between two turns of their event loop."""
+    """A world whose nodes can be preempted between two turns of their event loop."""
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
-        """For the rest of the run each turn is an event, until so many events came between them, by node."""
+        """Make each turn an event, until a node has been preempted as often as its entry allows."""
 
 
 @runtime_checkable
 class SupportsCalls(Protocol):
-    """A world that knows which message is a request or an answer, so that calls can fail."""
+    """A world that recognizes requests and responses, so that calls can be made to fail."""
+
+    @property
+    def calls(self) -> CallTree:
+        """The calls between services in this run."""
 
     def packet(self, event: Event) -> Any:
-        """The message of a delivery, with the id of its call."""
+        """Return the message of a delivery, which has the id of its call."""
+
+
+@runtime_checkable
+class SupportsDueTimes(Protocol):
+    """A world whose timers have deadlines."""
+
+    def due(self, event: Event) -> float:
+        """Return the virtual time in seconds at which an armed timer is due."""
 
 
 @runtime_checkable
 class SupportsTimeAdvance(Protocol):
     """A world in which time can pass for a node without an event."""
 
+    def node_time(self, node: int) -> float:
+        """Return the virtual time of a node in seconds."""
+
     def pass_time(self, node: int, seconds: float) -> None:
-        """So many virtual seconds pass; what is due in them happens."""
+        """Advance the clock of a node, and fire the timers that become due."""
 
 
 @runtime_checkable
-class Clocked(Protocol):
-    """A world whose nodes share a clock."""
+class SupportsSharedClock(Protocol):
+    """A world whose nodes share one clock."""
 
     @property
     def now(self) -> float:
@@ -209,115 +264,94 @@ class Clocked(Protocol):
 
 
 @runtime_checkable
-class Deferring(Protocol):
-    """A world whose steps can be written down later, many at a time, which is quicker."""
+class SupportsClockReads(Protocol):
+    """A world that notices when a node reads its clock."""
+
+    reads_clock: bool
+    """A node has read its clock, so the time is now part of the state."""
+
+
+@runtime_checkable
+class SupportsWorkers(Protocol):
+    """A world whose servers can have several workers that compete for connections."""
+
+    has_workers: bool
+    """In some run so far, more than one worker could have accepted a connection."""
+
+
+@runtime_checkable
+class SupportsBatching(Protocol):
+    """A world whose steps are cheaper when it can keep resources between them."""
+
+    def batch(self) -> AbstractContextManager[object]:
+        """Return a context within which many steps follow one another."""
+
+
+Facts = tuple[Any, Sequence[str], str]
+"""What a trace records of a step: the event's payload, the labels of the messages that it sent,
+and the digest of its node ("" if there is none)."""
+
+
+@runtime_checkable
+class SupportsDeferredRecording(Protocol):
+    """A world whose steps can be recorded later and in batches, which is faster."""
 
     def noted(self, step: Step) -> object:
-        """What `facts` needs of the step that has just happened; nothing that follows changes it."""
+        """Return an immutable note of the step that just happened, for `facts`."""
 
     def facts(self, noted: Sequence[Any]) -> Sequence[Facts]:
-        """Those of several steps of this run."""
+        """Return the facts of several noted steps of this run."""
 
 
-def turning(world: World) -> SupportsTurns | None:
-    """The part of a world that stops nodes between turns."""
-    return world if isinstance(world, SupportsTurns) else None
+# ---- reading the optional protocols
+
+_Part = TypeVar("_Part")
+_SUPPORTED: dict[tuple[type, object], bool] = {}
+_NO_DIAGNOSTICS = RunDiagnostics()
 
 
-def calling(world: World) -> SupportsCalls | None:
-    """The part of a world that knows calls."""
-    return world if isinstance(world, SupportsCalls) else None
+def supports(world: World, protocol: Callable[..., _Part]) -> TypeGuard[_Part]:
+    """Return whether a world implements an optional protocol.
+
+    The answer is cached by class, since `isinstance` with a protocol takes longer than a step.
+    `protocol` is typed as a callable because mypy accepts no protocol class for `type[...]`.
+    """
+    key = type(world), protocol
+    if key not in _SUPPORTED:
+        _SUPPORTED[key] = isinstance(world, cast(type, protocol))
+    return _SUPPORTED[key]
 
 
-def ageing(world: World) -> SupportsTimeAdvance | None:
-    """The part of a world that lets time pass."""
-    return world if isinstance(world, SupportsTimeAdvance) else None
+def diagnostics_of(world: World) -> RunDiagnostics:
+    """Return the world's diagnostics of the current run, or empty ones."""
+    return world.diagnostics() if supports(world, SupportsDiagnostics) else _NO_DIAGNOSTICS
 
 
-def clocked(world: World) -> Clocked | None:
-    """The part of a world that has one clock."""
-    return world if isinstance(world, Clocked) else None
-
-
-def deferring(world: World) -> Deferring | None:
-    """The part of a world that tells of steps later."""
-    return world if isinstance(world, Deferring) else None
+def batched_steps(world: World) -> AbstractContextManager[object]:
+    """Return the context in which to execute many steps in a row."""
+    return world.batch() if supports(world, SupportsBatching) else nullcontext()
 
 
 def calls_of(world: World) -> CallTree | None:
-    """The calls between services so far, in a world that knows of them."""
-    found: CallTree | None = getattr(world, "calls", None)
-    return found
+    """Return the calls between services so far, or None if the world recognizes no calls."""
+    return world.calls if supports(world, SupportsCalls) else None
 
 
 def reads_clock(world: World) -> bool:
-    """Has a node looked at the time?  From then on the time is part of its state."""
-    return bool(getattr(world, "reads_clock", False))
+    """Return whether a node has read its clock, which makes the time part of the state."""
+    return supports(world, SupportsClockReads) and world.reads_clock
 
 
 def has_workers(world: World) -> bool:
-    """Could several workers of a server have taken one connection, in any run so far?"""
-    return bool(getattr(world, "has_workers", False))
+    """Return whether several workers could have accepted one connection, in any run so far."""
+    return supports(world, SupportsWorkers) and world.has_workers
 
 
-def due_of(world: object, event: Event) -> float:
-    """When an armed timer is due, in virtual seconds, in a world that says it by `due(event)`; else 0."""
-    due = getattr(world, "due", None)
-    return 0.0 if due is None else float(due(event))
+def due_of(world: World, event: Event) -> float:
+    """Return when an armed timer is due in virtual seconds, or 0 if timers have no deadlines."""
+    return world.due(event) if supports(world, SupportsDueTimes) else 0.0
 
 
-def now_of(world: object) -> float:
-    """The virtual time in seconds, in a world of one clock, which says it by `now`; else 0."""
-    return float(getattr(world, "now", 0.0))
-
-
-def unseen_errors(world: object) -> Sequence[str]:
-    """Errors of the program that nothing has looked at when a run is over; most worlds know of none."""
-    find = getattr(world, "unseen_errors", None)
-    return find() if find is not None else ()
-
-
-def cut_off(world: object) -> Sequence[str]:
-    """Timers (`host!name`) that only the end of the run keeps from firing; most worlds have no such end."""
-    find = getattr(world, "cut_off", None)
-    return find() if find is not None else ()
-
-
-def never_shown(world: object) -> Sequence[str]:
-    """Nodes that are up, but had nothing to show when an invariant asked for them, nor have it now."""
-    find = getattr(world, "never_shown", None)
-    return find() if find is not None else ()
-
-
-def last_log_lines(world: object) -> Mapping[str, str]:
-    """Where requests of clients were not carried out: nodes that may say why -> the last line of each."""
-    find = getattr(world, "last_words", None)
-    return find() if find is not None else {}
-
-
-def out_of_reach(world: object) -> Sequence[str]:
-    """Who was asked in this run at a port where it listens for its own node alone, each in a sentence."""
-    find = getattr(world, "out_of_reach", None)
-    return find() if find is not None else ()
-
-
-BY_INPUT, BY_STATE = "input", "state"
-
-
-class Reply(NamedTuple):
-    """How a program ended an operation: well, or with a refusal.
-
-    why: of a refusal.  cause: of it, where the program knows that the operation is meant to succeed:
-    `BY_INPUT` if it never can, `BY_STATE` if it may another time.
-    """
-
-    operation: str
-    well: bool
-    why: str = ""
-    cause: str = ""
-
-
-def replies_of(world: object) -> Sequence[Reply]:
-    """What programs that read operations have answered in this run; most worlds have none."""
-    find = getattr(world, "replies", None)
-    return find() if find is not None else ()
+def now_of(world: World) -> float:
+    """Return the virtual time in seconds, or 0 if the nodes share no clock."""
+    return world.now if supports(world, SupportsSharedClock) else 0.0

@@ -36,14 +36,11 @@ from demi.core.world import (
     BY_INPUT,
     BY_STATE,
     Reply,
+    RunDiagnostics,
     Step,
     World,
     calls_of,
-    last_log_lines,
-    never_shown,
-    out_of_reach,
-    replies_of,
-    unseen_errors,
+    diagnostics_of,
 )
 from demi.fuzzer.coverage import AbstractStates
 from demi.history.invariants import history_of
@@ -466,16 +463,17 @@ class ActivityWatch:
             (seen.happened, MESSAGE, self._arrived), (seen.happened, TIMER, self._fired),
         ):  # fmt: skip
             _add(whole, {(kind, label): count for label, count in counts.items()})
-        for line in unseen_errors(self._world):
+        diagnostics = diagnostics_of(self._world)
+        for line in diagnostics.unseen_errors:
             self._said.add(line)
         seen.vacuous = dict.fromkeys(self._premises, 1)
         seen.restless = int(self._only_rest and len(self._premises) == self._judges)
-        _note_answers(seen, self._world)
+        _note_answers(seen, self._world, diagnostics)
         if seen.words:
             seen.waited = _waited(self._subject.target.profile(self._subject.config).prefix)
         if not seen.chose:
             seen.ways = {crc32(self._world.digest(), self._order & _BITS): 1}
-        seen.silent = dict.fromkeys(never_shown(self._world), 1)
+        seen.silent = dict.fromkeys(diagnostics.unobserved_nodes, 1)
         seen.owed = {name: 1 for name, (_, memory) in self._owed.items() if memory is not None}
         if self._kinds is not None:
             seen.states = dict.fromkeys(self._kinds.seen, self._number)
@@ -487,16 +485,18 @@ def _waited(prefix: Sequence[Item]) -> float:
     return sum(one.seconds for one in prefix if isinstance(one, Wait))
 
 
-def _note_answers(seen: RunStats, world: World) -> None:
+def _note_answers(seen: RunStats, world: World, diagnostics: RunDiagnostics) -> None:
     """Note what the requests of a run that is over came to, and what may say why."""
     seen.answers = _answers(world) or _operations(world.observe())
-    seen.replies = dict(Counter(one._replace(why=one.why[:SAID_MAX]) for one in replies_of(world)))
-    seen.out_of_reach = dict.fromkeys(out_of_reach(world), 1)
+    seen.replies = dict(
+        Counter(one._replace(why=one.why[:SAID_MAX]) for one in diagnostics.replies)
+    )
+    seen.out_of_reach = dict.fromkeys(diagnostics.loopback_only_listeners, 1)
     if any(map(_is_well, seen.answers)):
         return
     said = [
         f"{name} said {f'last: {line.strip()[:SAID_MAX]}' if line else 'nothing'}"
-        for name, line in last_log_lines(world).items()
+        for name, line in diagnostics.last_log_lines.items()
     ]
     seen.words = {"; ".join(said): 1} if seen.answers and said else {}
 
@@ -504,7 +504,7 @@ def _note_answers(seen: RunStats, world: World) -> None:
 def unanswered_in(world: World, prefix: Sequence[Item]) -> Inconclusive | None:
     """Why the run that is over in this world can show nothing, by what its requests came to."""
     seen = RunStats(1, waited=_waited(prefix))
-    _note_answers(seen, world)
+    _note_answers(seen, world, diagnostics_of(world))
     return seen.blind
 
 

@@ -27,7 +27,7 @@ from demi.core.calls import REQUEST, RESPONSE, CallTree
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind, Program
 from demi.core.invariant import Violation
-from demi.core.world import LOOP, Step, World, calling, calls_of, due_of
+from demi.core.world import LOOP, Step, SupportsCalls, World, calls_of, due_of, supports
 from demi.fuzzer.diagnostics import ActivityWatch, RunStats
 from demi.interpose.payload import to_json
 from demi.scheduler.execute import Choices, Subject, execute
@@ -106,8 +106,10 @@ class _Injecting:
         self._delays = 0  # so far: they use up what time there is for the rest
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
-        self._world: Any = world
+        self._world = world
         self._order = OrdinaryOrder(world, boot)
+        assert supports(world, SupportsCalls)  # the callers have checked it
+        self._calling = world
         self._alone = 0  # timers that fired since the last message
         self._since = 0.0  # when the first of them was due
         return True
@@ -140,7 +142,7 @@ class _Injecting:
     def _fault(self, event: Event) -> Event | None:
         """The fault that is planned for the message that arrives next."""
         world = self._world
-        packet = world.packet(event)
+        packet = self._calling.packet(event)
         _, receiver, sender, _ = event
         if packet.kind == REQUEST and packet.call not in self.calls:
             self._note(packet, sender, receiver)
@@ -165,7 +167,7 @@ class _Injecting:
     def _note(self, packet: Any, sender: int, receiver: int) -> None:
         world, names = self._world, self._world.names
         states = [_state(world, node) for node in range(len(names))]
-        alike = (*_reasons(world.observe().calls, packet.call), *states, self._delays)
+        alike = (*_reasons(self._calling.calls.now(), packet.call), *states, self._delays)
         self.calls[packet.call] = FaultPlace(
             packet.call, names[sender], names[receiver], packet.label, alike
         )
@@ -187,7 +189,7 @@ def _reasons(calls: CallTree, path: str) -> Iterator[object]:
         call = call.parent
 
 
-def _state(world: Any, node: int) -> str:
+def _state(world: World, node: int) -> str:
     """What a service shows, or else all that it can be."""
     seen = world.observe().state(node) if world.capabilities.turns == LOOP else None
     return repr(to_json(seen)) if seen else str(world.node_digest(node))
@@ -202,7 +204,7 @@ def inject(
     seconds: wall limit, 0 for none.
     Raises TargetError for a world without calls between services.
     """
-    if calling(subject.world) is None:
+    if not supports(subject.world, SupportsCalls):
         raise TargetError(
             f"{subject.target.name} has no calls that can fail",
             remedy="faults at calls are for services, programs and processes that speak HTTP/1.1",

@@ -25,7 +25,7 @@ from typing import Any, NamedTuple, TypeVar
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
 from demi.core.events import Event, External, Item, Program, Wait
 from demi.core.invariant import CRASH, Detail, Violation
-from demi.core.world import Step, cut_off
+from demi.core.world import Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, in_sample
 from demi.fuzzer.plan import FuzzPlan, drawn, matches, program_of
@@ -316,7 +316,10 @@ def _one(
         coverage.ended()
     note(block, plan, number, outcome)
     block.sizes.append(outcome.steps)
-    late = outcome.reason is ExitReason.QUIESCENCE and cut_off(subject.world)
+    late = (
+        outcome.reason is ExitReason.QUIESCENCE
+        and diagnostics_of(subject.world).timers_past_horizon
+    )
     block.ends.append(ExitReason.TIME if late else outcome.reason)
     return True
 

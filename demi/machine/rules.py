@@ -1,75 +1,94 @@
-"""What the simulated machine did in earlier versions of demi and does no more, for traces of that time.
+"""Version the behaviour of the simulated machine, so that old traces replay event for event.
 
-A trace happens again if its machine does what it did then, so each difference that a program
-could see is one field here and one `if` where it matters.  A trace says which machine it was recorded on, and
-its rules are used to follow it, to shrink it and to look into it; a hunt always has the newest.
+A trace replays only if the machine behaves as it did when the trace was recorded. Every change that a
+program can observe is therefore one field of `Rules` and one `if` where it matters. A trace names its
+machine version, and that version's rules are used to replay, minimize and debug it. A search always
+uses the newest rules.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Protocol, runtime_checkable
 
 from demi.core.errors import TargetError
+from demi.core.world import World, supports
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """machine: its version.
+    """The behaviour of one machine version. The defaults are those of the newest version."""
 
-    pairs: threads and processes have one queue for all that a node sends to another one, so that nothing on
-    one connection overtakes what was sent on another.
-    timers: the policy of asyncio services where nobody chooses one.
-    endless: under the policy `bounded(h)`, a message that can arrive waits for any number of timers, each due
-    within h seconds of its time; since then, all together are.
+    machine: int = 3
+    """The version number that traces store."""
 
-    silent: what arrives at a connection that is over is lost without an answer, a crash and `abort()` reset
-    connections, nobody closes one whose other end has only stopped writing, and sockets of asyncio have no
-    numbers.
-    drawn: a process draws from the chance of its node from its start on, and not only when others notice it.
-    few_protocols: messages of MySQL, MongoDB and AMQP have no names.
-    drowsy: a process that sleeps for 10 ms at most, while others wait for a time, sleeps until that time;
-    and each timeout of one that polls is an event, however long it has been silent; one that only yields
-    never sleeps.
-    zombies: a child can be waited for, though its parent ignores SIGCHLD.
-    watchful: the monitor of Go wakes on time, though it has nothing to do.
-    high: sockets and pipes of a process have numbers from 512 on, and nothing new gets 0.
-    """
+    # ---- the behaviour of versions 1 and 2
 
-    machine: int = 2
+    unbounded_pools: bool = False
+    """Thread pools of asyncio hosts ignore their size: every submitted function starts at once."""
+    atomic_begin: bool = False
+    """A thread cannot be preempted before SQLite's `BEGIN IMMEDIATE` or `BEGIN EXCLUSIVE`."""
+
+    # ---- the behaviour of version 1
+
     pairs: bool = False
+    """Threads and processes have one queue for each pair of nodes, not for each connection."""
     silent: bool = False
+    """Data that arrives at a closed connection is dropped without a reset. A crash and `abort()`
+    reset connections, half-closed connections stay open, and asyncio's sockets have no descriptors."""
     drawn: bool = False
+    """A process uses its node's random stream from its start, not only once others can notice it."""
     timers: str = "bounded(1)"
+    """The default timer policy of asyncio services."""
     endless: bool = False
+    """Under `bounded(h)`, a message can wait for any number of timers that are each due within h
+    seconds. Later versions bound the total delay."""
     few_protocols: bool = False
+    """Messages of MySQL, MongoDB and AMQP have no labels."""
     drowsy: bool = False
+    """A process that sleeps for at most 10 ms sleeps until the next deadline of another one. Every
+    timeout of a polling process is an event, and a process that only yields never sleeps."""
     zombies: bool = False
+    """A child can be waited for although its parent ignores SIGCHLD."""
     watchful: bool = False
+    """Go's system monitor thread wakes on time although it has nothing to do."""
     high: bool = False
+    """Sockets and pipes of a process have descriptors from 512 on, and no new file gets 0."""
 
 
 NEWEST = Rules()
+_VERSION_2 = Rules(
+    machine=2,
+    unbounded_pools=True,
+    atomic_begin=True,
+)
+_VERSION_1 = replace(
+    _VERSION_2,
+    machine=1,
+    pairs=True,
+    timers="bounded(0.25)",
+    endless=True,
+    silent=True,
+    drawn=True,
+    few_protocols=True,
+    drowsy=True,
+    zombies=True,
+    watchful=True,
+    high=True,
+)
+_RULES = {rules.machine: rules for rules in (_VERSION_1, _VERSION_2, NEWEST)}
 
-_RULES = {
-    1: Rules(
-        1,
-        pairs=True,
-        timers="bounded(0.25)",
-        endless=True,
-        silent=True,
-        drawn=True,
-        few_protocols=True,
-        drowsy=True,
-        zombies=True,
-        watchful=True,
-        high=True,
-    ),
-    NEWEST.machine: NEWEST,
-}
+
+@runtime_checkable
+class SupportsRules(Protocol):
+    """A world that runs on the simulated machine."""
+
+    def follow(self, rules: Rules) -> None:
+        """Apply these rules from the next reset on."""
 
 
 def rules_of(machine: int) -> Rules:
-    """Those of a version; 0 is the newest.  Raises TargetError for one that is not known yet."""
+    """Return the rules of a version, or the newest for 0. Raise TargetError for an unknown one."""
     found = _RULES.get(machine or NEWEST.machine)
     if found is None:
         raise TargetError(
@@ -79,11 +98,10 @@ def rules_of(machine: int) -> Rules:
     return found
 
 
-def use_machine(world: object, machine: int) -> None:
-    """From its next reset on, a world that has a machine keeps the rules of that version.
+def use_machine(world: World, machine: int) -> None:
+    """Make a world follow the rules of a version from its next reset on, if it has a machine.
 
-    Raises TargetError for one that is not known yet.
+    Raises TargetError for an unknown version.
     """
-    follow = getattr(world, "follow", None)
-    if follow is not None:
-        follow(rules_of(machine))
+    if supports(world, SupportsRules):
+        world.follow(rules_of(machine))

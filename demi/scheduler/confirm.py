@@ -14,12 +14,11 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from demi.core.calls import Call, CallTree
 from demi.core.events import Event, Kind
 from demi.core.invariant import same_bug
-from demi.core.world import Step, World
+from demi.core.world import Step, SupportsCalls, World, supports
 from demi.scheduler.execute import Choices, Scripted, Subject, execute
 from demi.scheduler.record import Namer, Taken
 from demi.scheduler.replay import replay
@@ -53,9 +52,11 @@ class _WithServices:
         }  # calls whose outcome was chosen
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
-        self._world: Any = world
+        self._world = world
         self._namer = Namer(world, boot)
         self._places = {world.names.index(name) for name in self._modeled}
+        assert supports(world, SupportsCalls)  # only services have models
+        self._packet = world.packet
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
@@ -76,7 +77,7 @@ class _WithServices:
         _, receiver, sender, _ = event
         if receiver in self._places:
             return True
-        return sender in self._places and self._world.packet(event).call not in self._later
+        return sender in self._places and self._packet(event).call not in self._later
 
     def _find(self, entry: Entry, messages: Sequence[Event]) -> Event | None:
         if entry.is_external:
@@ -87,7 +88,7 @@ class _WithServices:
         if entry.name.peer in self._modeled:
             call = _call(entry)
             self._later.discard(call)
-            return next((one for one in messages if self._world.packet(one).call == call), None)
+            return next((one for one in messages if self._packet(one).call == call), None)
         return self._namer.find(entry.id)
 
     def draw(self, kind: str, bound: int) -> int:
@@ -97,8 +98,9 @@ class _WithServices:
 class _Moments:
     """An Observer.  ends: how much of the calls was written down after each step."""
 
-    def __init__(self, calls: Any) -> None:
-        self._world = calls
+    def __init__(self, world: World) -> None:
+        assert supports(world, SupportsCalls)  # only services have models
+        self._world = world
         self.ends: list[int] = []
 
     def began(self, boot: Step) -> None:

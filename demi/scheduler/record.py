@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from demi.core.events import FIRST_EXTERNAL, Drawn, Event, External, delivery_id, timer_id
-from demi.core.world import Facts, Step, World, deferring
+from demi.core.world import Facts, Step, SupportsDeferredRecording, World, supports
 from demi.interpose.payload import to_json
 from demi.trace.model import ALSO, DRAWN, Entry
 
@@ -141,7 +141,7 @@ class Recorder:
     def __init__(self, world: World, sink: Callable[[Entry], object], block: int = BLOCK) -> None:
         self._world = world
         self._sink = sink
-        self._later = deferring(world) if block > 1 else None
+        self._later = world if block > 1 and supports(world, SupportsDeferredRecording) else None
         self._block = block
         self._waiting: list[Noticed] = []
         self._noted: list[Any] = []  # of the same steps

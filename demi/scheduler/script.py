@@ -9,7 +9,7 @@ from demi.core.errors import TargetError, nearest
 from demi.core.events import Event, External, Nudge, Program, Wait
 from demi.core.invariant import View
 from demi.core.target import Target
-from demi.core.world import World, clocked
+from demi.core.world import SupportsSharedClock, World, supports
 
 NEVER = 1 << 62
 
@@ -81,12 +81,12 @@ def _after(
     world: World, seconds: float, sooner: Callable[[View], bool] | None
 ) -> Callable[[View], bool]:
     """The condition that so much time has passed, or that `sooner` holds."""
-    clock = clocked(world)
-    if clock is None:
+    if not supports(world, SupportsSharedClock):
         raise TargetError(
             "demi.Wait(seconds=...) needs a target of processes, whose programs share a clock",
             remedy="demi.Wait(steps=...) counts events",
         )
+    clock = world
     until = clock.now + seconds
     return lambda view: clock.now >= until or (sooner is not None and sooner(view))
 

@@ -154,7 +154,8 @@ class Reading(Lifecycle):
             for task in host.tasks
             if task.done() and getattr(task, "_log_traceback", False)
         ]
-        errors = [task.exception() for task in ended]
+        # `task.exception()` would mark the error as seen.
+        errors = [task._exception for task in ended]
         return [f"a task ended with {type(e).__name__}: {e}; nothing awaits it" for e in errors]
 
     def node_digest(self, node: int) -> str:

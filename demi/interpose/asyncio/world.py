@@ -13,7 +13,7 @@ from typing import Any
 from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
-from demi.core.world import LOOP, Capabilities, Step, node_names
+from demi.core.world import LOOP, Capabilities, RunDiagnostics, Step, node_names
 from demi.interpose.actors.view import UNREAD
 from demi.interpose.asyncio import substitutes
 from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
@@ -308,6 +308,10 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         callback, timer.callback = timer.callback, None
         self.run(event[1], timer.context.run, callback, *timer.args)
 
+    def node_time(self, node: int) -> float:
+        """Return the virtual time of a host in seconds."""
+        return self.clocks[node].now
+
     def pass_time(self, node: int, seconds: float) -> None:
         """The timers due within so many seconds fire one after another, as far as the policy lets them.
 
@@ -398,16 +402,15 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         """Has it nothing to show yet: no state, and its function still runs?"""
         return host.state is None and self._mains[host.index] is not None
 
-    def cut_off(self) -> list[str]:
-        return self.timers.cut_off()
-
-    def never_shown(self) -> list[str]:
-        shown = [host is None or not self._starting(host) for host in self.hosts]
-        return sorted(name for name in self._view.asked if not shown[self.index[name]])
-
-    def out_of_reach(self) -> list[str]:
-        """See `demi.interpose.out_of_reach`."""
-        return [*self.wires.out_of_reach]
+    def diagnostics(self) -> RunDiagnostics:
+        """Describe the run so far; see `SupportsDiagnostics`."""
+        starting = {host.name for host in self.hosts if host is not None and self._starting(host)}
+        return RunDiagnostics(
+            unseen_errors=self.unseen_errors(),
+            timers_past_horizon=self.timers.cut_off(),
+            unobserved_nodes=sorted(starting.intersection(self._view.asked)),
+            loopback_only_listeners=[*self.wires.out_of_reach],
+        )
 
     def close(self) -> None:
         """Remove the substitutes."""

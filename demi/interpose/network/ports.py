@@ -81,7 +81,7 @@ class Ports:
         self.unfinished: dict[Any, None] = {}
         self.opening: dict[Any, None] = {}
         self.refused: dict[tuple[int, int], int] = {}  # where nobody listened -> who asked last
-        self.out_of_reach: dict[str, None] = {}  # see `demi.interpose.out_of_reach`
+        self.out_of_reach: dict[str, None] = {}  # see `RunDiagnostics.loopback_only_listeners`
 
     # ---- what a way of intercepting says
 

@@ -19,7 +19,7 @@ from zlib import crc32
 
 from demi.core.calls import CallTree
 from demi.core.events import DELAY, Event, Kind
-from demi.core.world import Capabilities, Step
+from demi.core.world import Capabilities, RunDiagnostics, Step
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import shown
 from demi.interpose.network.lifecycle import Lifecycle
@@ -117,9 +117,9 @@ class ConnectedWorld(Lifecycle):
         """Links that are cut, in both directions."""
         return self.links.cut
 
-    def out_of_reach(self) -> list[str]:
-        """See `demi.interpose.out_of_reach`."""
-        return [*self.net.out_of_reach]
+    def diagnostics(self) -> RunDiagnostics:
+        """Describe the run so far; see `SupportsDiagnostics`."""
+        return RunDiagnostics(loopback_only_listeners=[*self.net.out_of_reach])
 
     def packet(self, event: Event) -> WirePacket:
         """A message in flight, or the one that has just arrived."""

@@ -11,7 +11,7 @@ from typing import Any
 
 from demi.core.errors import TargetError
 from demi.core.events import NEXT_TURN, Event, Kind
-from demi.core.world import CALLS, Capabilities, Step, World, node_names
+from demi.core.world import CALLS, Capabilities, RunDiagnostics, Step, World, node_names
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.network.faults import awake, turns_of
 from demi.interpose.network.model import DELIVERY_SECONDS, TURN, parse_policy, timer_slot
@@ -174,7 +174,15 @@ class ProcessWorld(ProcessLifecycle):
                     f" {others or 'no port'}{said}"
                 )
 
-    def last_words(self) -> dict[str, str]:
+    def diagnostics(self) -> RunDiagnostics:
+        """Describe the run so far; see `SupportsDiagnostics`."""
+        return RunDiagnostics(
+            last_log_lines=self._last_log_lines(),
+            loopback_only_listeners=[*self.net.out_of_reach],
+            replies=[reply for output in self.speech for reply in output.replies],
+        )
+
+    def _last_log_lines(self) -> dict[str, str]:
         """Servers that clients asked and that answered nobody -> what each said last; where all answered,
         or none was asked, the same of clients, too."""
         clients = {node for node, speech in enumerate(self.speech) if speech.journal.events}
@@ -186,8 +194,8 @@ class ProcessWorld(ProcessLifecycle):
             for node in sorted((asked - clients - heard) or asked | clients)
         }
 
-    def together(self) -> AbstractContextManager[object]:
-        """See `demi.interpose.together`: all steps are on one core."""
+    def batch(self) -> AbstractContextManager[object]:
+        """Keep all steps on one core; see `SupportsBatching`."""
         core: AbstractContextManager[object] = self.kernel.core
         return core
 

@@ -20,10 +20,9 @@ world fires the same timers in the same order; at the end, of its seconds as man
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 from demi.core.events import TIME_PASSES, Event, External, Kind
-from demi.core.world import Step, ageing, due_of
+from demi.core.world import Step, SupportsTimeAdvance, World, due_of, supports
 from demi.minimizer.engine import Asking, Plans, behind, by_cause, smaller_than
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.problem import Problem, whole
@@ -193,8 +192,10 @@ class Clocks:
     next_due: when the first timer was due that could have fired then.
     """
 
-    def __init__(self, world: Any) -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
+        assert supports(world, SupportsTimeAdvance)
+        self._node_time = world.node_time
         self.before_each: list[float] = []
         self.after_each: list[float] = []
         self.next_due: list[float] = []
@@ -205,18 +206,18 @@ class Clocks:
         self.next_due.clear()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        self.before_each.append(self._world.clocks[event[1]].now)
+        self.before_each.append(self._node_time(event[1]))
         due = [due_of(self._world, one) for one in enabled if one[0] == Kind.TIMER]
         self.next_due.append(min(due, default=0.0))
 
     def after(self, step: Step) -> None:
-        self.after_each.append(self._world.clocks[step.event[1]].now)
+        self.after_each.append(self._node_time(step.event[1]))
 
 
 def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
     """Each row of timers as one event: all at once, or else the last first."""
-    world: Any = problem.subject.world
-    if ageing(world) is None:
+    world = problem.subject.world
+    if not supports(problem.subject.world, SupportsTimeAdvance):
         return run
     left = timer_rows(run)
     while left:
