@@ -99,7 +99,7 @@ class _Alias(Loader):
             ),
         )
         package, _, name = module.__name__.rpartition(".")
-        function = vars(import_module(package)).get(name) if package else None
+        function = forwarder(package)(name) if name in NAMES.get(package, ()) else None
         if isinstance(function, FunctionType):
             module.__class__ = _AlsoFunction
             vars(module)["_function"] = function

@@ -33,7 +33,9 @@ def test_every_moved_module_and_definition_resolves_by_its_old_path() -> None:
         for name, location in definitions.items():
             module, _, new_name = location.partition(":")
             expected = getattr(importlib.import_module(module), new_name)
-            assert getattr(importlib.import_module(old), name) is expected, f"{old}.{name}"
+            found = getattr(importlib.import_module(old), name)
+            # An old module with the name of a function takes its place, and can be called instead.
+            assert found is expected or found._function is expected, f"{old}.{name}"
 
 
 def test_what_was_below_an_old_module_is_below_the_new_one() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from demi.core.errors import TargetError
 from demi.interpose.processes.program import Server
-from demi.servers.databases import installed
+from demi.servers.installed import installed
 from demi.webapp.multiprocess.command import served_application
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.environment import detect_environment

@@ -454,6 +454,11 @@ NAMES: dict[str, dict[str, str]] = {
         "Timers": "demi.interpose.asyncio.timers:Timers",
         "Turns": "demi.interpose.asyncio.timers:Turns",
     },
+    "demi.authoring.databases": {
+        "DONE": "demi.servers.rows.base:DONE",
+        "shown": "demi.servers.rows.base:shown",
+        "place_of_program": "demi.servers.installed:require_program",
+    },
     "demi.interpose.asyncio.databases": {
         "hold": "demi.interpose.asyncio.sqlite:install_patches",
         "release": "demi.interpose.asyncio.sqlite:remove_patches",
@@ -637,7 +642,6 @@ NAMES: dict[str, dict[str, str]] = {
         "close_fd": "demi.interpose.threads.stdlib.select:close_fd",
         "Poll": "demi.interpose.threads.stdlib.select:Poll",
         "Epoll": "demi.interpose.threads.stdlib.select:Epoll",
-        "select": "demi.interpose.threads.stdlib.select:select",
         "select_module": "demi.interpose.threads.stdlib.select:select_module",
     },
     "demi.minimizer": {

@@ -28,6 +28,8 @@ class Rules:
     """Thread pools of asyncio hosts ignore their size: every submitted function starts at once."""
     atomic_begin: bool = False
     """A thread cannot be preempted before SQLite's `BEGIN IMMEDIATE` or `BEGIN EXCLUSIVE`."""
+    default_server_paths: bool = False
+    """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
     # ---- the behaviour of version 1
 
@@ -59,6 +61,7 @@ class Rules:
 NEWEST = Rules()
 _VERSION_2 = Rules(
     machine=2,
+    default_server_paths=True,
     unbounded_pools=True,
     atomic_begin=True,
 )

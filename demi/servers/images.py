@@ -16,7 +16,8 @@ from typing import Any
 
 from demi.core.errors import TargetError
 from demi.core.text_files import read_text
-from demi.servers.databases import DATABASES, Data
+from demi.servers.data_folders import Data
+from demi.servers.databases import DATABASES
 
 Table = Mapping[str, Any]
 
@@ -30,10 +31,11 @@ def server_of(image: str, words: Sequence[str], environment: Table) -> Table | N
     if kind is None or (words and not words[0].startswith("-") and words[0] != kind.program):
         return None
     named = bool(words) and words[0] == kind.program
-    if named and kind.make is None:
+    if named and kind.initialize is None:
         return None  # the file says it all
     server = kind.server(data_of(environment), words[1:] if named else words)
-    return {"command": server.command, "folder": server.folder, "user": server.user}
+    fields = ("command", "folder", "user", "isolation_arguments")
+    return {name: getattr(server, name) for name in fields}
 
 
 def image_name(image: str) -> str:

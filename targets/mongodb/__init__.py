@@ -20,6 +20,7 @@ from demi.core.events import External, Wait
 from demi.interpose.processes.program import Server
 from demi.targets.acknowledged import acknowledged
 
+_NO_SOCKET = ("--nounixsocket",)  # it would replace that of a real server in /tmp
 _SHOWS = {"ready": "Waiting for connections"}
 
 
@@ -31,7 +32,7 @@ target = acknowledged(
     __file__,
     "mongodb",
     __doc__,
-    {"m1": Server("mongod --dbpath . --bind_ip_all", shows=_SHOWS)},
+    {"m1": Server("mongod --dbpath . --bind_ip_all", shows=_SHOWS, isolation_arguments=_NO_SOCKET)},
     faults={"power_loss": ["m1"]},
     loses=("lost_write", "a loss of power takes an acknowledged document", {"journal": False}),
     client=lambda journal: _client(w=1, j=journal),
@@ -44,6 +45,7 @@ _MEMBER = Server(
     "mongod --dbpath . --bind_ip_all --replSet set"
     " --setParameter diagnosticDataCollectionEnabled=false",  # which reads how this machine is
     shows={"role": r'"newState":"([A-Z\d]+)"'},
+    isolation_arguments=_NO_SOCKET,
 )
 _HOSTS = ",".join(f"{{{one}}}" for one in MEMBERS)
 replica_set = acknowledged(

@@ -10,7 +10,7 @@ from os.path import dirname
 
 from demi.core.events import Wait
 from demi.interpose.processes.program import Server
-from demi.servers.databases import place_of_program
+from demi.servers.installed import require_program
 from demi.targets.acknowledged import acknowledged
 
 
@@ -27,7 +27,7 @@ _DEBIAN = {"/usr/sbin/rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server"}
 
 
 def _server() -> Server:
-    program = place_of_program("rabbitmq-server")
+    program = require_program("rabbitmq-server")
     program = _DEBIAN.get(program, program)
     return Server(
         ["sh", "-c", _START, program],

@@ -30,7 +30,8 @@ from demi.authoring.programs import processes_in
 from demi.core.errors import TargetError
 from demi.core.events import Wait
 from demi.interpose.processes.program import Server
-from demi.servers.databases import MYSQL, Data, DatabaseKind, database_kind
+from demi.servers.data_folders import Data
+from demi.servers.databases import MYSQL, DatabaseKind, database_kind
 
 _ARGUMENT = re.compile(r"\{(\w+)\}")
 LEVELS = "serializable", "repeatable read", "read committed"

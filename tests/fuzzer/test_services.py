@@ -14,7 +14,7 @@ from demi.fuzzer.run import drain_events, search
 from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.servers.databases import installed
+from demi.servers.installed import installed
 from demi.webapp.multiprocess.deployment import application, stack_of
 from demi.webapp.multiprocess.search import service_engine
 

@@ -85,8 +85,8 @@ def test_a_missing_server_is_named_with_the_command_that_installs_it(
     if missing()[0]:
         pytest.skip(missing()[0])
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr("demi.servers.databases.glob", lambda pattern: [])
-    monkeypatch.setattr("demi.servers.databases.SYSTEM", ())
+    monkeypatch.setattr("demi.servers.installed.glob", lambda pattern: [])
+    monkeypatch.setattr("demi.servers.installed.SYSTEM_FOLDERS", ())
     (tmp_path / "mariadbd").write_text("")
     (tmp_path / "mariadbd").chmod(0o755)
     (tmp_path / "mysqld").symlink_to("mariadbd")

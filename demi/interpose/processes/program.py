@@ -78,6 +78,8 @@ class Server:
     maelstrom: bool | str = False
     user: str = ""
     environ: Mapping[str, str] | None = field(default=None, repr=False)
+    isolation_arguments: Sequence[str] = ()
+    """Arguments, appended to the command, that keep the server's sockets and locks inside its folder."""
 
     def __post_init__(self) -> None:
         if self.environ is not None:

@@ -35,7 +35,8 @@ from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.switch import Switch
-from demi.servers.databases import DONE, KEPT, StoredRows, database_kind, shown
+from demi.servers.databases import database_kind
+from demi.servers.rows.base import DONE, KEPT, StoredRows, shown
 from demi.webapp.config import CLIENTS
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.recorded import asked_text, looks_into, tables_of
@@ -164,7 +165,7 @@ class ProcessBackend:
     def _keep_entrance(self, key: str, talk: HttpSession, told: Sequence[HttpResult]) -> None:
         """Note the rows behind a login, since hashes of passwords cost more than all else of a run."""
         kinds = {name: database_kind(one.kind) for name, one in self._stack.databases.items()}
-        if self._kept and all(kind.places for kind in kinds.values()):
+        if self._kept:
             place = f"{KEPT}_{len(self._entered) + 1}"
             rows = {
                 name: kind.rows(partial(self.look, looks_into(name)), place)

@@ -36,7 +36,8 @@ from demi.core.world import World
 from demi.importers.openapi import read_document
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server, split_command
-from demi.servers.databases import DATABASES, Data, DatabaseAddress, database_kind
+from demi.servers.data_folders import Data
+from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
 from demi.webapp.config import CLIENTS, SETTINGS
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
 from demi.webapp.multiprocess.recorded import ORDERS, RecordedSerialCheck, looks_into

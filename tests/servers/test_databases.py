@@ -15,15 +15,10 @@ from demi.core.target import as_target, configure
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import copy_data
 from demi.scheduler.execute import Subject
-from demi.servers.databases import (
-    DONE,
-    Data,
-    DatabaseAddress,
-    DatabaseKind,
-    database_kind,
-    installed,
-    shown,
-)
+from demi.servers.data_folders import Data
+from demi.servers.databases import DatabaseAddress, DatabaseKind, database_kind
+from demi.servers.installed import installed
+from demi.servers.rows.base import DONE, shown
 
 pytestmark = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
 
@@ -79,8 +74,8 @@ CHANGES = {
     "redis": (
         f"EVAL \"redis.call('SET', 'n', 5) return '{DONE}'\" 0",
         f"EVAL \"redis.call('DEL', 'n') redis.call('HSET', 'h', 'k', 1) return '{DONE}'\" 0",
-        {"n": "5"},
-        {"h": ["k", "1"]},
+        {"redis keys": [{"key": "n", "value": "5"}]},
+        {"redis keys": [{"key": "h", "field": "k", "value": "1"}]},
     ),
 }
 
