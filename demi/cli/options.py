@@ -86,11 +86,16 @@ FullScreen = Annotated[
 ]
 
 
+REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host", "stub"})
+"""Settings of a target whose option may be repeated. The values are joined by newlines."""
+
+
 def own_options(context: typer.Context, target: Target) -> list[str]:
     """The words that the command did not know, as `KEY=VALUE`.  Raises UsageError."""
     known = {name.replace("_", "-"): name for name in target.defaults}
     options = [*_options(context), *(f"--{option}" for option in known)]
-    words, sets = list(context.args), []
+    words = list(context.args)
+    values: dict[str, str] = {}
     while words:
         word = words.pop(0)
         if not word.startswith("--"):
@@ -104,8 +109,9 @@ def own_options(context: typer.Context, target: Target) -> list[str]:
             )
         if not equals:
             value = _value(option, target.defaults[name], words, options)
-        sets.append(f"{name}={value}")
-    return sets
+        repeated = name in REPEATABLE_SETTINGS and name in values
+        values[name] = f"{values[name]}\n{value}" if repeated else value
+    return [f"{name}={value}" for name, value in values.items()]
 
 
 def _value(option: str, default: object, words: list[str], options: Sequence[str]) -> str:

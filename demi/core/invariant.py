@@ -15,7 +15,7 @@ Not here: what a node shows (`observe` of its world), linearizability of histori
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
@@ -27,6 +27,28 @@ CRASH = "crash"
 """The name of the built-in invariant that no handler raises."""
 
 
+class Severity(StrEnum):
+    """How a violation affects a search and its exit code, from the most to the least severe."""
+
+    FAILURE = "failure"
+    """Ends the search, with exit code 1."""
+    POSSIBLE = "possible"
+    """Needs a condition that the target did not choose. It is shown at once; the search continues."""
+    NOTE = "note"
+    """Is probably harmless. It is shown at the end of the search."""
+    ACCEPTED = "accepted"
+    """Is intended, as the user has declared. It is only counted, even in strict mode."""
+
+    def fails(self, strict: bool = False) -> bool:
+        """Tell whether a violation of this severity ends a search and makes it fail."""
+        return self is Severity.FAILURE or (strict and self is not Severity.ACCEPTED)
+
+    @property
+    def label(self) -> str:
+        """The word that introduces such a violation in the output."""
+        return "VIOLATED" if self is Severity.FAILURE else self.name
+
+
 @dataclass(frozen=True, slots=True)
 class Detail:
     """Why an invariant does not hold.
@@ -36,6 +58,9 @@ class Detail:
     loop: how many of the last steps a run can repeat for ever, 0 where that is not what is wrong.
     read: what the property had read when it failed, `n1.term`, the last one last; empty where unknown.
     rows: the same as the text, at length: (word, what was asked, what was answered).
+    severity: see `Severity`.  rank: orders violations of one severity; the highest is shown first.
+    condition: the assumption that the violation depends on, which makes a failure merely POSSIBLE.
+    advice: shown verbatim below the finding, such as a configuration entry to paste.
     """
 
     nodes: tuple[str, ...]
@@ -44,6 +69,10 @@ class Detail:
     loop: int = 0
     read: tuple[str, ...] = field(default=(), compare=False)
     rows: tuple[tuple[str, str, str], ...] = field(default=(), compare=False)
+    severity: Severity = field(default=Severity.FAILURE, compare=False)
+    rank: int = field(default=0, compare=False)
+    condition: str = field(default="", compare=False)
+    advice: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +87,21 @@ class Violation:
     def fingerprint(self) -> str:
         """`ElectionSafety` or `crash/KeyError@on_message:5f21`: equal for the same bug elsewhere."""
         return f"{self.invariant}/{self.detail.key}" if self.detail.key else self.invariant
+
+    @property
+    def severity(self) -> Severity:
+        """How much this violation counts. A failure that has a condition is only possible."""
+        conditional = self.detail.condition and self.detail.severity is Severity.FAILURE
+        return Severity.POSSIBLE if conditional else self.detail.severity
+
+    def with_condition(self, condition: str) -> Violation:
+        """Return this violation as one that occurs only under a condition."""
+        return replace(self, detail=replace(self.detail, condition=condition))
+
+
+def worst_first(violation: Violation) -> tuple[int, int]:
+    """Return the sort key that puts the most severe violation first."""
+    return list(Severity).index(violation.severity), -violation.detail.rank
 
 
 def as_columns(rows: Sequence[tuple[str, str, str]], width: int = 0) -> list[str]:
@@ -110,6 +154,12 @@ def violation_to_json(violation: Violation) -> dict[str, Any]:
     loop = {"loop": detail.loop} if detail.loop else {}
     read = {"read": list(detail.read)} if detail.read else {}
     rows = {"rows": [list(row) for row in detail.rows]} if detail.rows else {}
+    grading = {
+        "severity": "" if violation.severity is Severity.FAILURE else violation.severity.value,
+        "rank": detail.rank,
+        "condition": detail.condition,
+        "advice": detail.advice,
+    }
     return {
         "invariant": violation.invariant,
         "key": violation.detail.key,
@@ -119,6 +169,7 @@ def violation_to_json(violation: Violation) -> dict[str, Any]:
         **loop,
         **read,
         **rows,
+        **{key: value for key, value in grading.items() if value},
     }
 
 
@@ -128,6 +179,8 @@ def violation_from_json(data: Mapping[str, Any]) -> Violation:
         tuple(data["nodes"]), str(data["text"]), str(data["key"]), int(data.get("loop", 0)),
         tuple(map(str, data.get("read", ()))),
         tuple((str(word), str(asked), str(told)) for word, asked, told in data.get("rows", ())),
+        Severity(data.get("severity", Severity.FAILURE)), int(data.get("rank", 0)),
+        str(data.get("condition", "")), str(data.get("advice", "")),
     )  # fmt: skip
     return Violation(str(data["invariant"]), detail, int(data["step"]))
 

@@ -61,6 +61,7 @@ class Settings:
     out: str = "traces"
     on: str = ""
     store: str = ".demi"
+    strict: bool = False
 
 
 DEFAULTS = Settings()
@@ -128,6 +129,7 @@ _PARSERS: dict[str, Callable[[Any], Any]] = {
     "out": _word,
     "on": _word,
     "store": _word,
+    "strict": _flag,
 }
 
 
@@ -154,6 +156,8 @@ ENV = "DEMI_"
 _EMPTY: Mapping[str, Any] = MappingProxyType({})
 KEYS = tuple(one.name for one in fields(Settings))
 TARGET_KEYS = (*KEYS, "path", "set")
+WEBAPP_KEYS = ("accept", "stubs")
+"""Keys of `[tool.demi]` that the `webapp` package reads and checks itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,7 +256,7 @@ def _checked(path: Path) -> Configuration:
     if not isinstance(table, dict):
         raise UsageError("[tool.demi] must be a table", where=name)
     lines = _Lines(name, text)
-    table = dict(table)
+    table = {key: value for key, value in table.items() if key not in WEBAPP_KEYS}
     targets, profiles = table.pop("targets", {}), table.pop("profiles", {})
     values = _section(table, KEYS, "tool.demi", lines, path.parent)
     per_target, paths, sets = {}, {}, {}
@@ -291,7 +295,7 @@ def _section(
         if key != given and key in table:
             continue
         if key not in known:
-            extra = ["targets", "profiles"] if head == "tool.demi" else []
+            extra = ["targets", "profiles", *WEBAPP_KEYS] if head == "tool.demi" else []
             raise UsageError(
                 f"[{head}] has no key {key!r}",
                 where=where,

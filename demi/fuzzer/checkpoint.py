@@ -9,7 +9,7 @@ from demi.core.errors import ContractError, UsageError
 from demi.core.invariant import violation_from_json, violation_to_json
 from demi.core.world import Reply
 from demi.fuzzer.diagnostics import RunStats
-from demi.fuzzer.results import FoundRun, HuntResult, RefusedRuns
+from demi.fuzzer.results import Advisory, FoundRun, HuntResult, RefusedRuns
 from demi.interpose.python.call_sites import EscapeError, MissingError
 
 _ERRORS = {kind.__name__: kind for kind in (ContractError, EscapeError, MissingError)}
@@ -21,12 +21,10 @@ def to_data(result: HuntResult) -> dict[str, Any]:
     return {
         "runs": result.runs, "steps": result.steps, "others": result.others, "ends": result.ends,
         "notices": list(result.notices),
-        "found": [
-            {
-                "number": one.number, "seed": one.seed, "steps": one.steps,
-                "violation": violation_to_json(one.violation),
-            }
-            for one in result.found
+        "found": [_found_to_data(found) for found in result.found],
+        "advisories": [
+            {**_found_to_data(advisory.first), "count": advisory.count}
+            for advisory in result.advisories
         ],
         "refused": [
             {
@@ -58,6 +56,9 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
             int(data["runs"]), int(data["steps"]), tuple(map(_found, data["found"])),
             dict(data["others"]), refused=tuple(map(_refused, data["refused"])),
             notices=tuple(data["notices"]), ends=dict(data["ends"]),
+            advisories=tuple(
+                Advisory(_found(entry), int(entry["count"])) for entry in data.get("advisories", ())
+            ),
             activity=RunStats(
                 int(activity["runs"]),
                 {(kind, name): int(count) for kind, name, count in activity["possible"]},
@@ -77,6 +78,15 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
         raise UsageError(
             f"what was kept of the hunt is damaged: {type(error).__name__}", remedy="start it anew"
         ) from None
+
+
+def _found_to_data(found: FoundRun) -> dict[str, Any]:
+    return {
+        "number": found.number,
+        "seed": found.seed,
+        "steps": found.steps,
+        "violation": violation_to_json(found.violation),
+    }
 
 
 def _found(data: Mapping[str, Any]) -> FoundRun:

@@ -81,7 +81,8 @@ class FuzzPlan:
     are passed over (to record an original of a given size).  each: keep one violation of each
     fingerprint, and count the others.  only: invariants that count, all where none is named.
     vary: settings that each run draws from these values.  links: those in use, as far as they are known, for
-    each combination of settings.
+    each combination of settings.  strict: possible violations and notes count as failures.
+    reported: fingerprints of the possible violations that have been shown, which no longer pause the search.
     """
 
     profile: Profile
@@ -95,6 +96,8 @@ class FuzzPlan:
     only: tuple[str, ...] = ()
     vary: Mapping[str, Sequence[Any]] = field(default_factory=dict)
     links: dict[str, frozenset[Link]] = field(default_factory=dict, compare=False, repr=False)
+    strict: bool = False
+    reported: frozenset[str] = frozenset()
 
 
 def make_plan(

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from demi.core.errors import ContractError, DemiError
-from demi.core.invariant import Violation
+from demi.core.invariant import Severity, Violation, worst_first
 from demi.fuzzer.diagnostics import Inconclusive, RunStats, combined
 from demi.scheduler.outcome import ExitReason
 from demi.trace.model import Trace
@@ -29,6 +30,32 @@ class FoundRun:
     steps: int
     trace: Trace | None = None
 
+    @property
+    def kind(self) -> tuple[str, Severity]:
+        """The fingerprint and severity, by which advisories are grouped."""
+        return self.violation.fingerprint, self.violation.severity
+
+
+@dataclass(frozen=True, slots=True)
+class Advisory:
+    """A violation that does not fail the search: a possible one, a note or an accepted anomaly."""
+
+    first: FoundRun
+    """The first run that showed it."""
+    count: int = 1
+    """The number of runs that showed it."""
+
+
+def merge_advisories(advisories: Iterable[Advisory]) -> tuple[Advisory, ...]:
+    """Combine the advisories of each fingerprint and severity, and put the most severe first."""
+    merged: dict[tuple[str, Severity], Advisory] = {}
+    for advisory in sorted(advisories, key=lambda advisory: advisory.first.number):
+        earlier = merged.get(advisory.first.kind)
+        merged[advisory.first.kind] = (
+            Advisory(earlier.first, earlier.count + advisory.count) if earlier else advisory
+        )
+    return tuple(sorted(merged.values(), key=lambda entry: worst_first(entry.first.violation)))
+
 
 @dataclass(slots=True)
 class Block:
@@ -42,6 +69,7 @@ class Block:
     notices: run numbers and what came up there first in this process.  seconds: that it took.
     whole: with so many runs everything is tried once; 0 where there is no such number.
     unfinished: what happened in run `done`, for which there was no time.
+    advisories: by fingerprint and severity, the first run that showed it and the numbers of all.
     """
 
     first: int
@@ -60,6 +88,11 @@ class Block:
     seconds: float = 0.0
     whole: int = 0
     unfinished: RunStats | None = None
+    advisories: dict[tuple[str, Severity], tuple[FoundRun, list[int]]] = field(default_factory=dict)
+
+    def add_advisory(self, found: FoundRun) -> None:
+        """Count a run whose violation does not stop the search."""
+        self.advisories.setdefault(found.kind, (found, []))[1].append(found.number)
 
     @property
     def settled(self) -> bool:
@@ -100,6 +133,7 @@ class HuntResult:
     error: what ended it after something was found.  notices: what the worlds had to say, sorted.
     ends: why runs ended -> how many.  activity: what happened in a sample of them.
     blind: why more such runs show nothing, where that is so.
+    advisories: violations that do not fail the search, the most severe first.
     """
 
     runs: int
@@ -115,6 +149,7 @@ class HuntResult:
     ends: dict[str, int] = field(default_factory=dict, compare=False)
     activity: RunStats = field(default_factory=RunStats, compare=False)
     blind: Inconclusive | None = field(default=None, compare=False)
+    advisories: tuple[Advisory, ...] = ()
 
     @property
     def lost(self) -> int:
@@ -239,9 +274,18 @@ class BlockTally:
             limit, steps, tuple(kept[: self.keep]), others, interrupted, timed_out,
             grouped([one for one in self._refused() if one[0] < limit]), 0 < self._row == limit,
             notices=tuple(sorted(told)), ends=dict(sorted(ends.items())),
-            activity=activity, blind=activity.blind,
+            activity=activity, blind=activity.blind, advisories=self._advisories(limit),
         )  # fmt: skip
         return joined(self._before, later) if self._before.runs else later
+
+    def _advisories(self, limit: int) -> tuple[Advisory, ...]:
+        """Return the advisories of the runs below a limit."""
+        return merge_advisories(
+            Advisory(first, sum(number < limit for number in numbers))
+            for block in self.blocks
+            for first, numbers in block.advisories.values()
+            if first.number < limit
+        )
 
     def _activity(self, limit: int) -> RunStats:
         """What happened in the runs below a limit."""
@@ -296,6 +340,7 @@ def joined(before: HuntResult, later: HuntResult) -> HuntResult:
         refused=tuple(refused.values()),
         notices=tuple(sorted({*before.notices, *later.notices})),
         ends=added(before.ends, later.ends),
+        advisories=merge_advisories([*before.advisories, *later.advisories]),
         activity=activity,
     )
 

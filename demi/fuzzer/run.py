@@ -24,7 +24,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
 from demi.core.events import Event, External, Item, Program, Wait
-from demi.core.invariant import CRASH, Detail, Violation
+from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.world import Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, in_sample
@@ -363,12 +363,28 @@ def note(block: Block, plan: FuzzPlan, number: int, outcome: Outcome) -> None:
     violation = outcome.violation
     if violation is None:
         return
-    name = violation.fingerprint
-    wanted = matches(plan, outcome)
+    found = FoundRun(number, plan.seed + number, violation, outcome.steps)
+    add_violation(block, plan, found, wanted=matches(plan, outcome))
+
+
+def add_violation(block: Block, plan: FuzzPlan, found: FoundRun, *, wanted: bool) -> None:
+    """File a violating run in its block as found, as an advisory, or as one that was not wanted."""
+    name = found.violation.fingerprint
+    if wanted and not stops_search(plan, found.violation):
+        block.add_advisory(found)
+        return
     if plan.each or not wanted:
-        block.others.append((number, name))
+        block.others.append((found.number, name))
     if wanted and not (plan.each and any(f.violation.fingerprint == name for f in block.found)):
-        block.found.append(FoundRun(number, plan.seed + number, violation, outcome.steps))
+        block.found.append(found)
+
+
+def stops_search(plan: FuzzPlan, violation: Violation) -> bool:
+    """Tell whether a violation is reported at once: a failure, or the first of a possible one."""
+    if violation.severity.fails(plan.strict):
+        return True
+    is_new = violation.fingerprint not in plan.reported
+    return violation.severity is Severity.POSSIBLE and is_new and not plan.each
 
 
 def killed_block(plan: FuzzPlan, span: RunSpan, death: Killed) -> Block:

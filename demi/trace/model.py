@@ -445,4 +445,11 @@ def _violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
         raise TraceError(
             f"the violation is at step {said(step)} of {steps}", where=where, remedy=_REMEDY
         )
-    return violation_from_json(raw)
+    try:
+        return violation_from_json(raw)
+    except (TypeError, ValueError, OverflowError):
+        raise TraceError(
+            "the violation has an invalid 'rows', 'read', 'severity' or 'rank'",
+            where=where,
+            remedy=_REMEDY,
+        ) from None
