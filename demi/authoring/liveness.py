@@ -104,7 +104,7 @@ class Obligation(Judged):
         view.ask_every_step()
         if memory is None and self.premise is not None and not self.premise(view):
             return None, None
-        owed = self.judge.judged(view, view)
+        owed = self.judge.outstanding(view)
         if owed is None:
             return None, None
         if view.quiescent():

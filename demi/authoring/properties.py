@@ -13,7 +13,9 @@ from demi.core.invariant import (
     Detail,
     Memory,
     NodeView,
+    NoField,
     ReadView,
+    RunningOnlyView,
     StateInvariant,
     View,
 )
@@ -57,6 +59,20 @@ class Property:
             where=self.place,
             remedy="return None while it holds, or a text (or Detail) that says what is wrong",
         )
+
+    def outstanding(self, view: View) -> Detail | None:
+        """Return what a property about the end of a run still demands, or None.
+
+        Such a property may wait for the final output of a program (`view["app"].done`) or for its
+        exit (`not view["app"]`), so it is satisfied if it holds under either reading.
+        """
+        found = self.judged(view, view)
+        if found is None or not view.finished_nodes():
+            return found
+        try:
+            return found if self.judged(view, RunningOnlyView(view)) else None
+        except NoField:  # It reads the final output, so it does not wait for the exit.
+            return found
 
     def _asked(self, *subject: Any) -> Any:
         """What the function returns; an `assert` that fails in it says what is wrong."""
@@ -190,7 +206,7 @@ class Quiescence(Judged):
         view.ask_every_step()
         if not view.quiescent():
             return memory, None
-        return memory, self.judge.located(self.judge.judged(view, view), view)
+        return memory, self.judge.located(self.judge.outstanding(view), view)
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ Not here: what a node shows (`observe` of its world), linearizability of histori
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, NamedTuple, Protocol, runtime_checkable
@@ -309,6 +309,17 @@ class View:
             if state is not None:
                 yield NodeView(name, state)
 
+    def finished_nodes(self) -> Collection[int]:
+        """Return the indices of the nodes whose program has exited normally.
+
+        Such a node keeps showing its final output, although nothing runs there any more.
+        """
+        return ()
+
+    def has_finished(self, name: str) -> bool:
+        """Return whether the program of a node has exited normally (`Server(ends=True)`)."""
+        return self.names.index(self[name].name) in self.finished_nodes()
+
     def quiescent(self) -> bool:
         """Can nothing happen now by itself: no message arrive, no timer fire?
 
@@ -362,24 +373,18 @@ class _ReadNode(NodeView):
         return super()._up(field)
 
 
-class ReadView(View):
-    """A view that notes what is read.  read: (node, field), in order."""
+class ViewWrapper(View):
+    """A view that forwards everything to another one; subclasses change a part of it."""
 
     def __init__(self, view: View) -> None:
         self._view = view
         self.names, self.touched = view.names, view.touched
-        self.read: dict[tuple[str, str], None] = {}
 
     def state(self, node: int) -> Any:
         return self._view.state(node)
 
-    def __getitem__(self, name: str) -> NodeView:
-        found = self._view[name]
-        return _ReadNode(found._name, found._state, self.read)
-
-    def __iter__(self) -> Iterator[NodeView]:
-        for node in self._view:
-            yield _ReadNode(node._name, node._state, self.read)
+    def finished_nodes(self) -> Collection[int]:
+        return self._view.finished_nodes()
 
     def quiescent(self) -> bool:
         return self._view.quiescent()
@@ -390,6 +395,29 @@ class ReadView(View):
 
     def moment(self, whole: bool = True) -> Moment | None:
         return self._view.moment(whole)
+
+
+class ReadView(ViewWrapper):
+    """A view that notes what is read.  read: (node, field), in order."""
+
+    def __init__(self, view: View) -> None:
+        super().__init__(view)
+        self.read: dict[tuple[str, str], None] = {}
+
+    def __getitem__(self, name: str) -> NodeView:
+        found = self._view[name]
+        return _ReadNode(found._name, found._state, self.read)
+
+    def __iter__(self) -> Iterator[NodeView]:
+        for node in self._view:
+            yield _ReadNode(node._name, node._state, self.read)
+
+
+class RunningOnlyView(ViewWrapper):
+    """A view in which a node whose program has finished is down, like one that has crashed."""
+
+    def state(self, node: int) -> Any:
+        return None if node in self._view.finished_nodes() else self._view.state(node)
 
 
 def is_quiescent(enabled: Sequence[Event]) -> bool:

@@ -49,6 +49,8 @@ class Capabilities:
     machine: int = 1
     """The version of the simulated machine. If a trace has another one, its state digests and its
     counts of enabled events are not compared during a replay."""
+    fatal_lines: bool = False
+    """Some lines of output count as a crash, so a run checks something even without invariants."""
 
 
 def node_names(given: Collection[str]) -> tuple[str, ...]:

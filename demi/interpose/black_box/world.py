@@ -29,8 +29,10 @@ class BlackBoxWorld(ProcessWorld):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        timers = self.capabilities.timers
-        self.capabilities = Capabilities("fifo", timers, exact=False, tier="T2", how="black box")
+        timers, fatal_lines = self.capabilities.timers, self.capabilities.fatal_lines
+        self.capabilities = Capabilities(
+            "fifo", timers, exact=False, tier="T2", how="black box", fatal_lines=fatal_lines
+        )
         self._stopped: set[int] = set()
 
     def _make_kernel(self) -> Any:

@@ -61,11 +61,12 @@ class Server:
     whose whole content is copied there, too, named as seen from the target. environment, or environ: what it
     finds besides PATH, LANG, HOME and TZ. shows: name -> pattern; what invariants see of the node is the
     last line that each was found in: its group if it has one, its groups if it has several. ends: it may
-    end by itself; otherwise that is a crash.  fatal: a pattern of lines that mean a crash, too.
+    end by itself; otherwise that is a crash.  fatal: a pattern of lines that mean a crash, or several.
     maelstrom: its standard input and output are its connections, in lines of JSON as Maelstrom has them;
     "topology": they are told their neighbours, too, as in its workload `broadcast`.
     user: who it runs as when demi is root, for servers that refuse root. In all texts `{NODE}` is the address
-    of a node.
+    of a node. In a command, `{{NAME}}` stands for `{NAME}`; in `files` and `environment`, all braces that
+    do not hold the name of a node stay as they are.
     """
 
     command: str | Sequence[str] = ""
@@ -73,7 +74,7 @@ class Server:
     environment: Mapping[str, str] = field(default_factory=lambda: _NONE)
     shows: Mapping[str, str] = field(default_factory=lambda: _NONE)
     ends: bool = False
-    fatal: str = ""
+    fatal: str | Sequence[str] = ""
     folder: str = ""
     maelstrom: bool | str = False
     user: str = ""
@@ -85,13 +86,25 @@ class Server:
         if self.environ is not None:
             object.__setattr__(self, "environment", {**self.environment, **self.environ})
             object.__setattr__(self, "environ", None)
-        for name, pattern in {**self.shows, "fatal": self.fatal}.items():
+        for name, pattern in [*self.shows.items(), *(("fatal", p) for p in self.fatal_patterns)]:
+            if not isinstance(pattern, str | re.Pattern):
+                raise TargetError(
+                    f"the pattern of {name} is {pattern!r}"[:200],
+                    remedy='write a regular expression as a string, as in "missing ([0-9]+)"',
+                )
             try:
                 re.compile(pattern)
             except re.error as error:
                 raise TargetError(
                     f"the pattern of {name} is no regular expression: {error}"
                 ) from None
+
+    @property
+    def fatal_patterns(self) -> Sequence[Any]:
+        """The patterns of `fatal`, whether one or several were given."""
+        if isinstance(self.fatal, list | tuple):
+            return self.fatal
+        return [self.fatal] if self.fatal else []
 
     @property
     def words(self) -> list[str]:
@@ -305,7 +318,7 @@ class NodeOutput:
         self.fields: dict[str, Any] = dict.fromkeys(server.shows)
         self.fatal = False
         self._patterns = {name: re.compile(one) for name, one in server.shows.items()}
-        self._fatal = re.compile(server.fatal) if server.fatal else None
+        self._fatal = [re.compile(pattern) for pattern in server.fatal_patterns]
         self._open: deque[str] = deque()  # operations of a program that goes on, oldest first
         self._commands: dict[int, tuple[str, list[str]]] = {}  # process -> operation, lines
 
@@ -322,7 +335,7 @@ class NodeOutput:
             if found is not None:
                 groups = found.groups()
                 self.fields[name] = groups if len(groups) > 1 else groups[0] if groups else line
-        if self._fatal is not None and self._fatal.search(line):
+        if self._fatal and any(pattern.search(line) for pattern in self._fatal):
             self.fatal = True
 
     def begins(self, label: str, args: Any, process: int | None) -> None:

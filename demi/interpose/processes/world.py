@@ -109,6 +109,7 @@ class ProcessWorld(ProcessLifecycle):
             turns=CALLS,
             given="nodes at rest between two messages",
             machine=self.rules.machine,
+            fatal_lines=any(server.fatal for server in servers.values()),
         )
         self.notices = Notices()
         self._servers = [*servers.values()]
@@ -153,6 +154,7 @@ class ProcessWorld(ProcessLifecycle):
         self._log.clear()
         step = self.current = self.links.step = Step(BOOT)
         self._aimed = []
+        self.finished = set()
         self._outside = AimedFaults(self, self.net, self._aimed)
         for node in range(len(self.names)):
             self.boot(node)
