@@ -26,11 +26,12 @@ AXE := axe-core@4.14.1
 DEMO := $(if $(wildcard .venv/.stamp),.venv,.venvs/demo)
 VENVS := $(PYSYNCOBJ_VERSIONS:%=.venvs/pysyncobj-%/.stamp)
 
-.PHONY: help demo test kept docs documents slow browser pythons check bench mutants install venvs clean
+.PHONY: help demo test unprivileged kept docs documents slow browser pythons check bench mutants install venvs clean
 
 help:
 	@echo 'make demo      a guided tour: find, replay and shrink a bug'
 	@echo 'make test      the tests, without the slow ones'
+	@echo 'make unprivileged  the database and process tests, as a user without root'
 	@echo 'make kept      what users of a release have written and stored, on a wheel'
 	@echo 'make docs      the documentation as a site, to be read in a browser'
 	@echo 'make documents every command and output in the documents, and their site'
@@ -51,6 +52,11 @@ demo: $(DEMO)/.stamp
 test: .venv/.tests
 	$(COMPILED)
 	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept $(TIMES:%=--cpu-times=%)
+
+# demi must not need root. Under root, the tests run in a copy of the checkout, as the user nobody.
+UNPRIVILEGED_TESTS := tests/servers tests/interpose/processes tests/targets/test_sql.py
+unprivileged: .venv/.stamp
+	.ci/as-ordinary-user -m pytest $(PARALLEL) $(UNPRIVILEGED_TESTS)
 
 # In an environment that holds nothing else: an editable install has modules that a wheel may lack.  What needs
 # more packages than a small environment has is done here.

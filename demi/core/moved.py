@@ -678,7 +678,6 @@ NAMES: dict[str, dict[str, str]] = {
     "demi.minimizer.passes": {
         "EVENTS_MAX": "demi.minimizer.passes.reorder:EVENTS_MAX",
         "ROUNDS_MAX": "demi.minimizer.passes.reorder:ROUNDS_MAX",
-        "reorder": "demi.minimizer.passes.reorder:reorder",
         "in_rounds": "demi.minimizer.passes.reorder:in_rounds",
     },
     "demi.minimizer.pipelines": {
@@ -732,7 +731,6 @@ NAMES: dict[str, dict[str, str]] = {
         "width": "demi.render.cells:width",
         "phrases": "demi.render.differences:phrases",
         "Outline": "demi.render.outline:Outline",
-        "outline": "demi.render.outline:outline",
         "WORD": "demi.render.summary:WORD",
         "WORDS_SCANNED": "demi.render.summary:WORDS_SCANNED",
         "ending": "demi.render.summary:ending",

@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 import re
 
-from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.process import Process, Thread, mapped, mapped_file
 from demi.interpose.processes.ptrace import FLAGS, RIP
 from demi.interpose.processes.spinning import mark_loops
 
@@ -101,7 +101,7 @@ def hide_all(process: Process) -> None:
     process.changed_code, process.loops = set(), {}
     for one in mapped(process.pid):
         if "x" in one.rights and one.inode:
-            path = f"/proc/{process.pid}/map_files/{one.first:x}-{one.last:x}"
+            path = mapped_file(process.pid, one)
             hide(process, path, one.first, one.offset, one.last - one.first)
 
 

@@ -26,7 +26,7 @@ from contextlib import suppress
 from functools import cache
 
 from demi.interpose.processes.node import ProcessNode
-from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.process import Process, Thread, mapped, mapped_file
 from demi.interpose.processes.ptrace import RIP, RSP
 
 _ROUNDS = 5_000  # instructions in which a loop comes round
@@ -40,8 +40,10 @@ _Places = dict[tuple[str, int], dict[int, str]]
 
 
 def _name(path: str) -> tuple[str, int]:
-    """path: in `/proc`, as a link to a file."""
-    return os.path.basename(os.readlink(path)), os.stat(path).st_size
+    """Return the name and size of a file. The path may be one of the links in `/proc`."""
+    return os.path.basename(os.readlink(path) if os.path.islink(path) else path), os.stat(
+        path
+    ).st_size
 
 
 def _kept() -> str:
@@ -104,8 +106,10 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
     waits = _comes_round(thread) and not _interprets(process, seen)
     for one in mapped(process.pid) if waits else ():
         if one.first <= at < one.last and one.inode:
-            path = f"/proc/{process.pid}/map_files/{one.first:x}-{one.last:x}"
-            _keep(path, at - one.first + one.offset)
+            with suppress(
+                OSError
+            ):  # the file was deleted, so only this process gets the breakpoint
+                _keep(mapped_file(process.pid, one), at - one.first + one.offset)
             _mark(process, at)
     thread.aside = True
     node.ready(thread)

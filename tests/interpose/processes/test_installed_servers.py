@@ -99,7 +99,7 @@ def documents(folder: Path) -> None:
 
 SERVERS = {
     "PostgreSQL": Installed(
-        "postgres -D data -c listen_addresses=*",
+        "postgres -D data -c listen_addresses=* -c unix_socket_directories=",
         "psql -h {n1} -U postgres -Atc 'select 6 * 7, gen_random_uuid(), now()'",
         r"^42\|[0-9a-f-]{36}\|2023-11-14 22:13:",
         user="postgres",
@@ -155,6 +155,8 @@ def test_an_installed_server_answers_and_repeats(name: str, place: Path) -> None
     path = found(words[program])
     if path is None or missing()[0]:
         pytest.skip(missing()[0] or f"{name} is not installed")
+    if name == "nginx" and os.getuid():
+        pytest.skip("the configuration of the nginx package writes to folders of root")
     words[program] = path
     (place / "base").mkdir()
     one.prepare(place / "base")

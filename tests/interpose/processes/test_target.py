@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
 import re
 import sys
 from pathlib import Path
@@ -70,7 +71,10 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
 @pytest.mark.parametrize(
     ("script", "said", "remedy"),
     [
-        ("echo 'do not start this as root'; exit 1", "it refuses root", 'user="NAME"'),
+        pytest.param(
+            *("echo 'do not start this as root'; exit 1", "it refuses root", 'user="NAME"'),
+            marks=pytest.mark.skipif(os.getuid() != 0, reason="only root gets this advice"),
+        ),
         ("echo 'no /root/x'; exit 1", "at its start: exit 1", "by hand"),
         (
             f"exec {sys.executable} -Sc 'import socket; socket.socket(40)'",
@@ -80,10 +84,7 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
         ("exec mongod --dbpath .", "mongod is not installed", "conda-forge mongodb"),
     ],
 )
-def test_a_server_that_does_not_start_says_why(
-    script: str, said: str, remedy: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("os.getuid", lambda: 0)
+def test_a_server_that_does_not_start_says_why(script: str, said: str, remedy: str) -> None:
     world = ProcessWorld({"n1": demi.Server(["sh", "-c", script], {}, {"PATH": "/none"})})
     try:
         with pytest.raises(TargetError, match=said) as raised:

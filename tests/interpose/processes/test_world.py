@@ -350,10 +350,11 @@ def outside(programs: Path) -> ProcessWorld:
 def test_what_a_program_writes_outside_of_its_folder_is_of_its_run(programs: Path) -> None:
     world = outside(programs)
     try:
-        for _ in range(2):
-            world.reset(0)  # the folder is not there, as in the first run
+        world.reset(0)
         if not world._place.layered:
+            shutil.rmtree("/var/tmp/demi-outside")
             pytest.skip("no mounts of its own")
+        world.reset(0)  # the folder is not there, as in the first run
         assert world.notices.take() == (READS,)
         assert not os.path.exists("/var/tmp/demi-outside")
     finally:
