@@ -10,6 +10,7 @@ ships count as users.
 
 from __future__ import annotations
 
+import errno
 import linecache
 import os
 import sys
@@ -169,6 +170,24 @@ class StoreError(DemiError):
     """The database of findings cannot be read or written."""
 
     exit_code = ExitCode.USAGE
+
+
+class EnvironmentFailure(DemiError):
+    """demi itself cannot go on here, for example because the disk is full. The target is not at fault."""
+
+    exit_code = ExitCode.USAGE
+
+    @classmethod
+    def from_os_error(cls, action: str, error: OSError, where: str = "") -> EnvironmentFailure:
+        """Describe an error that occurred while demi tried an action, such as "copy the project"."""
+        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+            remedy = "free some space there, or set TMPDIR to a folder on a larger disk"
+        elif error.errno in (errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.ENOMEM):
+            remedy = "use fewer workers, or raise the limits that `ulimit -a` shows"
+        else:
+            remedy = "check that folder, or set TMPDIR to one that you can write to"
+        place = where or str(error.filename or "")
+        return cls(f"demi cannot {action}: {error.strerror or error}", where=place, remedy=remedy)
 
 
 class DivergenceError(DemiError):

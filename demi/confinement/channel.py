@@ -1,0 +1,113 @@
+"""Let demi's own code in a confined process have a function called by the supervisor.
+
+This is how traces and reports reach their folders although the application, which shares the process,
+cannot write there. Any fork of the confined process may call at any time, and may be killed in the
+middle, so each request has files of its own and only a short notice goes through the shared pipe.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import posix
+import struct
+from collections.abc import Callable
+from typing import ParamSpec, TypeVar
+
+Parameters = ParamSpec("Parameters")
+Result = TypeVar("Result")
+
+_NOTICE = struct.Struct(
+    "iii"
+)  # the process, and its descriptors for the message and for the wake-up
+
+
+class Channel:
+    """The pipe from the confined processes to their supervisor, made before the fork."""
+
+    def __init__(self) -> None:
+        self.reader, self.writer = os.pipe()
+
+    def call(self, function: Callable[..., object], *args: object, **kwargs: object) -> object:
+        """In a confined process, have the supervisor call a function. All values are pickled."""
+        # During a run, the functions of `os` are those of a simulated machine; `posix` is real.
+        message = posix.memfd_create("demi-request")
+        wait, wake = posix.pipe()
+        try:
+            _store(message, pickle.dumps((function, args, kwargs)))
+            posix.write(self.writer, _NOTICE.pack(posix.getpid(), message, wake))
+            posix.read(wait, 1)
+            error, result = pickle.loads(_fetch(message))
+        finally:
+            for descriptor in (message, wait, wake):
+                posix.close(descriptor)
+        if error is not None:
+            raise error
+        return result
+
+    def serve_one(self) -> None:
+        """In the supervisor, answer the next request."""
+        pid, *numbers = _NOTICE.unpack(os.read(self.reader, _NOTICE.size))
+        opened: list[int] = []
+        try:
+            for number, kind in zip(numbers, ("/memfd:demi-request", "pipe:"), strict=True):
+                path = f"/proc/{pid}/fd/{number}"
+                if not os.readlink(path).startswith(kind):
+                    return  # The caller was interrupted, and the number has a new owner.
+                opened.append(os.open(path, os.O_RDWR))
+            message, wake = opened
+            _store(message, _answer(_fetch(message)))
+            os.write(wake, b"!")
+        except OSError:
+            return  # The caller is gone.
+        finally:
+            for descriptor in opened:
+                os.close(descriptor)
+
+    def close(self) -> None:
+        """Close both ends."""
+        os.close(self.reader)
+        os.close(self.writer)
+
+
+def _answer(request: bytes) -> bytes:
+    try:
+        function, args, kwargs = pickle.loads(request)
+        return pickle.dumps((None, function(*args, **kwargs)))
+    except Exception as error:
+        return pickle.dumps((error, None))
+
+
+def _store(descriptor: int, data: bytes) -> None:
+    """Write a message with its length in front; truncating the file would be an audited event."""
+    data, written = struct.pack("Q", len(data)) + data, 0
+    while written < len(data):
+        written += posix.pwrite(descriptor, data[written:], written)
+
+
+def _fetch(descriptor: int) -> bytes:
+    (size,) = struct.unpack("Q", posix.pread(descriptor, 8, 0))
+    return posix.pread(descriptor, size, 8)
+
+
+_connected: list[Channel] = []
+
+
+def connect(channel: Channel) -> None:
+    """In a newly confined process, send all later requests through this channel."""
+    _connected[:] = [channel]
+
+
+def has_supervisor() -> bool:
+    """Return whether this process was confined by a fork, so that it can reach its supervisor."""
+    return bool(_connected)
+
+
+def call_outside(
+    function: Callable[Parameters, Result], *args: Parameters.args, **kwargs: Parameters.kwargs
+) -> Result:
+    """Call a module-level function outside the confinement: in the supervisor, if there is one."""
+    if not _connected:
+        return function(*args, **kwargs)
+    result: Result = _connected[0].call(function, *args, **kwargs)  # type: ignore[assignment]
+    return result

@@ -1,0 +1,49 @@
+"""Describe what a confined process may do, and how much of that the kernel enforces."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+
+Endpoint = tuple[str, int] | str
+"""A numeric IP address with a port, or the path of a Unix socket."""
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """What a confined process and all its descendants may reach.
+
+    They may always read files, and connect to sockets on which one of them listens.
+    """
+
+    writable: tuple[str | os.PathLike[str], ...] = ()
+    """Existing folders or files that may be changed, besides the process's own `TMPDIR`."""
+    endpoints: tuple[Endpoint, ...] = ()
+    """Servers outside the confinement that may be connected to."""
+    keep_descriptors: tuple[int, ...] = ()
+    """Inherited sockets and files that stay usable. Anonymous pipes and socket pairs always do."""
+    restrict_files: bool = True
+    """Whether changes to files, and signals to other processes, are restricted."""
+    restrict_connections: bool = True
+    """Whether connections and datagrams are restricted."""
+
+
+@dataclass(frozen=True, slots=True)
+class Enforcement:
+    """Which restrictions the kernel enforces."""
+
+    connections: bool = False
+    """Connections and datagrams to the outside fail."""
+    files: bool = False
+    """Files outside the writable folders cannot be changed."""
+    signals: bool = False
+    """Processes outside the confinement cannot be signalled."""
+    supervised: bool = False
+    """A supervisor sees each connection, so it can allow endpoints and name what it blocked."""
+    reason: str = ""
+    """Why something is not enforced; empty if everything is."""
+
+
+def is_inside(path: str, folder: str) -> bool:
+    """Return whether a resolved path is the folder itself or lies below it."""
+    return path == folder or path.startswith(folder.rstrip("/") + "/")

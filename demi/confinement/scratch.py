@@ -1,0 +1,80 @@
+"""Make temporary folders that are removed however their process ends, even by `kill -9`.
+
+A small shell process waits on a pipe that only the owner and its forks hold open. When the last of them
+is gone, the shell removes the folder.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+from demi.core.errors import EnvironmentFailure
+
+# The outer shell ends at once, so the watcher is no child that the owner would have to wait for.
+_WATCHER = """
+trap '' HUP INT TERM
+exec 3<&0
+(
+    read -r line <&3
+    for attempt in 1 2 3; do
+        [ -e "$0" ] || exit
+        chmod -R u+rwX "$0"
+        rm -rf -- "$0" || sleep 1
+    done
+) &
+"""
+
+
+class ScratchFolder:
+    """A private folder under `TMPDIR` that lasts until `close`, or until its process has ended.
+
+    Raises EnvironmentFailure if it cannot be made.
+    """
+
+    def __init__(self, prefix: str = "demi-") -> None:
+        self._owner = os.getpid()
+        try:
+            self.path = Path(tempfile.mkdtemp(prefix=prefix)).resolve()
+            self._lifeline = _start_watcher(self.path)
+        except OSError as error:
+            raise EnvironmentFailure.from_os_error("make a temporary folder", error) from error
+        atexit.register(self.close)
+
+    def __enter__(self) -> Path:
+        return self.path
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Remove the folder now. In a fork of the process that made it, this does nothing."""
+        if self._owner == os.getpid():
+            self._owner = 0
+            atexit.unregister(self.close)
+            shutil.rmtree(self.path, ignore_errors=True)
+            os.close(self._lifeline)
+
+
+def _start_watcher(folder: Path) -> int:
+    """Start the shell that removes a folder, and return the descriptor whose closing triggers it."""
+    reader, writer = os.pipe()
+    actions = [
+        (os.POSIX_SPAWN_DUP2, reader, 0),
+        (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
+        (os.POSIX_SPAWN_DUP2, 1, 2),
+    ]
+    command = ["/bin/sh", "-c", _WATCHER, str(folder)]
+    environment = {"PATH": os.pathsep.join([os.defpath, os.environ.get("PATH", "")])}
+    try:
+        # In a process group of its own, it survives a signal to the whole job.
+        shell = os.posix_spawn(command[0], command, environment, file_actions=actions, setpgroup=0)
+        os.waitpid(shell, 0)
+    except (FileNotFoundError, ChildProcessError):
+        pass  # Without a shell the folder is still removed at a normal exit.
+    finally:
+        os.close(reader)
+    return writer

@@ -1,0 +1,168 @@
+"""Wait for a confined child: answer its system calls and requests, and pass signals on to it."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import select
+import signal
+import struct
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from types import FrameType
+
+from demi.confinement.blocked import BlockedConnection, BlockedLog
+from demi.confinement.channel import Channel
+from demi.confinement.decisions import Call, Referee, process_of
+from demi.confinement.syscalls import NAMES
+
+_RECEIVE, _SEND = 0xC0502100, 0xC0182101
+_NOTIFICATION = struct.Struct("QIIiIQ6Q")
+_RESPONSE = struct.Struct("QqiI")
+_CONTINUE = 1
+_FORWARD_AFTER_SECONDS = 0.1
+_POLL_MILLISECONDS = 50
+_REPORTS_MAX = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Ended:
+    """How a confined child ended."""
+
+    exit_code: int
+    """As `subprocess` gives it: -9 stands for signal 9."""
+    message: bytes | None
+    """What the child, or one of its forks, passed to `end_child`."""
+    blocked: tuple[BlockedConnection, ...]
+    """The first blocked connections to distinct addresses, each with the name of its program."""
+
+
+class Supervisor:
+    """The parent's side of one confined child."""
+
+    current: Supervisor | None = None
+    """The supervisor whose child's request is being answered."""
+
+    def __init__(self, pid: int, referee: Referee, channel: Channel, log: BlockedLog) -> None:
+        self.referee = referee
+        self._pid = pid
+        self._channel = channel
+        self._log = log
+        self._message: bytes | None = None
+        self._blocked: dict[str, BlockedConnection] = {}
+        self._interrupted_calls: set[int] = set()
+        self._own_signals: dict[int, float] = {}
+        self._child_signals: dict[int, float] = {}
+
+    def run(self, listener: int, signal_echo: int, forwarded: Sequence[int]) -> Ended:
+        """Serve the child until it has ended. If this raises, the child is killed.
+
+        Args:
+            listener: The descriptor on which its system calls arrive, or -1.
+            signal_echo: A pipe to which the child writes the number of each signal that it handles.
+            forwarded: The signals to pass on.
+        """
+        try:
+            with self._catching(forwarded):
+                status = self._serve(listener, signal_echo)
+        except BaseException:
+            with contextlib.suppress(OSError):
+                os.kill(self._pid, signal.SIGKILL)
+                os.waitpid(self._pid, 0)
+            raise
+        code = os.waitstatus_to_exitcode(status)
+        return Ended(code, self._message, tuple(self._blocked.values()))
+
+    def end_child(self, message: bytes) -> None:
+        """Keep a last message and kill the child."""
+        if self._message is None:
+            self._message = message
+        os.kill(self._pid, signal.SIGKILL)
+
+    def _serve(self, listener: int, signal_echo: int) -> int:
+        poller = select.poll()
+        with contextlib.ExitStack() as stack:
+            watched = [listener, signal_echo, self._channel.reader]
+            with contextlib.suppress(OSError, AttributeError):  # without it, the timeout notices
+                watched.append(os.pidfd_open(self._pid))
+                stack.callback(os.close, watched[-1])
+            for descriptor in watched:
+                if descriptor >= 0:
+                    poller.register(descriptor, select.POLLIN)
+            while True:
+                for descriptor, events in poller.poll(_POLL_MILLISECONDS):
+                    if not events & select.POLLIN:
+                        poller.unregister(descriptor)
+                    elif descriptor == listener:
+                        self._answer_call(listener)
+                    elif descriptor == signal_echo:
+                        now = time.monotonic()
+                        self._child_signals.update(dict.fromkeys(os.read(signal_echo, 4096), now))
+                    elif descriptor == self._channel.reader:
+                        Supervisor.current = self
+                        self._channel.serve_one()
+                ended, status = os.waitpid(self._pid, os.WNOHANG)
+                if ended:
+                    return status
+                self._forward_signals()
+
+    def _answer_call(self, listener: int) -> None:
+        buffer = bytearray(_NOTIFICATION.size)
+        try:
+            fcntl.ioctl(listener, _RECEIVE, buffer)
+        except OSError:
+            return  # A signal has interrupted the caller meanwhile.
+        ticket, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(buffer)
+        decision = self.referee.decide(Call(thread, NAMES[number], arguments))
+        if decision.blocked is not None and thread not in self._interrupted_calls:
+            self._report(thread, decision.blocked)
+        self._interrupted_calls.discard(thread)
+        flags = _CONTINUE if decision.error is None else 0
+        try:
+            fcntl.ioctl(listener, _SEND, _RESPONSE.pack(ticket, 0, -(decision.error or 0), flags))
+        except OSError:
+            # Before Linux 5.19 the report's own signal restarts the call, which must not be reported again.
+            if decision.blocked is not None:
+                self._interrupted_calls.add(thread)
+
+    def _report(self, thread: int, connection: BlockedConnection) -> None:
+        with contextlib.suppress(OSError):  # the caller was killed
+            pid = process_of(thread)
+            if len(self._blocked) < _REPORTS_MAX:
+                program = Path(f"/proc/{pid}/comm").read_text("utf-8", "replace").strip()
+                self._blocked.setdefault(connection.address, replace(connection, where=program))
+            self._log.append(pid, thread, connection)
+
+    @contextlib.contextmanager
+    def _catching(self, numbers: Sequence[int]) -> Iterator[None]:
+        def note(number: int, frame: FrameType | None) -> None:
+            self._own_signals.setdefault(number, time.monotonic())
+
+        if threading.current_thread() is not threading.main_thread():
+            numbers = ()
+        before = {number: signal.getsignal(number) for number in numbers}
+        caught = [number for number in numbers if before[number] not in (signal.SIG_IGN, None)]
+        for number in caught:
+            signal.signal(number, note)
+        try:
+            yield
+        finally:
+            for number in caught:
+                signal.signal(number, before[number])
+
+    def _forward_signals(self) -> None:
+        """Pass on the signals that the child has not received by itself.
+
+        Ctrl-C goes to the whole process group, but `kill PID` only to the supervisor. Forwarding both
+        would turn one Ctrl-C into two, and the second one means "stop without saving".
+        """
+        for number, received in list(self._own_signals.items()):
+            if time.monotonic() - received >= _FORWARD_AFTER_SECONDS:
+                del self._own_signals[number]
+                echoed = self._child_signals.pop(number, None)
+                if echoed is None or echoed < received - _FORWARD_AFTER_SECONDS:
+                    os.kill(self._pid, number)
