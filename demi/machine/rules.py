@@ -28,6 +28,11 @@ class Rules:
     """Thread pools of asyncio hosts ignore their size: every submitted function starts at once."""
     atomic_begin: bool = False
     """A thread cannot be preempted before SQLite's `BEGIN IMMEDIATE` or `BEGIN EXCLUSIVE`."""
+    ignores_busy_timeout: bool = False
+    """SQLite's `PRAGMA busy_timeout` does not change how long a connection waits in virtual time."""
+    databases_beside_disk: bool = False
+    """The disk of a host holds a second, unused copy of each SQLite file, which is part of its
+    digest. Removing or replacing that file has no effect on the database."""
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
@@ -64,6 +69,8 @@ _VERSION_2 = Rules(
     default_server_paths=True,
     unbounded_pools=True,
     atomic_begin=True,
+    ignores_busy_timeout=True,
+    databases_beside_disk=True,
 )
 _VERSION_1 = replace(
     _VERSION_2,

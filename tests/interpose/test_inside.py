@@ -16,7 +16,6 @@ import pytest
 from demi.interpose.actors.node import Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.asyncio.host import Service
-from demi.interpose.asyncio.sqlite import RunDatabases
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.python.inspection import asleep, inside
 from demi.interpose.threads.program import Program
@@ -145,11 +144,3 @@ def test_nodes_show_what_they_hold_and_where_they_wait(kind, expression, waits, 
             nodes.inside(0).nothing  # noqa: B018
     finally:
         world.close()
-
-
-def test_a_run_that_was_left_in_the_middle_leaves_no_database(tmp_path):
-    """A debugger ends its process where it stands, and the next one is at the same place."""
-    (tmp_path / "0").mkdir()
-    (tmp_path / "0" / "0-seats.db").write_bytes(b"of the run before")
-    place = Path(RunDatabases(str(tmp_path / "0"), {}).place(0, str(tmp_path / "seats.db")))
-    assert place.parent.is_dir() and not place.exists()

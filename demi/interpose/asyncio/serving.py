@@ -21,6 +21,7 @@ from urllib.parse import unquote
 
 from demi.core.errors import TargetError
 from demi.interpose.asyncio.host import HOST, Host
+from demi.interpose.asyncio.request_scope import REQUEST_HEADER, enter_request
 
 PORT = 8000
 ASGI, WSGI, AIOHTTP = "asgi", "wsgi", "aiohttp"
@@ -53,11 +54,17 @@ def as_served(app: Any) -> Any:
     return app
 
 
+async def _enter_aiohttp_request(request: Any, handler: Any) -> Any:
+    enter_request(request.headers.get(REQUEST_HEADER))
+    return await handler(request)
+
+
 async def serve(host: Host, app: Any) -> None:
     """Start the application; returns once it listens.  Raises TargetError where it refuses to start."""
     kind = kind_of(app)
     if kind == AIOHTTP:
         web = importlib.import_module("aiohttp.web")
+        app.middlewares.insert(0, web.middleware(_enter_aiohttp_request))
         runner = web.AppRunner(app, access_log=None, keepalive_timeout=1e6)
         await runner.setup()
         await web.TCPSite(runner, "0.0.0.0", PORT).start()
@@ -79,6 +86,8 @@ async def serve(host: Host, app: Any) -> None:
                 for name, _, value in (one.partition(":") for one in lines)
             ]
             body = await reader.readexactly(int(dict(headers).get("content-length", 0)))
+            enter_request(dict(headers).get(REQUEST_HEADER))
+            headers = [header for header in headers if header[0] != REQUEST_HEADER]
             method, target, _ = first.split(" ")
             status, said, data = await answer(app, method, target, headers, body)
             writer.write(_reply(status, said, data if method != "HEAD" else b""))

@@ -1,56 +1,68 @@
-"""SQLite for hosts that have threads: real files in a folder of the run, which are gone with it.
+"""Run `sqlite3` under the scheduler, for asyncio hosts that have threads.
 
-SQLite itself is deterministic, so it runs as it is, and only who comes next is decided here.
-A thread may be overtaken before each statement.  A database that another connection has locked is waited for
-in virtual time, and where SQLite would not wait, neither does this.  How long a lock is held depends on when
-cursors and connections are freed, so nothing here keeps one alive that CPython would free.
-
-The first use of a file copies it from the real disk if it is there, so a run begins with the tables and rows
-that the project has, and never writes them.  Not here: databases that are servers.
+SQLite is deterministic, so it runs unchanged, on the run's own copies of the files
+(`sqlite_files.py`). This module decides only which thread goes next: a thread can be preempted
+before each statement, and it waits for a locked database in virtual time, exactly where SQLite would
+wait. How long a lock is held depends on when cursors and connections are freed, so nothing here keeps
+one alive that CPython would free.
 """
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import datetime
 import functools
 import gc
-import itertools
 import os
-import re
-import shutil
 import sqlite3
-import tempfile
-import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from demi.core.errors import TargetError
-from demi.interpose.asyncio import host_threads as workers
-from demi.interpose.asyncio.host import HOST
+from demi.interpose.asyncio import host_threads
+from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.preemption import StoppableModule
-from demi.interpose.python import filesystem as files
+from demi.interpose.asyncio.request_scope import request_label
+from demi.interpose.asyncio.sqlite_files import (
+    DatabaseStore,
+    RunDatabases,
+    Statement,
+    is_in_memory,
+    real_disk,
+    storage_error,
+)
+from demi.interpose.asyncio.sqlite_text import (
+    REDIRECT_FUNCTION,
+    first_keyword,
+    is_busy_timeout,
+    redirect_file,
+    sets_value,
+    split_script,
+    takes_write_lock,
+)
+from demi.interpose.python.call_sites import application_line
 from demi.interpose.python.patching import PatchTable, install, remove
 from demi.interpose.python.process_setup import SilentFinalizers
-from demi.interpose.python.sandbox import unguarded
+from demi.machine.rules import Rules
 
-COPY_MAX = 64 << 20  # bytes of a database that each run copies; more would take longer than the run
-ROWS_MAX = 1000  # of a table that are compared
-POLLS = (0.05, 0.2, 0.75, 4.0)
-"""Seconds until a locked database is tried again where nobody says that it is free."""
-_LOCKED = "database is locked"
-_QUIET = {"PRAGMA", "CREATE", "BEGIN", "SAVEPOINT", "RELEASE", "ATTACH", "EXPLAIN"}
-"""Before these it makes no difference whether somebody comes first."""
-_UNREAD = {"BEGIN", "SAVEPOINT", "RELEASE", "PRAGMA", "ATTACH", "EXPLAIN"}
-"""After these a transaction has read nothing yet."""
-_ENDS = {"COMMIT", "END", "RELEASE"}
-"""These wait for others that read, whatever has been read."""
-_CHANGES = {"INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"}
-_CONNECT, _CURSOR = sqlite3.connect, sqlite3.Cursor
-_OPTIONS = (
+RETRY_SECONDS = (0.05, 0.2, 0.75, 4.0)
+"""The pauses after which a locked database is tried again if no connection reports it free."""
+_LOCKED_MESSAGE = "database is locked"
+_NOT_PREEMPTED = {"PRAGMA", "CREATE", "BEGIN", "SAVEPOINT", "RELEASE", "ATTACH", "EXPLAIN"}
+"""Statements before which it makes no difference whether another thread runs first."""
+_NOT_READING = {"BEGIN", "SAVEPOINT", "RELEASE", "PRAGMA", "ATTACH", "EXPLAIN"}
+"""Statements that do not turn a transaction into a reader."""
+_COMMITTING = {"COMMIT", "END", "RELEASE"}
+"""Statements that wait for other readers, whatever their own transaction has read."""
+_WRITING = {"INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"}
+_OPENING_FILES = {"ATTACH", "VACUUM"}
+_UNLIMITED_PAGES = 1073741823  # the smallest default of `PRAGMA max_page_count`
+_PROBE_FUNCTION = "demi_probe"
+
+_real_connect, _RealCursor = sqlite3.connect, sqlite3.Cursor
+_CONNECT_OPTIONS = (
+    "timeout",
     "detect_types",
     "isolation_level",
     "check_same_thread",
@@ -60,163 +72,46 @@ _OPTIONS = (
 )
 
 
-class RunDatabases:
-    """The databases of one run.
-
-    known: path -> what a file has at the beginning, where that is not on the real disk.  waiting: threads for
-    which one is locked.
-    """
-
-    def __init__(self, folder: str, known: Mapping[str, bytes]) -> None:
-        self._folder, self._known = folder, known
-        self._places: dict[tuple[int, str], str] = {}
-        self._in_memory: list[tuple[int, weakref.ref[Any]]] = []
-        self.waiting: list[workers.HostThread] = []
-
-    def place(self, host: int, path: str) -> str:
-        """Where a database of a host lies.  Raises TargetError for one that is too large to be copied."""
-        whole = os.path.abspath(path)
-        found = self._places.get((host, whole))
-        if found is None:
-            if not self._places:  # a run that was left in the middle, as by a debugger, has left it
-                shutil.rmtree(self._folder, True)
-            os.makedirs(self._folder, exist_ok=True)
-            found = os.path.join(self._folder, f"{len(self._places)}-{os.path.basename(whole)}")
-            self._places[host, whole] = found
-            if whole in self._known:
-                with open(found, "wb") as file:
-                    file.write(self._known[whole])
-            elif os.path.isfile(whole):
-                size = os.path.getsize(whole) >> 20
-                if size > COPY_MAX >> 20:
-                    raise TargetError(
-                        f"the database has {size} MB, and each run copies it",
-                        where=path,
-                        remedy=f"use one of at most {COPY_MAX >> 20} MB, or move it away for the hunt",
-                    )
-                shutil.copyfile(whole, found)
-        return found
-
-    def named(self, host: int, database: str) -> str:
-        """A path or a `file:` address, as one of this run."""
-        if not database.startswith("file:"):
-            return self.place(host, database)
-        path, _, options = database[len("file:") :].partition("?")
-        if "mode=memory" in options or path == ":memory:":
-            return f"file:{os.path.basename(self._folder)}-{host}-{path}?{options}"
-        return f"file:{self.place(host, path)}" + (f"?{options}" if options else "")
-
-    def remember(self, host: int, made: sqlite3.Connection) -> None:
-        """A database in memory is seen by its connection only."""
-        self._in_memory.append((host, weakref.ref(made)))
-
-    def tables(self, host: int) -> dict[str, list[dict[str, Any]]]:
-        """What the tables of a host have: name -> rows."""
-        found: dict[str, list[dict[str, Any]]] = {}
-        with unguarded(), files.without_nodes():
-            for (index, _), place in self._places.items():
-                if index == host and os.path.exists(place):
-                    with contextlib.closing(_CONNECT(place, 0.0)) as connection:
-                        found.update(_tables(connection))
-            for index, reference in self._in_memory:
-                made = reference()
-                if index == host and made is not None:
-                    found.update(_tables(made))
-        return found
-
-    def contents(self) -> dict[str, bytes]:
-        """What the files have now, by their paths."""
-        found = {}
-        with unguarded(), files.without_nodes():
-            for (_, path), place in self._places.items():
-                with contextlib.closing(_CONNECT(place, 0.0)) as connection:
-                    found[path] = connection.serialize()
-        return found
-
-    def end(self) -> None:
-        """The run is over."""
-        if self._places:
-            shutil.rmtree(self._folder, True)
-
-
-def _tables(connection: sqlite3.Connection) -> Iterator[tuple[str, list[dict[str, Any]]]]:
-    def rows(sql: str) -> list[Any]:
-        cursor = _CURSOR(connection)
-        cursor.row_factory = None
-        return [[one[0] for one in _CURSOR.execute(cursor, sql).description], *cursor.fetchall()]
-
-    try:
-        for (name,) in rows("SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")[
-            1:
-        ]:
-            if not name.startswith("sqlite_"):
-                quoted = name.replace('"', '""')
-                fields, *found = rows(f'SELECT * FROM "{quoted}" LIMIT {ROWS_MAX}')
-                yield name, [dict(zip(fields, map(_plain, row), strict=True)) for row in found]
-    except sqlite3.Error:  # closed, or still locked by a request that was never answered
-        return
-
-
-def _plain(value: Any) -> Any:
-    return value.hex() if isinstance(value, bytes) else value
-
-
-_tops: list[str] = []
-
-
-def _top() -> str:
-    """The folder of a process and of those that it forks, which may end without leaving anything behind."""
-    if not _tops or not os.path.isdir(_tops[0]):
-        _tops[:] = [tempfile.mkdtemp(prefix="demi-")]
-        atexit.register(_remove_top, _tops[0], os.getpid())
-    return _tops[0]
-
-
-def _remove_top(folder: str, process: int) -> None:
-    if os.getpid() == process:
-        shutil.rmtree(folder, True)
-
-
 class ThreadedHosts:
-    """Threads and databases for the hosts of a world.  known: see `RunDatabases`.
+    """The threads and databases of a world's hosts. known: the initial content of databases by path."""
 
-    The folder of the databases is made outside of hosts, in each process anew.
-    """
-
-    timers, modules = workers.ThreadTimers, StoppableModule
+    timers, modules = host_threads.ThreadTimers, StoppableModule
 
     def __init__(self, known: Mapping[str, bytes]) -> None:
-        workers.install_patches()
+        self._store = DatabaseStore(known)
+        host_threads.install_patches()
         install_patches()
-        self._known = known
-        self._folder = tempfile.mkdtemp(dir=_top())
-        self._runs = itertools.count()
-        self._remove = weakref.finalize(self, shutil.rmtree, self._folder, True)
 
-    def begin(self) -> workers.HostThreads:
-        """Those of the next run."""
-        folder = os.path.join(self._folder, str(next(self._runs)))
-        return workers.HostThreads(RunDatabases(folder, self._known))
+    def begin(self, rules: Rules) -> host_threads.HostThreads:
+        """Return the threads and databases of the next run."""
+        return host_threads.HostThreads(self._store.begin_run(rules))
 
     def close(self) -> None:
-        """Delete what is left."""
-        self._remove()
+        """Delete the remaining files and remove the patches."""
+        self._store.close()
         remove_patches()
-        workers.remove_patches()
+        host_threads.remove_patches()
 
 
-# ---- substitutes
+def _databases_of(host: Host | None) -> RunDatabases | None:
+    """Return the databases of a host's run, or None if no host with threads is running."""
+    if host is None or host.loop.threads is None:
+        return None
+    databases: RunDatabases = host.loop.threads.databases
+    return databases
 
 
-def _word(sql: str) -> str:
-    found = re.match(r"(?:\s|--[^\n]*\n|/\*.*?\*/|\()*(\w+)", sql, re.S)
-    return found[1].upper() if found else "SQL"
+def appear(path: str) -> None:
+    """Let the running host see that the file of a database exists."""
+    host = HOST.get()
+    if host is not None and (databases := _databases_of(host)) is not None:
+        databases.announce(host, path)
 
 
-def _as_in_c(method: Callable[..., Any]) -> Any:
-    """A method that leaves no frame in the traceback of its error.
+def _without_frames(method: Callable[..., Any]) -> Any:
+    """Wrap a method so that, like one written in C, it leaves no frame in a traceback.
 
-    Such a frame would keep the cursor, and with it the locks of a connection that the program has closed.
+    Such a frame would keep the cursor alive, and with it the locks of a closed connection.
     """
 
     @functools.wraps(method)
@@ -234,153 +129,168 @@ def _as_in_c(method: Callable[..., Any]) -> Any:
     return call
 
 
-def _statements(script: str) -> Iterator[str]:
-    """Those of a script, each without its semicolon."""
-    found = ""
-    for part in script.split(";"):
-        found += part
-        if sqlite3.complete_statement(found + ";"):
-            yield found
-            found = ""
-        else:
-            found += ";"
-    if found.strip("; \t\r\n"):
-        yield found.removesuffix(";")
+def _is_scheduled(connection: object) -> bool:
+    """Return whether a connection was opened by a host."""
+    return isinstance(connection, SqliteConnection) and connection._busy_seconds is not None
 
 
 class SqliteCursor(sqlite3.Cursor):
-    """`sqlite3.Cursor`.
+    """The replacement of `sqlite3.Cursor`."""
 
-    kept: what a change returns.  It is read at once, as SQLite commits the change behind the last row, and
-    may have to wait for that.
-    """
+    _returned_rows: deque[Any] | None = None
+    """The rows of a RETURNING clause. They are fetched at once, because SQLite commits the change
+    after the last row and may have to wait for that."""
 
-    kept: deque[Any] | None = None
-
-    @_as_in_c
+    @_without_frames
     def execute(self, sql: str, *args: Any) -> Any:
-        word, self.kept = _word(sql), None
-        returns = word in _CHANGES and "RETURNING" in sql.upper()
-        call = (
-            self._whole if returns and _patience(self.connection) is not None else super().execute
-        )
-        _asked(self.connection, word, call, sql, *args)
+        self._returned_rows = None
+        if not _is_scheduled(self.connection):
+            return super().execute(sql, *args)
+        returns_rows = first_keyword(sql) in _WRITING and "RETURNING" in sql.upper()
+        call = self._execute_and_fetch if returns_rows else super().execute
+        _run_statement(self.connection, call, sql, *args)
         return self
 
-    def _whole(self, sql: str, *args: Any) -> None:
+    def _execute_and_fetch(self, sql: str, *args: Any) -> None:
         super().execute(sql, *args)
-        self.kept = deque(super().fetchall())
+        self._returned_rows = deque(super().fetchall())
 
-    @_as_in_c
+    @_without_frames
     def executemany(self, sql: str, *args: Any) -> Any:
-        rows = [
-            list(one) if isinstance(one, Iterator) else one for one in args
-        ]  # it may be tried again
-        return _asked(self.connection, _word(sql), super().executemany, sql, *rows)
+        if not _is_scheduled(self.connection):
+            return super().executemany(sql, *args)
+        # A statement that finds the database locked is tried again, with the same rows.
+        rows = [list(arg) if isinstance(arg, Iterator) else arg for arg in args]
+        return _run_statement(self.connection, super().executemany, sql, *rows)
 
-    @_as_in_c
+    @_without_frames
     def executescript(self, sql: str) -> Any:
-        made: Any = self.connection
-        if _patience(made) is None:
+        connection = self.connection
+        if not _is_scheduled(connection):
             return super().executescript(sql)
-        made.commit()
-        level, made.isolation_level = (
-            made.isolation_level,
-            None,
-        )  # no transaction but the script's own
+        connection.commit()
+        level = connection.isolation_level
+        connection.isolation_level = None  # a script has no transactions but its own
         try:
-            for one in _statements(sql):
-                _asked(made, _word(one), _drained, made, one)
+            for statement in split_script(sql):
+                _run_statement(connection, partial(_execute_to_end, connection), statement)
         finally:
             if level is not None:
-                made.isolation_level = level
+                connection.isolation_level = level
         return self
 
-    @_as_in_c
+    @_without_frames
     def fetchone(self) -> Any:
-        if self.kept is None:
+        if self._returned_rows is None:
             return super().fetchone()
-        return self.kept.popleft() if self.kept else None
+        return self._returned_rows.popleft() if self._returned_rows else None
 
-    @_as_in_c
+    @_without_frames
     def fetchmany(self, size: int | None = None) -> Any:
-        many = self.arraysize if size is None else size
-        if self.kept is None:
-            return super().fetchmany(many)
-        return [self.kept.popleft() for _ in range(min(many, len(self.kept)))]
+        count, rows = self.arraysize if size is None else size, self._returned_rows
+        if rows is None:
+            return super().fetchmany(count)
+        return [rows.popleft() for _ in range(min(count, len(rows)))]
 
-    @_as_in_c
+    @_without_frames
     def fetchall(self) -> Any:
-        return super().fetchall() if self.kept is None else self.fetchmany(len(self.kept))
+        rows = self._returned_rows
+        return super().fetchall() if rows is None else self.fetchmany(len(rows))
 
-    @_as_in_c
+    @_without_frames
     def __next__(self) -> Any:
-        if self.kept is None:
+        if self._returned_rows is None:
             return super().__next__()
-        if not self.kept:
+        if not self._returned_rows:
             raise StopIteration
-        return self.kept.popleft()
+        return self._returned_rows.popleft()
 
 
-def _drained(made: sqlite3.Connection, sql: str) -> None:
-    """Carry out a statement of a script, whose rows nobody reads."""
-    cursor = _CURSOR(made)
+def _execute_to_end(connection: sqlite3.Connection, sql: str) -> Any:
+    """Execute a statement without the scheduler, and return the first value of its last row."""
+    cursor = _RealCursor(connection)
     cursor.row_factory = None
-    for _ in cursor.execute(sql):
-        pass
-
-
-def _patience(made: Any) -> float | None:
-    found: float | None = getattr(made, "patience", None)
-    return found
+    last_rows = deque(cursor.execute(sql), maxlen=1)
+    return last_rows[0][0] if last_rows else None
 
 
 class SqliteConnection(sqlite3.Connection):
-    """`sqlite3.Connection`.  patience: seconds for which it waits; None outside of hosts.
+    """The replacement of `sqlite3.Connection`. Outside of hosts it behaves like the original."""
 
-    thread: that which made it, 0 where any may use it.  reads: its transaction has read something.
-    """
+    _busy_seconds: float | None = None
+    """The virtual time for which it waits for a lock; None outside of hosts."""
+    _owner_thread = 0
+    """The only thread that may use it, or 0 if any may."""
+    _has_read = False
+    """Its current transaction has read something."""
+    _attach_limit = 0
+    """SQLite's limit on attached databases. It is in force only during a redirected statement."""
 
-    patience: float | None = None
-    thread = 0
-    reads = False
+    @_without_frames
+    def __init__(self, database: Any, *args: Any, **options: Any) -> None:
+        host = HOST.get()
+        databases = _databases_of(host)
+        if host is None or databases is None:
+            super().__init__(database, *args, **options)
+            return
+        options = dict(zip(_CONNECT_OPTIONS, args, strict=False)) | options
+        name = os.fsdecode(database)
+        uri = databases.redirect(host, name)
+        with real_disk():
+            # SQLite's own busy handler would sleep in real time, so its timeout is 0.
+            super().__init__(uri, **options | {"timeout": 0.0, "uri": True})
+        # ATTACH and VACUUM INTO fail from here on, unless `_run_redirected` has rewritten them.
+        self._attach_limit = self.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+        with contextlib.suppress(sqlite3.DatabaseError):  # the file may be locked, or no database
+            _execute_to_end(self, "PRAGMA synchronous=OFF")
+        _define_functions(self)
+        self._busy_seconds = options.get("timeout", 5.0)
+        if options.get("check_same_thread", True):
+            self._owner_thread = host_threads.identity()
+        if is_in_memory(name):
+            databases.add_in_memory(host, self)
 
-    @_as_in_c
+    @_without_frames
     def cursor(self, factory: Any = None) -> Any:
         _check_thread(self)
-        return super().cursor(factory or SqliteCursor)
+        return super().cursor(_scheduled_class(factory or SqliteCursor, SqliteCursor))
 
-    @_as_in_c
+    @_without_frames
     def execute(self, *args: Any) -> Any:
         return self.cursor().execute(*args)
 
-    @_as_in_c
+    @_without_frames
     def executemany(self, *args: Any) -> Any:
         return self.cursor().executemany(*args)
 
-    @_as_in_c
+    @_without_frames
     def executescript(self, *args: Any) -> Any:
         return self.cursor().executescript(*args)
 
-    @_as_in_c
+    @_without_frames
     def commit(self) -> None:
         _check_thread(self)
-        if self.in_transaction:
-            _asked(self, "COMMIT", super().commit)
+        commit = super().commit
+        if self.in_transaction and _is_scheduled(self):
+            _run_statement(self, lambda sql: commit(), "COMMIT")
+        else:
+            commit()
 
-    @_as_in_c
+    @_without_frames
     def rollback(self) -> None:
         _check_thread(self)
+        if self.in_transaction and _is_scheduled(self):
+            _log("ROLLBACK")
         super().rollback()
-        _free(self)
+        _wake_waiting_threads(self)
 
-    @_as_in_c
+    @_without_frames
     def close(self) -> None:
         _check_thread(self)
         super().close()
-        _free(self)
+        _wake_waiting_threads(self)
 
-    @_as_in_c
+    @_without_frames
     def __exit__(self, kind: Any, *error: Any) -> Any:
         if kind is not None:
             self.rollback()
@@ -393,174 +303,244 @@ class SqliteConnection(sqlite3.Connection):
         return False
 
 
-_TIMES = {"datetime": -1, "date": -1, "time": -1, "julianday": -1, "unixepoch": -1, "strftime": -1}
-_NOW = {"current_timestamp": "datetime", "current_date": "date", "current_time": "time"}
-_HELPER = _CONNECT(":memory:", check_same_thread=False)
+def _scheduled_class(factory: Any, replacement: Any) -> Any:
+    """Put a replacement class between a factory and its `sqlite3` base, unless it is there.
+
+    It is missing from classes that were defined before the patches were installed.
+    """
+    original = replacement.__base__
+    if not isinstance(factory, type) or issubclass(factory, replacement):
+        return factory
+    if factory is original:
+        return replacement
+    return _combine(factory, replacement) if original in factory.__mro__ else factory
 
 
-def _follow_host(made: sqlite3.Connection) -> None:
-    """What SQLite says of the time and draws at random comes from the host."""
-
-    def clock(name: str, *args: Any) -> Any:
-        host = HOST.get()
-        at = list(args)
-        place = int(name == "strftime")  # its format comes first
-        if len(at) == place:
-            at.append("now")
-        if at[place] == "now" and host is not None:
-            seconds = datetime.datetime.fromtimestamp(host.wall(), datetime.UTC)
-            at[place] = seconds.strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
-        marks = ", ".join("?" * len(at))
-        return _CURSOR(_HELPER).execute(f"SELECT {name}({marks})", at).fetchone()[0]
-
-    def bits(count: int) -> bytes:
-        host = HOST.get()
-        return bytes(count) if host is None else host.entropy(count)
-
-    for name, count in _TIMES.items():
-        made.create_function(name, count, partial(clock, name), deterministic=True)
-    for name, other in _NOW.items():
-        made.create_function(name, 0, partial(clock, other), deterministic=True)
-    made.create_function(_PROBE, 0, int)
-    made.create_function("random", 0, lambda: int.from_bytes(bits(8), "little", signed=True))
-    made.create_function("randomblob", 1, lambda count: bits(max(1, count)))
+@functools.lru_cache(maxsize=64)
+def _combine(factory: Any, replacement: type) -> type:
+    return type(factory.__name__, (factory, replacement), {"__module__": factory.__module__})
 
 
-def _check_thread(made: Any) -> None:
-    now = workers.identity()
-    if getattr(made, "thread", 0) not in (0, now):
+@_without_frames
+def _connect(database: Any, *args: Any, **options: Any) -> Any:
+    """Replace `sqlite3.connect`."""
+    if _databases_of(HOST.get()) is None:
+        return _real_connect(database, *args, **options)
+    options = dict(zip(_CONNECT_OPTIONS, args, strict=False)) | options
+    factory = _scheduled_class(options.pop("factory", SqliteConnection), SqliteConnection)
+    return factory(database, **options)
+
+
+# ---- SQL functions that read the clock or draw random numbers
+
+_TIME_FUNCTIONS = ("datetime", "date", "time", "julianday", "unixepoch", "strftime")
+_TIME_KEYWORDS = {"current_timestamp": "datetime", "current_date": "date", "current_time": "time"}
+_CALCULATOR = _real_connect(":memory:", check_same_thread=False)
+"""A connection that still has SQLite's own time functions."""
+
+
+def _call_time_function(name: str, *args: Any) -> Any:
+    """Call a time function of SQLite with the host's time in place of 'now'."""
+    host, values = HOST.get(), list(args)
+    index = int(name == "strftime")  # its format comes first
+    if len(values) == index:
+        values.append("now")
+    if values[index] == "now" and host is not None:
+        now = datetime.datetime.fromtimestamp(host.wall(), datetime.UTC)
+        values[index] = now.strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
+    marks = ", ".join("?" * len(values))
+    return _RealCursor(_CALCULATOR).execute(f"SELECT {name}({marks})", values).fetchone()[0]
+
+
+def _random_bytes(count: int) -> bytes:
+    host = HOST.get()
+    return bytes(count) if host is None else host.entropy(count)
+
+
+def _redirect_name(name: object, opened: int) -> str:
+    """Implement `REDIRECT_FUNCTION`."""
+    host = HOST.get()
+    databases = _databases_of(host)
+    if host is None or databases is None or name is None:
+        return ""  # a temporary database
+    text = os.fsdecode(name) if isinstance(name, bytes) else str(name)
+    return databases.redirect(host, text, opened=bool(opened))
+
+
+def _define_functions(connection: sqlite3.Connection) -> None:
+    """Take SQLite's time and randomness from the host, and define demi's own functions."""
+    define = connection.create_function
+    for name in _TIME_FUNCTIONS:
+        define(name, -1, partial(_call_time_function, name), deterministic=True)
+    for keyword, name in _TIME_KEYWORDS.items():
+        define(keyword, 0, partial(_call_time_function, name), deterministic=True)
+    define("random", 0, lambda: int.from_bytes(_random_bytes(8), "little", signed=True))
+    define("randomblob", 1, lambda count: _random_bytes(max(1, count)))
+    define(_PROBE_FUNCTION, 0, int)
+    define(REDIRECT_FUNCTION, 2, _redirect_name)
+
+
+# ---- executing a statement
+
+
+def _check_thread(connection: SqliteConnection) -> None:
+    """Apply `check_same_thread` to simulated threads, which all share one real thread."""
+    current = host_threads.identity()
+    if connection._owner_thread not in (0, current):
         raise sqlite3.ProgrammingError(
-            "SQLite objects created in a thread can only be used in that same thread. The object was created"
-            f" in thread id {made.thread} and this is thread id {now}."
+            "SQLite objects created in a thread can only be used in that same thread. The object"
+            f" was created in thread id {connection._owner_thread} and this is thread id {current}."
         )
 
 
-def _asked(made: Any, word: str, call: Callable[..., Any], *args: Any) -> Any:
-    """Carry out a statement when its thread's turn comes and the database is free."""
-    if _patience(made) is None:
-        return call(*args)
-    _check_thread(made)
-    if word not in _QUIET:
-        workers.pause(word)
-    host = HOST.get()
-    polls, left = iter(POLLS), made.patience
-    while True:
-        try:
-            result = call(*args)
-            break
-        except sqlite3.OperationalError as error:
-            if (
-                str(error) != _LOCKED
-                or left <= 0
-                or host is None
-                or workers.running() is None
-                or _stuck(made, word)
-            ):
-                raise
-        pause = min(next(polls, left), left)
-        if not workers.wait(host.loop.threads.databases.waiting, pause, "locked"):
-            left -= pause
-            if pause > POLLS[0] or left <= 0:  # early enough for all that wait
-                _collect()
-    made.reads = made.in_transaction and (made.reads or word not in _UNREAD)
-    if not made.in_transaction:
-        _free(made)
+def _log(sql: str) -> None:
+    if (databases := _databases_of(HOST.get())) is not None:
+        databases.statements.append(Statement(request_label(), sql, application_line()))
+
+
+def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: Any) -> Any:
+    """Execute `call(sql, *args)` when the scheduler chooses this thread and the database is free."""
+    _check_thread(connection)
+    keyword, databases = first_keyword(sql), _databases_of(HOST.get())
+    if databases is None:  # a connection of a run is used after that run
+        return call(sql, *args)
+    locks = keyword == "BEGIN" and not databases.rules.atomic_begin and takes_write_lock(sql)
+    if locks or keyword not in _NOT_PREEMPTED:
+        host_threads.pause(keyword)
+    written_sql = sql
+    if keyword in _OPENING_FILES:
+        call = partial(_run_redirected, connection, call)
+    elif keyword == "PRAGMA" and is_busy_timeout(sql):
+        sql = _apply_busy_timeout(connection, sql, databases.rules)
+    try:
+        result = _retry_while_locked(connection, databases, keyword, call, sql, *args)
+    finally:
+        _log(written_sql)
+    connection._has_read = connection.in_transaction and (
+        connection._has_read or keyword not in _NOT_READING
+    )
+    if not connection.in_transaction:
+        _wake_waiting_threads(connection)
     return result
 
 
-def _stuck(made: Any, word: str) -> bool:
-    """Who has read cannot wait for the right to write: the other one may be waiting for it."""
-    if word in _ENDS:
+def _run_redirected(
+    connection: SqliteConnection, call: Callable[..., Any], sql: str, *args: Any
+) -> Any:
+    """Execute ATTACH or VACUUM on the run's copy of the file that it names."""
+    rewritten = redirect_file(sql)
+    if rewritten is None:
+        return call(sql, *args)  # SQLite reports the syntax error
+    connection.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, connection._attach_limit)
+    try:
+        return call(rewritten, *args)
+    finally:
+        connection.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+
+
+def _apply_busy_timeout(connection: SqliteConnection, pragma: str, rules: Rules) -> str:
+    """Let `PRAGMA busy_timeout` act on virtual time, and return a query for its result."""
+    milliseconds = round((connection._busy_seconds or 0) * 1000)
+    if sets_value(pragma):
+        milliseconds = _execute_to_end(connection, pragma)  # SQLite parses the value
+        _execute_to_end(connection, "PRAGMA busy_timeout = 0")
+        if not rules.ignores_busy_timeout:
+            connection._busy_seconds = milliseconds / 1000
+    return f"SELECT {milliseconds} AS timeout"
+
+
+def _retry_while_locked(
+    connection: Any, databases: RunDatabases, keyword: str, call: Callable[..., Any], *args: Any
+) -> Any:
+    """Do what SQLite's busy handler does, in virtual time."""
+    pauses, seconds_left = iter(RETRY_SECONDS), connection._busy_seconds
+    while True:
+        try:
+            return call(*args)
+        except sqlite3.OperationalError as error:
+            if _is_storage_failure(connection, error) and (host := HOST.get()) is not None:
+                host.loop.refusals.append(storage_error(error))
+            if (
+                str(error) != _LOCKED_MESSAGE
+                or seconds_left <= 0
+                or host_threads.running() is None
+                or _would_deadlock(connection, keyword)
+            ):
+                raise
+        pause = min(next(pauses, seconds_left), seconds_left)
+        if not host_threads.wait(databases.waiting, pause, "locked"):
+            seconds_left -= pause
+            if pause > RETRY_SECONDS[0] or seconds_left <= 0:  # early enough for all that wait
+                _collect_leaked_connections()
+
+
+def _is_storage_failure(connection: sqlite3.Connection, error: sqlite3.Error) -> bool:
+    """Return whether an error comes from demi's temporary folder, and not from the application."""
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    if code != sqlite3.SQLITE_FULL:
+        return code == sqlite3.SQLITE_IOERR
+    try:  # an application can set a quota of its own
+        return bool(_execute_to_end(connection, "PRAGMA max_page_count") >= _UNLIMITED_PAGES)
+    except sqlite3.Error:
+        return True
+
+
+def _would_deadlock(connection: SqliteConnection, keyword: str) -> bool:
+    """Return whether SQLite fails at once: a reader never waits to write, as a writer may wait for it."""
+    if keyword in _COMMITTING:
         return False
-    if made.reads:
+    if connection._has_read:
         return True
     try:
-        made.create_function(_PROBE, 0, int)  # which SQLite refuses while rows are still to be read
+        # SQLite refuses to redefine a function while a statement has rows left to read.
+        connection.create_function(_PROBE_FUNCTION, 0, int)
     except sqlite3.OperationalError:
-        if made.in_transaction:
+        if connection.in_transaction:
             return True
     else:
         return False
-    try:  # a change outside of transactions ends with a commit, and that does wait
-        _CURSOR(made).execute("BEGIN IMMEDIATE")
+    try:  # a change outside of a transaction ends with a commit, which does wait
+        _execute_to_end(connection, "BEGIN IMMEDIATE")
     except sqlite3.OperationalError:
         return True
-    _CURSOR(made).execute("ROLLBACK")
+    _execute_to_end(connection, "ROLLBACK")
     return False
 
 
-_PROBE = "demi_probe"
+def _collect_leaked_connections() -> None:
+    """Free the locks of connections that the program has left in a reference cycle.
 
-
-def _collect() -> None:
-    """Connections that a program has left in a circle of references give back their locks.
-
-    The collector of CPython, which rests during runs, would have come by in seconds of real requests.
+    The garbage collector is off during runs, but on a real server it would run within seconds.
     """
-    before = HOST.set(None)  # finalizers of earlier runs do nothing to this one
+    token = HOST.set(None)  # finalizers of earlier runs must not affect this one
     try:
         with SilentFinalizers():
             gc.collect()
     finally:
-        HOST.reset(before)
+        HOST.reset(token)
 
 
-def _free(made: Any) -> None:
-    """A connection has given back its locks."""
-    made.reads = False
-    host = HOST.get()
-    if host is not None and host.loop.threads is not None:
-        workers.wake(host.loop.threads.databases.waiting, "locked")
+def _wake_waiting_threads(connection: SqliteConnection) -> None:
+    """Let threads try again, now that a connection has released its locks."""
+    connection._has_read = False
+    if (databases := _databases_of(HOST.get())) is not None:
+        host_threads.wake(databases.waiting, "locked")
 
 
-@_as_in_c
-def _connect(database: Any, timeout: float = 5.0, *args: Any, **options: Any) -> Any:
-    """`sqlite3.connect`."""
-    host = HOST.get()
-    threads = None if host is None else host.loop.threads
-    if host is None or threads is None:
-        return _CONNECT(database, timeout, *args, **options)
-    options = {**dict(zip(_OPTIONS, args, strict=False)), **options}
-    databases, index = threads.databases, host.index
-    with unguarded(), files.without_nodes():
-        text = os.fsdecode(database)
-        in_memory = text in (":memory:", "")
-        if not in_memory:
-            text = databases.named(index, text)
-        factory = options.pop("factory", SqliteConnection)
-        made: Any = _CONNECT(text, 0.0, factory=factory, **options)
-        with contextlib.suppress(sqlite3.OperationalError):  # it reads the file: that may be locked
-            _CURSOR(made).execute("PRAGMA synchronous=OFF").close()
-        _follow_host(made)
-    if not in_memory and "mode=memory" not in text:
-        appear(os.fsdecode(database).removeprefix("file:").partition("?")[0])
-    if isinstance(made, SqliteConnection):
-        made.patience = timeout
-        made.thread = workers.identity() if options.get("check_same_thread", True) else 0
-    if in_memory or "mode=memory" in text:
-        databases.remember(index, made)
-    return made
-
-
-def appear(path: str) -> None:
-    """Let the host that runs see that the file of a database is there."""
-    with contextlib.suppress(OSError):
-        files.held_open(path, "ab").close()
-
-
-_TABLE = PatchTable(
+_PATCHES = PatchTable(
     [
-        (sqlite3, "connect", _connect), (sqlite3, "Connection", SqliteConnection),
+        (sqlite3, "connect", _connect),
+        (sqlite3, "Connection", SqliteConnection),
         (sqlite3, "Cursor", SqliteCursor),
     ]
-)  # fmt: skip
+)
 
 
 def install_patches() -> None:
-    """Install the substitutes, which do the real thing where no host has threads; worlds may nest."""
-    install(_TABLE)
+    """Replace `sqlite3`, which stays unchanged outside of hosts with threads. Calls may nest."""
+    install(_PATCHES)
 
 
 def remove_patches() -> None:
-    """Undo one `hold`."""
-    remove(_TABLE)
+    """Undo one call of `install_patches`."""
+    remove(_PATCHES)

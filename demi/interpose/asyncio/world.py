@@ -186,7 +186,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self.paused = self.timers.paused
         self.loop = self.wires.loop = make_loop(self.timers, self.wires, self.index, self.notices)
         if self._threaded is not None:
-            self.loop.threads = self._threaded.begin()
+            self.loop.threads = self._threaded.begin(self.rules)
         self._mains: list[Any] = [None] * count
         self._interruptions = ()
         self._disks = [Disk() for _ in range(count)]

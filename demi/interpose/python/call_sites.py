@@ -8,6 +8,7 @@ Not here: what is refused (`escapes.py`, `substitutes.py`).
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import sys
@@ -63,6 +64,35 @@ def place_in_program(frame: types.FrameType | None) -> str:
                 return site_of(frame)
         frame = frame.f_back
     return site_of(nearest) if nearest is not None else "?:0"
+
+
+def application_line() -> str:
+    """Return the innermost line of the user's own code on the stack, as `relative/file.py:12`.
+
+    Installed packages are skipped too. The result is "" if no such line is on the stack.
+    """
+    frame: types.FrameType | None = sys._getframe(1)
+    folder = os.getcwd()
+    while frame is not None:
+        if file := _application_file(frame.f_code.co_filename, folder):
+            return f"{file}:{frame.f_lineno}"
+        if frame.f_code.co_name in _RUNS_PROGRAM and _HERE(frame.f_code.co_filename):
+            break
+        frame = frame.f_back
+    return ""
+
+
+_RUNS_PROGRAM = {"drain", "call_now", "run"}
+"""Functions of the runtimes below which the stack belongs to demi and to its caller."""
+
+
+@functools.lru_cache(maxsize=4096)
+def _application_file(file: str, folder: str) -> str:
+    """Return the path of one of the user's own files relative to a folder, or "" for other files."""
+    installed = f"{os.sep}site-packages{os.sep}" in file or f"{os.sep}dist-packages{os.sep}" in file
+    if installed or file.startswith("<") or not _in_program(file):
+        return ""
+    return os.path.relpath(file, folder)
 
 
 def first_in_program(frame: types.FrameType) -> types.FrameType:

@@ -1,0 +1,350 @@
+"""Give each run its own copy of every SQLite file that its hosts open.
+
+The user's files are only ever read, as plain bytes and once per search: SQLite itself would create
+and change `-wal` and `-shm` files even for a read-only connection. The result is a snapshot in a
+temporary folder, which each run copies when it first opens the database.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import itertools
+import os
+import shutil
+import sqlite3
+import tempfile
+import weakref
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from typing import NamedTuple, TypeVar
+from urllib.parse import parse_qsl, quote, unquote
+
+from demi.core.errors import DemiError, TargetError
+from demi.interpose.asyncio.host import Host
+from demi.interpose.asyncio.host_threads import HostThread
+from demi.interpose.asyncio.sqlite_rows import (
+    InitialDatabase,
+    Row,
+    open_for_reading,
+    read_foreign_keys,
+    read_tables,
+)
+from demi.interpose.python import filesystem
+from demi.interpose.python.sandbox import unguarded
+from demi.machine.rules import NEWEST, Rules
+
+MAX_DATABASE_BYTES = 64 << 20
+"""Copying a larger database would take longer than the run itself."""
+SNAPSHOT_ATTEMPTS = 5
+_FILE_SUFFIXES = ("", "-wal", "-journal")
+
+_Value = TypeVar("_Value")
+
+
+class Statement(NamedTuple):
+    """An SQL statement that a host executed."""
+
+    request: str
+    """The label of the request that was being served, or ""."""
+    sql: str
+    source: str
+    """The innermost line of the application's own code, as `relative/file.py:12`, or ""."""
+
+
+@contextlib.contextmanager
+def real_disk() -> Iterator[None]:
+    """Let demi's own code use the real disk while a host is running."""
+    with unguarded(), filesystem.without_nodes():
+        yield
+
+
+def storage_error(error: Exception) -> DemiError:
+    """Return the error for a failure to read or write demi's own copy of a database."""
+    return TargetError(
+        f"demi cannot store its temporary copy of the application's database: {error}",
+        where=os.path.dirname(_process_folder[0]) if _process_folder else "",
+        remedy="free some space there, or set TMPDIR to another folder",
+    )
+
+
+# ---- snapshots, which all worlds of a process share
+
+_process_folder: list[str] = []
+_snapshots: dict[str, InitialDatabase] = {}
+"""The snapshots by the real path of the user's file. Sharing them gives a search and its sequential
+runs the same initial rows, even while a development server changes the file."""
+_open_stores: list[None] = []
+
+
+def _make_folder() -> str:
+    """Make a folder inside that of this process, which forked workers share and need not remove."""
+    if not _process_folder or not os.path.isdir(_process_folder[0]):
+        _snapshots.clear()
+        _process_folder[:] = [tempfile.mkdtemp(prefix="demi-")]
+        atexit.register(_remove_if_owner, _process_folder[0], os.getpid())
+    return tempfile.mkdtemp(dir=_process_folder[0])
+
+
+def _remove_if_owner(folder: str, owner_pid: int) -> None:
+    if os.getpid() == owner_pid:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _file_states(path: str) -> dict[str, tuple[int, int]]:
+    """Return the size and modification time of a database and its logs, by suffix."""
+    states = {}
+    for suffix in _FILE_SUFFIXES:
+        with contextlib.suppress(FileNotFoundError):
+            state = os.stat(path + suffix)
+            states[suffix] = state.st_size, state.st_mtime_ns
+    return states
+
+
+def _take_snapshot(path: str) -> InitialDatabase:
+    """Copy a database with the committed transactions of its write-ahead log."""
+    if not os.access(path, os.R_OK):
+        raise TargetError(
+            "the SQLite database cannot be read",
+            where=path,
+            remedy="make it readable for this user",
+        )
+    size = sum(size for size, _ in _file_states(path).values())
+    if size > MAX_DATABASE_BYTES:
+        raise TargetError(
+            f"the SQLite database has {size >> 20} MB, and every run would have to copy it",
+            where=path,
+            remedy=f"use a database of at most {MAX_DATABASE_BYTES >> 20} MB, or move this one away",
+        )
+    for _ in range(SNAPSHOT_ATTEMPTS):
+        copy, states = os.path.join(_make_folder(), "snapshot"), _file_states(path)
+        with contextlib.suppress(FileNotFoundError):  # a server has just removed its log
+            for suffix in states:
+                shutil.copyfile(path + suffix, copy + suffix)
+        if _file_states(path) == states:
+            _merge_logs(copy)
+            return InitialDatabase(copy)
+        shutil.rmtree(os.path.dirname(copy))
+    raise TargetError(
+        "the SQLite database keeps changing while demi reads it",
+        where=path,
+        remedy="stop the program that writes it",
+    )
+
+
+def _merge_logs(path: str) -> None:
+    """Apply the write-ahead log or the journal of a copy, so that one file holds all its data."""
+    with closing(open_for_reading(path)) as connection:
+        try:
+            connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").close()
+        except sqlite3.OperationalError:
+            raise
+        except sqlite3.DatabaseError:
+            pass  # The file is no database, which the application will find out for itself.
+
+
+class DatabaseStore:
+    """The folder in which one world keeps its databases.
+
+    known: the initial content of databases by path, which takes precedence over the real disk.
+    """
+
+    def __init__(self, known: Mapping[str, bytes]) -> None:
+        self._known = {os.path.realpath(path): content for path, content in known.items()}
+        self._written: dict[str, InitialDatabase] = {}
+        self._run_numbers = itertools.count()
+        try:
+            self._folder = _make_folder()
+        except OSError as error:
+            raise storage_error(error) from error
+        self._remove = weakref.finalize(self, shutil.rmtree, self._folder, True)
+        _open_stores.append(None)
+
+    def begin_run(self, rules: Rules = NEWEST) -> RunDatabases:
+        """Return the databases of the next run."""
+        folder = os.path.join(self._folder, str(next(self._run_numbers)))
+        return RunDatabases(folder, self._initial, rules)
+
+    def _initial(self, path: str) -> InitialDatabase | None:
+        """Return what a database contains when a run starts, or None if it does not exist."""
+        if path in self._known:
+            if path not in self._written:
+                descriptor, copy = tempfile.mkstemp(dir=self._folder)
+                with open(descriptor, "wb") as file:
+                    file.write(self._known[path])
+                self._written[path] = InitialDatabase(copy)
+            return self._written[path]
+        if path not in _snapshots or not os.path.exists(_snapshots[path].path):
+            if not os.path.isfile(path):
+                return None
+            _snapshots[path] = _take_snapshot(path)
+        return _snapshots[path]
+
+    def close(self) -> None:
+        """Delete the world's files, and the snapshots if no other world needs them."""
+        self._remove()
+        _open_stores.pop()
+        if not _open_stores:
+            while _snapshots:
+                shutil.rmtree(os.path.dirname(_snapshots.popitem()[1].path), ignore_errors=True)
+
+
+# ---- one run
+
+
+class _Copy(NamedTuple):
+    path: str
+    initial: InitialDatabase | None
+    opened: bool
+    """False for the output of VACUUM INTO, which is a backup and no state of the application."""
+
+
+class RunDatabases:
+    """The SQLite databases of one run.
+
+    folder: where the copies are made. initial: returns what the file at a real path starts with.
+    """
+
+    def __init__(
+        self, folder: str, initial: Callable[[str], InitialDatabase | None], rules: Rules = NEWEST
+    ) -> None:
+        self.rules = rules
+        self.waiting: list[HostThread] = []
+        """The threads that wait for a locked database."""
+        self.statements: list[Statement] = []
+        """All statements of the run so far, in the order in which they were executed."""
+        self._folder = folder
+        self._initial = initial
+        self._copy_count = 0
+        self._copies: dict[tuple[int, str], _Copy] = {}
+        self._announced: set[tuple[int, str]] = set()
+        self._in_memory: list[tuple[int, weakref.ref[sqlite3.Connection]]] = []
+
+    def redirect(self, host: Host, name: str, *, opened: bool = True) -> str:
+        """Return the URI to open in place of a file name or `file:` URI that a host has given.
+
+        A failure of demi's own ends the run, even if the application catches the exception.
+        """
+        path, options = _parse_name(name)
+        if is_in_memory(name):
+            if not name.startswith("file:") or not path:
+                return name
+            # Connections with a shared cache find each other by this name, within one process.
+            private = quote(f"{self._folder}/{host.index}-{path}", errors="surrogateescape")
+            return f"file:{private}?{options}" + ("&mode=memory" if path == ":memory:" else "")
+        try:
+            with real_disk():
+                copy = self._copy_of(host, os.path.abspath(path), opened)
+        except (OSError, sqlite3.Error, DemiError) as error:
+            failure = error if isinstance(error, DemiError) else storage_error(error)
+            host.loop.refusals.append(failure)
+            raise failure from error.__cause__
+        self.announce(host, path)
+        return f"file:{quote(copy, errors='surrogateescape')}?{options}"
+
+    def _copy_of(self, host: Host, path: str, opened: bool) -> str:
+        """Return the path of the run's copy of a file, making the copy on first use."""
+        real_path = os.path.realpath(path)
+        key = host.index, real_path
+        follows_disk = not self.rules.databases_beside_disk
+        existed = (host.index, path) in self._announced or os.path.isfile(path)
+        removed = follows_disk and existed and not host.disk.kind(path)
+        known = self._copies.get(key)
+        if known is not None and not removed:
+            self._copies[key] = known._replace(opened=known.opened or opened)
+            return known.path
+        if not self._copy_count:
+            # A run that was abandoned halfway, as by a debugger, may have left files here.
+            shutil.rmtree(self._folder, ignore_errors=True)
+            os.makedirs(self._folder)
+        copy = os.path.join(self._folder, f"{self._copy_count}-{os.path.basename(real_path)}")
+        self._copy_count += 1
+        initial, written = None, host.disk.files.get(path)
+        if follows_disk and written is not None and written.data:  # such as a copy of a template
+            with open(copy, "wb") as file:
+                file.write(written.data)
+        elif not removed and (initial := self._initial(real_path)) is not None:
+            shutil.copyfile(initial.path, copy)
+        self._copies[key] = _Copy(copy, initial, opened)
+        return copy
+
+    def announce(self, host: Host, path: str) -> None:
+        """Let a host see that a database file exists, although its content is elsewhere."""
+        path = os.path.abspath(path)
+        self._announced.add((host.index, path))
+        # Opening a real file would read all of it into the host's disk.
+        if self.rules.databases_beside_disk or not host.disk.kind(path):
+            with contextlib.suppress(OSError):
+                filesystem.held_open(path, "ab").close()
+
+    def add_in_memory(self, host: Host, connection: sqlite3.Connection) -> None:
+        """Remember a database that can be read only through its own connection."""
+        self._in_memory.append((host.index, weakref.ref(connection)))
+
+    def is_database(self, host: int, path: str) -> bool:
+        """Return whether a file on the disk of a host stands for a database."""
+        return (host, path) in self._announced
+
+    def tables(self, host: int) -> dict[str, list[Row]]:
+        """Return the rows of a host's tables by name; of large tables, the changed rows."""
+        return self._read_all(host, read_tables)
+
+    def foreign_keys(self, host: int) -> dict[str, dict[str, str]]:
+        """Return the declared foreign keys of a host's tables: table -> column -> referenced table."""
+        return self._read_all(host, lambda connection, _: read_foreign_keys(connection))
+
+    def _read_all(
+        self,
+        host: int,
+        read: Callable[[sqlite3.Connection, InitialDatabase | None], Iterator[tuple[str, _Value]]],
+    ) -> dict[str, _Value]:
+        """Merge what `read` yields for each database. A repeated name gets the file as a prefix."""
+        found: dict[str, _Value] = {}
+        with real_disk():
+            for (index, path), copy in sorted(self._copies.items()):
+                if index == host and copy.opened and os.path.exists(copy.path):
+                    with closing(open_for_reading(copy.path)) as connection:
+                        for name, value in read(connection, copy.initial):
+                            found[f"{os.path.relpath(path)}:{name}" if name in found else name] = (
+                                value
+                            )
+            for index, reference in self._in_memory:
+                if index == host and (in_memory := reference()) is not None:
+                    found.update(read(in_memory, None))
+        return found
+
+    def contents(self) -> dict[str, bytes]:
+        """Return the committed content of each database file, by the real path that it stands for."""
+        found = {}
+        with real_disk():
+            for (_, path), copy in self._copies.items():
+                with closing(open_for_reading(copy.path)) as connection:
+                    (pages,) = connection.execute("PRAGMA page_count").fetchone()
+                    found[path] = connection.serialize() if pages else b""
+        return found
+
+    def end(self) -> None:
+        """Delete the run's copies."""
+        if self._copy_count:
+            shutil.rmtree(self._folder, ignore_errors=True)
+
+
+def _parse_name(name: str) -> tuple[str, str]:
+    """Split a database name into its path and the options of its URI, as SQLite does."""
+    if not name.startswith("file:"):
+        return name, ""
+    path, _, options = name.removeprefix("file:").partition("#")[0].partition("?")
+    if path.startswith("//"):  # the authority is empty or `localhost`
+        path = "/" + path[2:].partition("/")[2]
+    return unquote(path, errors="surrogateescape"), options
+
+
+def is_in_memory(name: str) -> bool:
+    """Return whether a database name stands for a database without a file of that name."""
+    path, options = _parse_name(name)
+    settings = dict(parse_qsl(options))
+    return (
+        path in ("", ":memory:")
+        or settings.get("mode") == "memory"
+        or settings.get("vfs") == "memdb"
+    )
