@@ -231,7 +231,7 @@ class _Direction(Buffered):
         """As `Buffered.pause`, with the name of what is there."""
         data = bytes(self._buffer)
         try:
-            label = named(self._label, data) if any(_parts(data)) else "part"
+            label = named(self._label, data) if any(postgres_messages(data)) else "part"
         except FramingError:  # `feed` says so
             label = "part"
         return Frame(label, data[given:]), len(data)
@@ -264,13 +264,13 @@ class _Direction(Buffered):
             talk.begun = code == STARTUP
             talk.offers += code in (TLS, GSS)
             return size, _UNTYPED[code]
-        for kind, _, end in _parts(buffer):
+        for kind, _, end in postgres_messages(buffer):
             if kind in (_ANSWERS if self._answers else _ASKS):
                 return end, ""
         return 0, ""
 
     def _label(self, data: bytes) -> str:
-        parts = {chr(kind): body for kind, body, _ in reversed(list(_parts(data)))}
+        parts = {chr(kind): body for kind, body, _ in reversed(list(postgres_messages(data)))}
         if self._answers:
             if "E" in parts:
                 return "error"
@@ -288,7 +288,7 @@ def _said(word: str, data: bytes) -> str:
     return word
 
 
-def _parts(buffer: bytes | bytearray) -> Iterator[tuple[int, bytes, int]]:
+def postgres_messages(buffer: bytes | bytearray) -> Iterator[tuple[int, bytes, int]]:
     """(type, content, where it ends) of each small message that is complete.  Raises FramingError."""
     at = 0
     while at + 5 <= len(buffer):
@@ -307,12 +307,12 @@ def _text(data: bytes) -> str:
 
 
 def _types(data: bytes) -> str:
-    return "".join(chr(kind) for kind, _, _ in _parts(data))
+    return "".join(chr(kind) for kind, _, _ in postgres_messages(data))
 
 
 def _asked(data: bytes) -> Any:
     """The statement; without one, the types of the small messages."""
-    for kind, body, _ in _parts(data):
+    for kind, body, _ in postgres_messages(data):
         if kind in b"QP":
             sql = _text(body if kind == ord("Q") else body.partition(b"\0")[2])
             return {"sql": sql}
@@ -322,7 +322,7 @@ def _asked(data: bytes) -> Any:
 def _answered(data: bytes) -> Any:
     """Rows, what was done, and an error's text; without any, the types of the small messages."""
     shown: dict[str, Any] = {}
-    for kind, body, _ in _parts(data):
+    for kind, body, _ in postgres_messages(data):
         if kind == ord("D"):
             shown.setdefault("rows", []).append(_row(body))
         elif kind == ord("C"):
