@@ -53,7 +53,7 @@ class ThreadTimers(Timers):
         self.overtaken: list[Event] = []
 
     def arm_thread(
-        self, host: Host, name: str, resume: Callable[[], None], overtaken: bool
+        self, host: Host, name: str, resume: Callable[[], None], overtaken: bool = False
     ) -> LoopTimer:
         """A thread waits for its turn."""
         slot = timer_slot(name)

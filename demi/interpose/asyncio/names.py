@@ -6,10 +6,12 @@ An address is the index of a host, so whoever has either knows the other.
 from __future__ import annotations
 
 import socket
+from collections.abc import Mapping
 from typing import Any
 
 from demi.core.errors import ContractError
 from demi.interpose.asyncio.host import HOST, address_of, index_of
+from demi.interpose.asyncio.outside import outside_address
 from demi.interpose.python.call_sites import call_site
 from demi.machine.addresses import EVERYWHERE, is_local, local_address
 from demi.machine.tcp import ANYWHERE
@@ -27,7 +29,19 @@ def numeric(name: Any, anywhere: str) -> str:
             return anywhere
         if type(name) is str and is_local(name):
             return local_address(name)
+    if host is not None and host.loop.outside is not None:
+        name = name.decode() if isinstance(name, bytes) else name
+        if name not in _LOOPBACK and _host_index(name, host.loop.hosts) is None:
+            known = host.loop.outside_names
+            address = name if name in known else outside_address(name)
+            known.setdefault(address, name)
+            return str(address)
     return ANYWHERE if name in EVERYWHERE and anywhere == ANYWHERE else address_of(resolve(name))
+
+
+def _host_index(name: str, hosts: Mapping[str, int]) -> int | None:
+    index = hosts[name] if name in hosts else index_of(name)
+    return index if index is not None and index < len(hosts) else None
 
 
 def resolve(name: Any) -> int:
@@ -40,10 +54,8 @@ def resolve(name: Any) -> int:
     if name in _LOOPBACK or name == host.name:
         return host.index
     names = host.loop.hosts
-    found = names.get(name)
+    found = _host_index(name, names)
     if found is None:
-        found = index_of(name)
-    if found is None or found >= len(names):
         host.loop.notices.add(f"no host is called {name!r} in this run: asked at {call_site()}")
         raise socket.gaierror(
             socket.EAI_NONAME, f"no host {name!r} in this run; hosts: {', '.join(names)}"

@@ -20,7 +20,6 @@ import select
 import selectors
 import signal
 import socket
-import ssl
 import sys
 import time
 import uuid
@@ -29,8 +28,9 @@ from types import FunctionType
 from typing import Any
 
 from demi.interpose.asyncio import names, sockets
-from demi.interpose.asyncio.host import HOST, Host, Stuck, no_tls, refusal
+from demi.interpose.asyncio.host import HOST, Host, Stuck, refusal
 from demi.interpose.python import filesystem as files
+from demi.interpose.python import tls
 from demi.interpose.python.call_sites import EscapeError, under
 from demi.interpose.python.patching import PatchTable, bound_early, install, register_clock, remove
 from demi.interpose.python.process_setup import CPUS
@@ -96,10 +96,6 @@ def _refused(what: str, remedy: str) -> Callable[..., Any]:
         raise refusal(what, remedy)
 
     return refuse
-
-
-def _encrypts(host: Host, *args: Any, **options: Any) -> Any:
-    raise no_tls()
 
 
 def _at_exit(host: Host, function: Any, *args: Any, **kwargs: Any) -> Any:
@@ -169,10 +165,7 @@ def _wall() -> float | None:
 
 register_clock(_wall)
 files.register(HOST.get)
-
-
-def _certificates(host: Host, context: Any, *args: Any, **options: Any) -> None:
-    """Clients load all the world's at every start, and no host ever opens a connection with TLS."""
+tls.register(HOST.get)
 
 
 def _uuid1(host: Host, node: Any = None, clock_seq: Any = None) -> uuid.UUID:
@@ -222,9 +215,6 @@ def _table() -> list[tuple[Any, str, Any]]:
         add(select, "poll", lambda host: sockets.SocketPoll())
     add(selectors, "_fileobj_to_fd", _refused(watching, sockets.INSTEAD))
     add(asyncio, "new_event_loop", _refused("another event loop inside a host", _MAIN))
-    for name in ("load_verify_locations", "set_default_verify_paths"):
-        add(ssl.SSLContext, name, _certificates)
-    add(ssl.SSLContext, "wrap_socket", _encrypts)
     rows += [(socket, "socket", sockets.HeldSocket), (random, "Random", HeldRandom)]
     return rows
 

@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from errno import EHOSTUNREACH
-from typing import Any
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
@@ -39,6 +40,9 @@ from demi.machine.tcp import (
     TcpSocket,
 )
 from demi.machine.udp import hearer, nearest
+
+if TYPE_CHECKING:
+    from demi.interpose.python.tls import TlsConnections
 
 
 class PendingConnection(msgspec.Struct, frozen=True):
@@ -82,6 +86,13 @@ class Ports:
         self.opening: dict[Any, None] = {}
         self.refused: dict[tuple[int, int], int] = {}  # where nobody listened -> who asked last
         self.out_of_reach: dict[str, None] = {}  # see `RunDiagnostics.loopback_only_listeners`
+
+    @cached_property
+    def tls(self) -> TlsConnections:
+        """The TLS connections of Python nodes in this run."""
+        from demi.interpose.python.tls import TlsConnections  # processes do not need `ssl`
+
+        return TlsConnections()
 
     # ---- what a way of intercepting says
 

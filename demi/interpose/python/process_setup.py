@@ -80,18 +80,18 @@ _zone: list[str | None] = []  # the time zone of the process before the first
 
 def open_for_runs() -> None:
     """Switch the collector off, and give `datetime` and files to the nodes; worlds may nest."""
-    from demi.interpose.python import filesystem as files  # not for commands that run nothing
+    from demi.interpose.python import filesystem, tls  # not for commands that run nothing
 
     if not _open:
         refuse_compiled()
         _zone[:] = [os.environ.get("TZ")]
-        _set_zone("UTC0")
+        _set_zone("UTC")
         gc.freeze()  # a program's framework has more objects than all its runs
         _frozen[:] = [True]
     _open.append(gc.isenabled())
     gc.disable()
     install_datetime()
-    install(files.TABLE)
+    install(filesystem.TABLE, tls.PATCHES)
 
 
 def random_bits(count: int) -> int:
@@ -131,9 +131,9 @@ LOADED.append(_numpy_loaded)
 
 def close_for_runs() -> None:
     """Undo one `open_for_runs`."""
-    from demi.interpose.python import filesystem as files
+    from demi.interpose.python import filesystem, tls
 
-    remove(files.TABLE)
+    remove(filesystem.TABLE, tls.PATCHES)
     remove_datetime()
     enabled = _open.pop()
     if not _open:

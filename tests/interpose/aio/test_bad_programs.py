@@ -12,7 +12,6 @@ import selectors
 import signal
 import socket
 import sqlite3
-import ssl
 import subprocess
 import sys
 import threading
@@ -137,12 +136,8 @@ def makes_a_loop() -> None:
     asyncio.new_event_loop()
 
 
-def encrypts() -> None:
-    ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(socket.socket())
-
-
 def reads_a_socket() -> None:
-    socket.socket().makefile("rb")
+    socket.create_connection(("localhost", 7))
 
 
 def watches_a_socket() -> None:
@@ -182,7 +177,6 @@ def sets_an_alarm() -> None:
         (adds_a_reader, r"loop.add_reader\(\) is not supported"),
         (runs_a_loop, r"asyncio.run\(\) inside a host"),
         (makes_a_loop, "another event loop inside a host"),
-        (encrypts, "TLS is not supported"),
         (reads_a_socket, "a blocking socket call"),
         (watches_a_socket, "a selector in an asyncio host"),
         (maps_a_file, r"a real file escaped: mmap.mmap\(\)"),

@@ -324,11 +324,7 @@ def test_state_is_put_back_that_changes_in_some_runs_only_or_only_in_its_order(
             "import time; time.pthread_getcpuclockid(1)",
             "time.pthread_getcpuclockid is not supported",
         ),
-        ("import ssl; ssl.create_default_context().wrap_socket(None)", "ssl is refused"),
-        (
-            "import ssl; ssl.get_server_certificate(('a', 1))",
-            "ssl.get_server_certificate is refused",
-        ),
+        ("import ssl; ssl.get_server_certificate(('a', 1))", "a real socket escaped"),
         (
             "import multiprocessing; multiprocessing.Process(target=main).start()",
             "a real subprocess escaped",
@@ -496,7 +492,6 @@ def test_programs_that_cannot_be_held_are_refused(tmp_path: Path) -> None:
 
 LACKING = {
     "import subprocess\ndef main(): subprocess.run(['true'], capture_output=True)": "a real subprocess",
-    "import ssl\ndef main(): ssl.create_default_context().get_ciphers()": r"ssl\.SSLContext\.get_ciphers is",
     "import socket\ndef main(): socket.socketpair()[0].dup()": "a second descriptor of a socket is",
     "import socket\ndef main(): socket.socket(socket.AF_INET, socket.SOCK_RAW)": "family 2 and type 3 is",
     "import socket\ndef main(): socket.socket(socket.AF_UNIX)": "a Unix socket is",

@@ -33,8 +33,6 @@ from demi.interpose.threads.stdlib.signals import end_program, signals_itself
 from demi.interpose.threads.stdlib.socket import Socket
 from demi.machine import disk
 
-_NO_SSL = "an encrypted stream cannot be cut into messages"
-_PLAIN = "use plain sockets for the run"
 FIRST_FD = 1000
 FIRST_PID = 1000
 
@@ -260,40 +258,12 @@ def atexit_module() -> StubModule:
     return StubModule("atexit", offers, real_atexit)
 
 
-class _Context:
-    """An `ssl.SSLContext` that may be made and set up, as HTTP libraries do ahead of need, and not used."""
-
-    __module__, __qualname__ = "ssl", "SSLContext"  # whose attributes are refused by name
-    post_handshake_auth = None
-    check_hostname = False
-    verify_mode = real_ssl.CERT_NONE
-    minimum_version = maximum_version = options = verify_flags = 0
-
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        """Nothing to set up."""
-
-    def _kept(self, *args: Any, **kwargs: Any) -> None:
-        """For calls that only set something."""
-
-    set_alpn_protocols = set_ciphers = load_default_certs = load_verify_locations = _kept
-    load_cert_chain = set_default_verify_paths = _kept
-
-    def wrap_socket(self, *args: Any, **kwargs: Any) -> Any:
-        """Here it would be used."""
-        raise MissingError(f"ssl is refused: {_NO_SSL}", where=call_site(2), remedy=_PLAIN)
-
-    wrap_bio = wrap_socket
-
-
 def refusals() -> dict[str, types.ModuleType]:
-    """Modules that may be imported and not used."""
-    ssl = refused("ssl", _NO_SSL, _PLAIN, real_ssl)
-    for name in ("SSLContext", "create_default_context", "_create_default_https_context"):
-        vars(ssl)[name] = _Context
+    """Return `_multiprocessing`, which is refused, and `ssl`, which all nodes share."""
     shared = importlib.import_module("_multiprocessing")  # semaphores between processes
     why = "child processes are not supported"
     shared = refused("_multiprocessing", why, "let threads do the work", shared)
-    return {"ssl": ssl, "_multiprocessing": shared}
+    return {"ssl": real_ssl, "_multiprocessing": shared}
 
 
 def hold_random(module: types.ModuleType) -> None:
