@@ -1,14 +1,14 @@
-# The documentation as a site: make docs.  It can be read without a network, and loads nothing from one.
+# The manual as a site (make docs). It works offline and loads nothing from the network.
 site_name: demi
 site_description: A debugger for distributed systems
 docs_dir: docs
-use_directory_urls: false # pages open from a file
-hooks: [docs/site_hooks.py] # the navigation, the reference, recorded runs and files outside of docs/
+use_directory_urls: false # so that pages can be opened as local files
+hooks: [docs/site_hooks.py] # generates the navigation, the reference and the redirects
 exclude_docs: site_hooks.py
 
 theme:
   name: material
-  font: false # no request to others
+  font: false # web fonts would be fetched from a third party
   features: [navigation.sections, navigation.top, navigation.footer, search.highlight, search.suggest, content.code.copy, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"
@@ -44,10 +44,10 @@ markdown_extensions:
   - toc:
       permalink: true
       toc_depth: 3
-      slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } } # as forges do
+      slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } } # the same anchors as on GitHub
 
 validation:
-  omitted_files: ignore # site_hooks.py warns of chapters that the index lacks
+  omitted_files: ignore # site_hooks.py warns about pages that the index does not list
   absolute_links: warn
   unrecognized_links: warn
   anchors: warn

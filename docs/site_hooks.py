@@ -1,193 +1,238 @@
-"""Hooks of the documentation site: what it has beside the pages in this folder.
+"""MkDocs hooks that generate the parts of the site that are not written by hand (`make docs`).
 
-Each thing is said in one place.  The navigation is the index in `README.md`, the reference
-is made from the public names, the recorded runs are exported as by `demi export`, and files that the pages
-link to come from the repository.
-
-    make docs
+The navigation comes from the tables in `README.md`, the reference from the `--help` texts and the public
+docstrings, and the pages of recorded runs from `traces/`. Repository files that a page links to become
+pages too, and old page addresses become redirects.
 """
 
 from __future__ import annotations
 
 import logging
+import os
 import re
+import subprocess
+import sys
 from collections.abc import Iterable
 from pathlib import Path, PurePosixPath
 from typing import Any
 
 import griffe
+from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
 
 import demi
+from demi.cli.app import COMMANDS
 from demi.export import html
 from demi.export.steps import Source, violated
 from demi.trace.codec import load
 
-log = logging.getLogger("mkdocs.site_hooks")  # a warning ends a strict build
+log = logging.getLogger("mkdocs.site_hooks")  # a warning fails a strict build
 ROOT = Path(__file__).parent.parent
-SECTIONS = {
-    "Describe a system": (
-        "demi.authoring.nodes", "demi.authoring.programs", "demi.authoring.builder",
-        "demi.authoring.inputs", "demi.authoring.faults",
+TOP_LEVEL_PAGES = {
+    "Changelog": "CHANGELOG.md",
+    "Security": "SECURITY.md",
+    "Contributing": "CONTRIBUTING.md",
+}
+RUNS_PAGE = "runs.md"
+LINK_OUT_OF_DOCS = re.compile(r"\]\(\.\./([^)#]+)(#[^)]*)?\)")
+API_SECTIONS = {
+    "Properties": (
+        "demi.core.invariant",
+        "demi.authoring.call_",
+        "demi.core.calls",
+        "demi.history.",
     ),
-    "Say what must hold": (
-        "demi.core.invariant", "demi.authoring.call_properties", "demi.core.calls", "demi.history.invariants",
-        "demi.history.models", "demi.history.operations",
+    "Faults and other external events": ("demi.authoring.faults",),
+    "Targets": ("demi.authoring.", "demi.core.target", "demi.core.events", "demi.webapp."),
+    "Searching and replaying": ("demi.engine.", "demi.pytest_plugin", "demi.trace."),
+    "Errors": ("demi.core.errors",),
+    "Protocols": ("demi.interpose.framing.",),
+    "Nodes and worlds": ("demi.",),
+}
+"""The sections of the API reference. A module goes to the first one with a matching prefix."""
+REDIRECTS = {
+    "benchmarks": ("measurements",),
+    "boxes-and-failures": ("19-boxes-and-resilience",),
+    "asyncio": ("08-asyncio",),
+    "cluster": ("16-cluster",),
+    "debugging": ("any-moment",),
+    "does-not-repeat": ("divergence",),
+    "every-order": ("05-explore",),
+    "first-bug": ("01-first-bug",),
+    "histories": ("09-histories",),
+    "how-it-works": ("03-how-it-works", "04-minimize", "minimize"),
+    "limits": ("13-limits", "faq"),
+    "nothing-found": ("choose",),
+    "openflow": ("06-sdn",),
+    "other-tools": ("comparison",),
+    "papers": ("22-research",),
+    "processes": ("14-processes",),
+    "python-api": ("reference",),
+    "read": (
+        "10-read",
+        "11-exports-and-reports",
+        "20-browser",
+        "browser",
+        "exports-and-reports",
+        "gallery",
     ),
-    "Search and replay": ("demi.engine.api", "demi.engine.results", "demi.pytest_plugin", "demi.core.errors"),
-}  # fmt: skip
-"""Heading -> modules; public names of all others are in a last section."""
-LINK = re.compile(r"\]\(\.\./([^)#]+)(#[^)]*)?\)")
-REFERENCE, RUNS = "reference.md", "runs.md"
-MOVED = {
-    "01-first-bug": "first-bug", "choose": "nothing-found", "02-write-a-target": "targets",
-    "03-how-it-works": "how-it-works", "04-minimize": "how-it-works", "minimize": "how-it-works",
-    "05-explore": "every-order", "06-sdn": "openflow", "07-threads": "threads", "08-asyncio": "asyncio",
-    "09-histories": "histories", "10-read": "read", "gallery": "read", "20-browser": "read",
-    "browser": "read", "11-exports-and-reports": "read", "exports-and-reports": "read",
-    "12-in-ci": "tests-and-ci", "15-findings": "tests-and-ci", "findings": "tests-and-ci",
-    "13-limits": "limits", "faq": "limits", "14-processes": "processes", "16-cluster": "cluster",
-    "17-microservices": "service-calls", "18-shop": "service-calls", "shop": "service-calls",
-    "19-boxes-and-resilience": "boxes-and-failures", "21-several-controllers": "several-controllers",
-    "22-research": "papers", "comparison": "other-tools", "divergence": "does-not-repeat",
-    "any-moment": "debugging", "measurements": "benchmarks",
-}  # fmt: skip
-"""Old names of pages -> where their contents are; their addresses lead on."""
-LEAD_ON = (
+    "service-calls": ("17-microservices", "18-shop", "shop"),
+    "several-controllers": ("21-several-controllers",),
+    "targets": ("02-write-a-target",),
+    "tests-and-ci": ("12-in-ci", "15-findings", "findings"),
+    "threads": ("07-threads",),
+}
+"""For each page, the names that it or its contents had before."""
+REDIRECT_PAGE = (
     '<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0; url={0}">'
     '<a href="{0}">{0}</a>\n'
 )
-SHIM = "https://unpkg.com/iframe-worker/shim"  # where the theme would take it from
+SEARCH_SHIM_URL = "https://unpkg.com/iframe-worker/shim"
+"""The theme loads this script for offline search. The site uses its own copy instead."""
 
 
 class Arguments(griffe.Extension):
-    """Docstrings say `name: text` of arguments and fields, one after the other; a page lists them."""
+    """Turns `name: description` sentences in a docstring into a list."""
 
     def on_object(self, *, obj: griffe.Object, **_: Any) -> None:
-        if obj.docstring is not None:
-            names = [one.name for one in getattr(obj, "parameters", ())] + [*obj.members]
-            obj.docstring.value = listed(obj.docstring.value, names)
+        if obj.docstring is not None and "\nArgs:\n" not in obj.docstring.value:
+            names = [parameter.name for parameter in getattr(obj, "parameters", ())]
+            obj.docstring.value = format_as_list(obj.docstring.value, [*names, *obj.members])
 
 
-def listed(text: str, names: Iterable[str]) -> str:
-    """The text with an item for each name that it explains."""
+def format_as_list(text: str, names: Iterable[str]) -> str:
+    """Return the docstring with a list item for each of the names that it describes."""
     known = "|".join(map(re.escape, names))
     if not known:
         return text
     marked = re.sub(rf"(?:^|\n|(?<=\.)\s+)((?:{known})(?:, (?:{known}))*): ", r"\n- **\1**: ", text)
     head, *items = marked.split("\n- ")
-    ends = [
-        re.sub(r"\.\n(?=[A-Z])", ".\n\n", item, count=1) for item in items
-    ]  # behind the last one
-    return head + "".join(f"\n\n- {item}" for item in ends)
+    # A sentence that starts on a new line is no longer part of the item.
+    items = [re.sub(r"\.\n(?=[A-Z])", ".\n\n", item, count=1) for item in items]
+    return head + "".join(f"\n\n- {item}" for item in items)
 
 
-def on_config(config: Any) -> Any:
-    """The navigation, from the tables of the index."""
-    text = (ROOT / "docs" / "README.md").read_text("utf-8")
-    nav: list[Any] = [{"Overview": "README.md"}]
-    for part in text.split("\n## ")[1:]:
-        pages = re.findall(r"^\| \[([^\]]+)\]\(([^)]+)\)", part, re.M)
-        nav.append({part.partition("\n")[0]: [{title: page} for title, page in pages]})
-    next(part for part in nav if "Reference" in part)["Reference"] += [
-        {"Python interface": REFERENCE}, {"Recorded runs": RUNS},
-        {"Changes": "CHANGELOG.md"}, {"How to contribute": "CONTRIBUTING.md"},
-    ]  # fmt: skip
-    config.nav = nav
+def on_config(config: MkDocsConfig) -> MkDocsConfig:
+    """Build the navigation from the tables of the index."""
+    index = (ROOT / "docs" / "README.md").read_text("utf-8")
+    sections = {
+        part.partition("\n")[0]: dict(re.findall(r"^\| \[([^\]]+)\]\(([^)]+)\)", part, re.M))
+        for part in index.split("\n## ")[1:]
+    }
+    sections["Reference"] |= {"Recorded runs": RUNS_PAGE, **TOP_LEVEL_PAGES}
+    config.nav = [
+        {"Overview": "README.md"},
+        *(
+            {heading: [{title: page} for title, page in pages.items()]}
+            for heading, pages in sections.items()
+        ),
+    ]
     return config
 
 
-def on_files(files: Files, config: Any) -> Files:
-    """Add what is made, and what the pages link to outside of this folder."""
-    listed = str(config.nav)
-    for page in files.documentation_pages():
-        if repr(page.src_uri) not in listed:
-            log.warning("%s is in no table of README.md, so nothing leads to it", page.src_uri)
-    made = {REFERENCE: reference()} | {
-        name: as_from_here((ROOT / name).read_text("utf-8"))
-        for name in ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
+def on_files(files: Files, config: MkDocsConfig) -> Files:
+    """Add the generated pages, the linked repository files and the redirects."""
+    pages = files.documentation_pages()
+    for page in pages:
+        if repr(page.src_uri) not in str(config.nav):
+            log.warning("%s is not listed in docs/README.md", page.src_uri)
+    generated = {
+        name: rebase_links((ROOT / name).read_text("utf-8")) for name in TOP_LEVEL_PAGES.values()
     }
-    made[RUNS] = recorded(made)
-    texts = [
-        Path(str(page.abs_src_path)).read_text("utf-8") for page in files.documentation_pages()
-    ]
-    linked = {target for text in [*texts, *made.values()] for target, _ in LINK.findall(text)}
-    made |= {source_page(name): shown(name) for name in sorted(linked) if name not in made}
-    here = {page.src_uri for page in files.documentation_pages()}
-    made |= {
-        f"{old}.html": LEAD_ON.format(f"{new}.html")
-        for old, new in MOVED.items()
-        if f"{old}.md" not in here
-    }
-    for path, text in made.items():
+    generated |= recorded_run_pages()
+    texts = [*(page.content_string for page in pages), *generated.values()]
+    linked = {target for text in texts for target, _ in LINK_OUT_OF_DOCS.findall(text)}
+    for name in sorted(linked - set(generated)):
+        generated[source_page_path(name)] = source_page(name)
+    existing = {page.src_uri for page in pages}
+    for new, old_names in REDIRECTS.items():
+        if f"{new}.md" not in existing:
+            log.warning("a redirect leads to %s.md, which does not exist", new)
+        for old in old_names:
+            if f"{old}.md" not in existing:
+                generated[f"{old}.html"] = REDIRECT_PAGE.format(f"{new}.html")
+    for path, text in generated.items():
         files.append(File.generated(config, path, content=text))
     return files
 
 
-def as_from_here(text: str) -> str:
-    """A page of the folder above, with its links as from this one."""
-    return re.sub(r"\]\((?!#|\w+:)", "](../", text).replace("](../docs/", "](")
+def on_page_markdown(markdown: str, **_: Any) -> str:
+    """Expand the reference markers, and point links to repository files at their pages."""
+
+    def link_to_page(match: re.Match[str]) -> str:
+        name = match[1].rstrip("/")
+        return f"]({name if name.endswith('.md') else source_page_path(name)}{match[2] or ''})"
+
+    generators = {"commands": command_reference, "python-api": api_reference}
+    markdown = re.sub(r"<!-- generated: (\S+) -->", lambda m: generators[m[1]](), markdown)
+    return LINK_OUT_OF_DOCS.sub(link_to_page, markdown)
 
 
-def on_post_page(output: str, page: Any, **_: Any) -> str:
-    """What the search needs where pages are files comes with the site, too."""
-    return output.replace(SHIM, "../" * page.url.count("/") + "assets/iframe-worker.js")
+def on_post_page(output: str, page: Page, **_: Any) -> str:
+    return output.replace(SEARCH_SHIM_URL, "../" * page.url.count("/") + "assets/iframe-worker.js")
 
 
 def on_post_template(output_content: str, **_: Any) -> str:
-    """The same for pages without a text of their own."""
-    return output_content.replace(SHIM, "assets/iframe-worker.js")
+    return output_content.replace(SEARCH_SHIM_URL, "assets/iframe-worker.js")
 
 
-def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
-    """Links out of this folder lead to the pages that were made of those files."""
-
-    def inside(match: re.Match[str]) -> str:
-        name = match[1].rstrip("/")
-        return f"]({name if name.endswith('.md') else source_page(name)}{match[2] or ''})"
-
-    return LINK.sub(inside, markdown)
+def rebase_links(text: str) -> str:
+    """Rewrite the links of a top-level document as if it were in `docs/`."""
+    return re.sub(r"\]\((?!#|\w+:)", "](../", text).replace("](../docs/", "](")
 
 
-def source_page(name: str) -> str:
-    """Where a file or folder of the repository is shown."""
+def source_page_path(name: str) -> str:
     return f"source/{name.rstrip('/')}.md"
 
 
-def shown(name: str) -> str:
-    """A file of the repository as a page, or the names in a folder."""
+def source_page(name: str) -> str:
+    """Return a page that shows a file of the repository, or lists a directory."""
     path = ROOT / name
     if path.is_dir():
-        names = sorted(one.name for one in path.iterdir() if not one.name.startswith("__"))
-        return f"# {name}\n\n" + "\n".join(f"- `{one}`" for one in names) + "\n"
+        names = sorted(entry.name for entry in path.iterdir() if not entry.name.startswith("__"))
+        return f"# {name}\n\n" + "\n".join(f"- `{entry}`" for entry in names) + "\n"
     language = {".py": "python", ".json": "json"}.get(PurePosixPath(name).suffix, "text")
     return f"# {name}\n\n````{language}\n{path.read_text('utf-8')}````\n"
 
 
-def reference() -> str:
-    """All public names, by what they are for."""
-    left = dict(demi._NAMES)
-    sections = {
-        head: {module: left.pop(module) for module in modules} for head, modules in SECTIONS.items()
-    }
-    lines = ["# Python interface", "", "These names are the public interface: `import demi`.", ""]
-    for head, modules in {**sections, "Nodes, worlds and protocols": left}.items():
-        lines += [f"## {head}", ""]
-        for module, names in modules.items():
-            for name in names.split():
-                options = ["    options:", "      heading_level: 3", f"      heading: demi.{name}"]
-                lines += [f"::: {module}.{name}", *options, ""]
-    return "\n".join(lines)
+def command_reference() -> str:
+    """Return the `--help` text of demi and of each command as Markdown."""
+    sections = []
+    for arguments in [[], *([name] for name in COMMANDS)]:
+        done = subprocess.run(
+            [sys.executable, "-m", "demi", *arguments, "--help"],
+            env=os.environ | {"COLUMNS": "80", "NO_COLOR": "1"},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        sections.append(f"## {' '.join(['demi', *arguments])}\n\n```text\n{done.stdout}```\n")
+    return "\n".join(sections)
 
 
-def recorded(made: dict[str, str]) -> str:
-    """A table of the minimized runs in the repository; adds a page for each."""
-    lines = ["# Recorded runs", "", "Each is a page that opens at its violation.", ""]
-    lines += ["| run | events | violation |", "|---|---|---|"]
+def api_reference() -> str:
+    """Return mkdocstrings directives for all public names, grouped by purpose."""
+    entries: dict[str, list[str]] = {heading: [] for heading in API_SECTIONS}
+    for module, names in demi._NAMES.items():
+        heading = next(key for key, prefixes in API_SECTIONS.items() if module.startswith(prefixes))
+        entries[heading] += [
+            f"::: {module}.{name}\n    options:\n      heading_level: 3\n      heading: demi.{name}\n"
+            for name in names.split()
+        ]
+    headings = ["Targets", *(heading for heading in entries if heading != "Targets")]
+    return "\n".join(f"## {heading}\n\n" + "\n".join(entries[heading]) for heading in headings)
+
+
+def recorded_run_pages() -> dict[str, str]:
+    """Return an exported page for each minimized trace in the repository, and their index."""
+    pages = {}
+    lines = ["# Recorded runs", "", "Each run opens at its violation.", ""]
+    lines += ["| Run | Events | Violation |", "|---|---|---|"]
     for file in sorted((ROOT / "traces").glob("*/*.min.jsonl")):
         trace = load(file)
         name = f"runs/{file.parent.name}-{file.name.removesuffix('.min.jsonl')}.html"
-        made[name] = html.write(Source(trace, file.name))
-        words = violated(trace).replace("|", "\\|").replace("<", "&lt;")
-        lines.append(f"| [{PurePosixPath(name).stem}]({name}) | {len(trace)} | {words} |")
-    return "\n".join(lines) + "\n"
+        pages[name] = html.write(Source(trace, file.name))
+        violation = violated(trace).replace("|", "\\|").replace("<", "&lt;")
+        lines.append(f"| [{PurePosixPath(name).stem}]({name}) | {len(trace)} | {violation} |")
+    return pages | {RUNS_PAGE: "\n".join(lines) + "\n"}

@@ -1,4 +1,4 @@
-"""The documentation as a site: it builds without a warning, loads nothing, and answers what new users ask."""
+"""The site builds without warnings, works offline, and answers a new user's questions."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ LOADED = re.compile(r'<(?:script|img|link rel="stylesheet")[^>]*(?:src|href)="(h
 CLICKS_MAX = 2
 QUESTIONS: dict[str, tuple[tuple[str, ...], str]] = {
     "Can I test my FastAPI service without changing it?": (("asyncio services",), "FastAPI"),
-    "What do I type to install it?": (("Tutorial",), "pip install"),
+    "What do I type to install it?": (("Installation",), "pip install"),
     "How do I say what must never happen?": (("Writing invariants",), "@\\w+\\.invariant"),
-    "Can it crash a node or cut the network?": (("Targets",), "crash"),
+    "Can it crash a node or cut the network?": (("Injecting faults",), "crash"),
     "It found nothing. How do I let it search for half an hour?": (
         ("Nothing was found",),
         "--max-time 30m",
     ),
-    "What do the arrows and marks in a picture mean?": (("Reading a trace",), "is concurrent"),
+    "What do the arrows and marks in a picture mean?": (("Reading a trace",), "Is concurrent"),
     "How does my colleague look at the bug without installing demi?": (
         ("Reading a trace",),
         "--to html",
@@ -35,15 +35,15 @@ QUESTIONS: dict[str, tuple[tuple[str, ...], str]] = {
     "Does it work with TLS?": (("What a result means",), "TLS"),
     "Which Python function replays a trace in a test?": (("pytest and CI",), "demi\\.replay"),
 }
-"""What a new user asks -> the links to click, from the start page on, and what the last page must say."""
+"""For each question, the links to follow from the index and a pattern that the page must contain."""
 
 
 class Article(HTMLParser):
-    """What a page says, and its links by their words, without the navigation around it."""
+    """The text of a page without its navigation, and its links by their labels."""
 
     def __init__(self, page: Path) -> None:
         super().__init__()
-        self.said = ""
+        self.text = ""
         self.links: dict[str, str] = {}
         self._inside = False
         self._link, self._begins = "", 0
@@ -52,20 +52,20 @@ class Article(HTMLParser):
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         self._inside = self._inside or tag == "article"
         if tag == "a":
-            self._link, self._begins = dict(attrs).get("href") or "", len(self.said)
+            self._link, self._begins = dict(attrs).get("href") or "", len(self.text)
 
     def handle_endtag(self, tag: str) -> None:
         self._inside = self._inside and tag != "article"
         if tag == "a" and self._inside:
-            self.links.setdefault(self.said[self._begins :], self._link.partition("#")[0])
+            self.links.setdefault(self.text[self._begins :], self._link.partition("#")[0])
 
     def handle_data(self, data: str) -> None:
-        self.said += data if self._inside else ""
+        self.text += data if self._inside else ""
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of the site, as `make docs` builds it."""
+    """Build the site as `make docs` does, and return its directory."""
     folder = tmp_path_factory.mktemp("docs") / "site"
     words = ["-m", "mkdocs", "build", "--strict", "--site-dir", folder]
     done = subprocess.run(
@@ -84,7 +84,7 @@ def test_a_new_user_finds_an_answer_with_two_clicks(site: Path) -> None:
         page = site / "index.html"
         for link in clicks:
             page = page.parent / Article(page).links[link]
-        assert re.search(answer, Article(page).said), f"{page.name} does not say: {question}"
+        assert re.search(answer, Article(page).text), f"{page.name} does not say: {question}"
 
 
 @pytest.mark.slow
@@ -93,7 +93,25 @@ def test_the_site_loads_nothing_and_has_every_public_name(site: Path) -> None:
     assert {
         path.name: found for path, text in pages.items() if (found := LOADED.findall(text))
     } == {}
-    reference = pages[site / "reference.html"]
+    reference = pages[site / "python-api.html"]
     heads = set(re.findall(r">\s*demi\.(\w+)\s*<", reference))
     missing = [name for name in demi.__all__[1:] if name not in heads]
     assert missing == []
+
+
+@pytest.mark.slow
+def test_the_reference_describes_every_command(site: Path) -> None:
+    from demi.cli.app import COMMANDS
+
+    text = Article(site / "commands.html").text
+    assert [name for name in COMMANDS if f"Usage: demi {name} " not in text] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("any-moment", "debugging"), ("measurements", "benchmarks"), ("reference", "python-api")],
+)
+def test_an_old_address_redirects(site: Path, old: str, new: str) -> None:
+    assert f"url={new}.html" in (site / f"{old}.html").read_text("utf-8")
+    assert (site / f"{new}.html").exists()
