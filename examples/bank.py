@@ -1,27 +1,33 @@
-"""Two branches of a bank, unmodified threads and sockets.  A transfer that crosses another loses money.
+"""Two bank branches with threads and sockets, which lose money when transfers overlap.
 
 demi fuzz examples/bank.py                          # locks=none: an update is lost
-demi fuzz examples/bank.py --set locks=held         # a lock is held while asking: a deadlock
-demi fuzz examples/bank.py --set locks=right        # nothing to find
+demi fuzz examples/bank.py --set locks=held         # the lock is held during the call: a deadlock
+demi fuzz examples/bank.py --set locks=right        # no violation
 """
 
 from pathlib import Path
 from typing import NamedTuple
 
-from demi.core.events import External, Kind
-from demi.core.invariant import Detail, StateInvariant
-from demi.core.target import Choice, Profile, Target
-from demi.interpose.framing.base import Lines
-from demi.interpose.threads.program import Program
-from demi.interpose.threads.world import ThreadsWorld
+from demi import (
+    Choice,
+    Detail,
+    External,
+    Kind,
+    Lines,
+    Profile,
+    Program,
+    StateInvariant,
+    Target,
+    ThreadsWorld,
+)
 
 SERVER = Path(__file__).with_name("bank_server.py")
 
 
 class Branch(NamedTuple):
     balance: int
-    giving: int  # transfers that have begun and not ended
-    blocked: bool  # one of them waits for the other branch, and so does a request for the lock
+    giving: int  # the number of transfers in progress
+    blocked: bool  # a transfer waits for the other branch while a request waits for the lock
 
 
 def observe(threads, modules):

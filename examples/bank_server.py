@@ -1,4 +1,4 @@
-"""A branch of a bank: a threaded TCP server, as anybody would write it; it knows nothing of demi."""
+"""A bank branch: an ordinary threaded TCP server that does not depend on demi."""
 
 import os
 import socket
@@ -12,7 +12,7 @@ BALANCE = [100]
 
 
 class Handler(socketserver.StreamRequestHandler):
-    """Another branch says `add N`."""
+    """Handle `add N` from another branch."""
 
     def handle(self):
         for line in self.rfile:
@@ -22,12 +22,12 @@ class Handler(socketserver.StreamRequestHandler):
 
 
 def transfer(peer, amount):
-    """Give money to another branch."""
-    if LOCKS == "held":  # two transfers that cross wait for each other
+    """Transfer money to another branch."""
+    if LOCKS == "held":  # two transfers in opposite directions deadlock
         with LOCK:
             tell(peer, amount)
             BALANCE[0] -= amount
-    elif LOCKS == "none":  # what is added meanwhile is lost
+    elif LOCKS == "none":  # deposits that arrive in the meantime are lost
         before = BALANCE[0]
         tell(peer, amount)
         BALANCE[0] = before - amount

@@ -1,7 +1,7 @@
-"""A log is sent in batches: does every value arrive, whatever the size of a batch?
+"""A log that is sent in batches, with a bug that only small batch sizes reveal.
 
-demi fuzz examples/batches.py                   # not if a value is larger than a batch
-demi fuzz examples/batches.py --set batch=100   # with the usual size, nothing is found
+demi fuzz examples/batches.py                   # a value larger than a batch never arrives
+demi fuzz examples/batches.py --set batch=100   # nothing is found with the usual size
 """
 
 import demi

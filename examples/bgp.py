@@ -1,12 +1,12 @@
-"""Policy routing between networks: do the routes that each prefers ever settle?
+"""Policy routing between networks, which may or may not converge.
 
 demi explore examples/bgp.py --set gadget=disagree      # settles, in one of two ways
-demi explore examples/bgp.py --set gadget=bad           # goes round for ever
+demi explore examples/bgp.py --set gadget=bad           # oscillates forever
 
-The gadgets are after Griffin, Shepherd and Wilfong, "The stable paths problem and interdomain routing",
-IEEE/ACM Transactions on Networking, 2002.  Network 0 is the destination.  Each other network has paths to it,
-the preferred one first, and may use one only while the next network on it uses the rest of it.  With `late`,
-it takes time until a network hears which path a neighbour uses.
+The gadgets follow Griffin, Shepherd and Wilfong, "The stable paths problem and interdomain routing",
+IEEE/ACM Transactions on Networking, 2002. Network 0 is the destination. Every other network lists its paths
+to it in order of preference, and may only use a path while the next hop uses the rest of that path. With
+`late`, a network learns about its neighbours' choices after a delay.
 """
 
 import demi
@@ -21,7 +21,7 @@ GADGETS = {
 
 
 class Internet(demi.Node):
-    """All networks; one chooses anew when its timer fires.  The timer `3>1`: 1 hears of the path of 3."""
+    """All networks. Each picks a path when its timer fires; the timer `3>1` tells 1 the path of 3."""
 
     def __init__(self, gadget: str, late: bool) -> None:
         self.paths = GADGETS[gadget]
@@ -43,14 +43,14 @@ class Internet(demi.Node):
         self.wake(ctx)
 
     def best(self, network: int) -> str:
-        """The preferred path of those that the next network on them allows."""
+        """Return the most preferred path that its next hop currently supports."""
         for path in self.paths[network]:
             if len(path) == 2 or self.heard[f"{path[1]}>{network}"] == path[1:]:
                 return path
         return ""
 
     def wake(self, ctx: demi.Context) -> None:
-        """Who would choose another path now will do so, and news will arrive, whatever comes first."""
+        """Set a timer for every pending change of path and every pending announcement."""
         due = {str(network): self.best(network) != used for network, used in self.used.items()}
         due |= {link: path != self.used[int(link[0])] for link, path in self.heard.items()}
         for name, comes in due.items():

@@ -1,7 +1,7 @@
-"""Two-phase commit whose coordinator can crash: does whoever has voted learn the decision?
+"""Two-phase commit with a coordinator that can crash, which may block the participants.
 
-demi explore examples/blocked_commit.py                     # not if the coordinator forgets
-demi explore examples/blocked_commit.py --set durable=true  # it remembers, so that they do
+demi explore examples/blocked_commit.py                     # it forgets its decision: they block
+demi explore examples/blocked_commit.py --set durable=true  # it remembers: no violation
 """
 
 import demi
@@ -55,6 +55,6 @@ def transfer() -> str:
 
 @commit.eventually
 def decided(view: demi.View) -> str | None:
-    """Who has voted learns the decision."""
+    """Every participant that has voted learns the decision."""
     waiting = [node.name for node in view if node.name != "c" and node.state == "voted"]
     return f"{' and '.join(waiting)} voted and wait" if waiting else None

@@ -1,7 +1,7 @@
-"""Three Flask services of a cinema, called with requests: what does a guest see when one of them fails?
+"""Three Flask services of a cinema, and what a guest sees when one of them fails.
 
-demi explore examples/cinema.py --faults 1 --items 1                    # a table of faults and answers
-demi explore examples/cinema.py --faults 1 --items 1 --bug careless     # no titles, no page
+demi explore examples/cinema.py --faults 1 --items 1                    # a table of faults and responses
+demi explore examples/cinema.py --faults 1 --items 1 --bug careless     # the whole page fails
 """
 
 import demi
@@ -27,7 +27,7 @@ target = demi.programs(
         )
     ],
     items=(1, 3),
-    steps=500,  # the servers look twice a second whether they should stop
+    steps=500,  # the servers poll twice a second, which uses up steps
 )
 target.fault("fail_before", "users", "movies")
 

@@ -1,6 +1,6 @@
 """A cinema of three Flask services that call one another with requests.
 
-An ordinary program: it knows nothing of demi.
+This is an ordinary program that does not depend on demi.
 """
 
 import os
@@ -39,7 +39,7 @@ def users():
     app = Flask("users")
 
     def title(number):
-        """Of a movie; a page without titles is better than no page."""
+        """Look up a movie's title. A page without titles is better than no page."""
         try:
             answer = requests.get(f"http://movies:{PORT}/movies/{number}", timeout=PATIENCE)
         except requests.RequestException:

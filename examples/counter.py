@@ -1,18 +1,24 @@
-"""An asyncio service as a target: a counter that reads, tells its mirror, and writes."""
+"""An asyncio service as a target: a counter that reads, notifies its mirror, and then writes."""
 
 import asyncio
 
-from demi.core.events import External, Kind
-from demi.core.invariant import Detail, StateInvariant
-from demi.core.target import Choice, Profile, Target
-from demi.interpose.asyncio.host import Service
-from demi.interpose.asyncio.world import AsyncioWorld
-from demi.interpose.framing.base import Lines
+from demi import (
+    AsyncioWorld,
+    Choice,
+    Detail,
+    External,
+    Kind,
+    Lines,
+    Profile,
+    Service,
+    StateInvariant,
+    Target,
+)
 
 PORT = 9000
 
 
-# ---- the service: plain asyncio
+# The service: plain asyncio.
 
 
 class Counter:
@@ -36,7 +42,7 @@ async def listen(handle):
     await asyncio.start_server(handle, "0.0.0.0", PORT)
 
 
-# ---- the target
+# The target.
 
 
 async def counter(host):
@@ -52,7 +58,7 @@ async def mirror(host):
 
 
 async def client(host):
-    """Waits for inputs."""
+    """A client, which only waits for inputs."""
 
 
 async def add(host, args):

@@ -1,4 +1,4 @@
-"""Two doctors leave at once, and nobody is on call: PostgreSQL allows it up to REPEATABLE READ.
+"""Write skew: two doctors go off call concurrently, which PostgreSQL allows below SERIALIZABLE.
 
 demi fuzz examples/doctors.py --set level=serializable       # apt-get install postgresql
 """

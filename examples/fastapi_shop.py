@@ -1,19 +1,25 @@
-"""Two FastAPI services as a target: served by uvicorn, calling each other with httpx, all as they are."""
+"""Two FastAPI services as a target. They run unmodified on uvicorn and call each other with httpx."""
 
 import httpx
 import uvicorn
 from fastapi import FastAPI
 
-from demi.core.events import External, Kind
-from demi.core.invariant import Detail, StateInvariant
-from demi.core.target import Choice, Profile, Target
-from demi.interpose.asyncio.host import Service
-from demi.interpose.asyncio.world import AsyncioWorld
+from demi import (
+    AsyncioWorld,
+    Choice,
+    Detail,
+    External,
+    Kind,
+    Profile,
+    Service,
+    StateInvariant,
+    Target,
+)
 
 PORT = 8000
 
 
-# ---- the services: plain FastAPI
+# The services: plain FastAPI.
 
 
 class Stock:
@@ -58,7 +64,7 @@ async def serve(app):
     await uvicorn.Server(config).serve()
 
 
-# ---- the target
+# The target.
 
 
 def make(config):
@@ -70,7 +76,7 @@ def make(config):
         await serve(shop_app())
 
     async def buyers(host):
-        """Waits for inputs."""
+        """A client, which only waits for inputs."""
 
     async def buy(host, args):
         async with httpx.AsyncClient() as client:
@@ -83,7 +89,7 @@ def make(config):
             "stock": Service(stock, lambda stock: (stock.left, stock.sold)),
         },
         inputs={"buy": buy},
-        life=4.0,  # before idle connections are closed
+        life=4.0,  # end the run before idle connections are closed
     )
 
 

@@ -1,16 +1,22 @@
-"""A counter over HTTP, unmodified `http.server` and `urllib`: two that add at the same time lose one.
+"""A counter built on `http.server` and `urllib`, which loses one of two concurrent increments.
 
 demi fuzz examples/http_counter.py                       # an update is lost
-demi fuzz examples/http_counter.py --set checked=true    # nothing to find
+demi fuzz examples/http_counter.py --set checked=true    # no violation
 """
 
 from pathlib import Path
 
-from demi.core.events import External, Kind
-from demi.core.invariant import Detail, StateInvariant
-from demi.core.target import Choice, Profile, Target
-from demi.interpose.threads.program import Program
-from demi.interpose.threads.world import ThreadsWorld
+from demi import (
+    Choice,
+    Detail,
+    External,
+    Kind,
+    Profile,
+    Program,
+    StateInvariant,
+    Target,
+    ThreadsWorld,
+)
 
 PROGRAM = Path(__file__).with_name("http_counter_server.py")
 

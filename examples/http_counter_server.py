@@ -1,6 +1,6 @@
 """A counter behind `http.server`, and a client that reads it, adds one and writes it back.
 
-An ordinary program: it knows nothing of demi.
+This is an ordinary program that does not depend on demi.
 """
 
 import json
@@ -42,7 +42,7 @@ def idle():
 
 
 def add(url):
-    """Add one; again, if somebody else was faster."""
+    """Increment the counter, and retry if another client changed it first."""
     while True:
         with urllib.request.urlopen(url) as answer:
             was = json.load(answer)["count"]

@@ -12,7 +12,7 @@ import demi
 from demi.targets.redis_client import server
 
 
-def prepare(host):  # before orders_app.py is imported
+def prepare(host):  # runs before orders_app.py is imported
     os.environ["DATABASE_URL"] = "sqlite://"  # in memory
     os.environ["REDIS_URL"] = "redis://redis:6379?protocol=2"
 
@@ -52,6 +52,6 @@ def rows(app):
 
 @target.invariant
 def one_order_per_key(view):
-    """A key gives one order."""
-    keys = getattr(view["orders"], "keys", ())  # none until the service has started
+    """Each idempotency key creates at most one order."""
+    keys = getattr(view["orders"], "keys", ())  # empty until the service has started
     return f"orders {keys}" if len(set(keys)) < len(keys) else None

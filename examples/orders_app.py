@@ -1,4 +1,4 @@
-"""A service that takes orders: FastAPI, SQLAlchemy and Redis. It knows nothing of demi.
+"""An order service built on FastAPI, SQLAlchemy and Redis. It does not depend on demi.
 
 The targets are in orders.py and orders_installed.py.
 """

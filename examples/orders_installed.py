@@ -1,4 +1,4 @@
-"""The service of orders_app.py as it is installed: a process, a SQLite file and the real Redis.
+"""The service in orders_app.py as a native process, with a SQLite file and a real Redis server.
 
 demi fuzz examples/orders_installed.py --max-time 5m
 """
@@ -7,7 +7,7 @@ import sys
 
 import demi
 
-ASK = "curl -s --retry 9 --retry-connrefused"  # it waits until the service is up
+ASK = "curl -s --retry 9 --retry-connrefused"  # retry until the service is up
 
 target = demi.processes(
     "orders_installed",
@@ -41,7 +41,7 @@ def report():
 
 @target.history
 def one_order_per_key(operations):
-    """A key gives one order."""
+    """Each idempotency key creates at most one order."""
     for one in operations:
         if one.f == "report" and one.result and len(set(one.result)) < len(one.result):
             return f"orders {one.result}"

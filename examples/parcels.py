@@ -1,7 +1,7 @@
-"""A board shows where parcels are; two offices report to it, and their messages come in any order.
+"""A board tracks parcels from the reports of two offices, which can arrive in any order.
 
-demi fuzz examples/parcels.py                      # the last message counts, whichever that is
-demi fuzz examples/parcels.py --set numbered=true  # the highest number counts: clean
+demi fuzz examples/parcels.py                      # the last report to arrive wins
+demi fuzz examples/parcels.py --set numbered=true  # the newest report wins: no violation
 """
 
 import demi
@@ -10,7 +10,7 @@ import demi
 class Board(demi.Node):
     def __init__(self, numbered):
         self.numbered = numbered
-        self.places = {}  # parcel -> number of the report, place
+        self.places = {}  # maps a parcel to its latest report number and place
         self.got = []
 
     def on_message(self, ctx, sender, msg):
@@ -41,20 +41,20 @@ def report(parcel, number):
 
 @target.quiescence(name="OrderDependent")
 def the_order_does_not_matter(view, numbered):
-    """The board shows the same in whichever order the reports come."""
+    """The board does not depend on the order in which the reports arrive."""
     found = demi.order_dependence(
         view["board"].got,
         make=lambda: Board(numbered),
         feed=Board.apply,
         observe=lambda board: board.places,
-        sender=lambda report: report[2],  # the reports of one office keep their order
+        sender=lambda report: report[2],  # reports from one office stay in order
     )
     return found and found.text
 
 
 @target.quiescence(name="NotIdempotent")
 def a_report_may_come_twice(view, numbered):
-    """The board shows the same if a report comes twice."""
+    """The board does not change if a report arrives twice."""
     found = demi.repeat_dependence(
         view["board"].got,
         make=lambda: Board(numbered),

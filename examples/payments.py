@@ -1,4 +1,4 @@
-"""An office takes payments and an archive keeps them; with the bug, a client is told too early."""
+"""An office takes payments and an archive stores them. With the bug, it confirms them too early."""
 
 import demi
 
@@ -54,21 +54,21 @@ def pay():
 
 @payments.invariant
 def confirmed_is_kept(view):
-    """What a client was told is done is in the archive."""
+    """Every confirmed payment is in the archive."""
     confirmed, kept = view["client"].confirmed, view["archive"].last
     return f"payment {confirmed} is confirmed, the archive has {kept}" if confirmed > kept else None
 
 
 @payments.quiescence
 def all_agree(view):
-    """When nothing is on the way, the office and the archive have the same."""
+    """When no message is in flight, the office and the archive agree."""
     office, archive = view["office"].last, view["archive"].last
     return f"the office has {office}, the archive {archive}" if office != archive else None
 
 
 @payments.eventually
 def answered(view):
-    """Every payment is confirmed in the end."""
+    """Every payment is eventually confirmed."""
     client = view["client"]
     missing = client.asked - client.confirmed
     return f"{missing} payments are not confirmed" if missing else None

@@ -1,20 +1,26 @@
-"""A register on three replicas that readers and a writer reach by majorities (Attiya, Bar-Noy, Dolev).
+"""A register on three replicas, accessed through majority quorums (Attiya, Bar-Noy and Dolev).
 
-The clients note what they ask and what they are told in a journal, and the invariant wants one order of
-all operations that explains it.  `hasty`: a reader answers without first writing back what it read, so
-two reads, one after the other, may go back in time while a write is under way.
+The clients record their operations in a journal, and the invariant checks that the history is
+linearizable. With the bug `hasty`, a reader returns without first writing back the value that it read, so
+the second of two consecutive reads can return an older value while a write is in progress.
 """
 
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from demi.core.events import External, Kind
-from demi.core.target import Bug, Choice, Profile, Target
-from demi.history.invariants import Linearizable
-from demi.history.models import Register
-from demi.history.operations import Journal
-from demi.interpose.actors.node import Node
-from demi.interpose.actors.world import ActorWorld
+from demi import (
+    ActorWorld,
+    Bug,
+    Choice,
+    External,
+    Journal,
+    Kind,
+    Linearizable,
+    Node,
+    Profile,
+    Register,
+    Target,
+)
 
 REPLICAS = ("r1", "r2", "r3")
 CLIENTS = ("writer", "a", "b")
@@ -62,10 +68,10 @@ class Client(Node):
     def __init__(self, hasty):
         self.hasty = hasty
         self.journal = Journal()
-        self.turn = 0  # of the round of messages that answers are awaited for
+        self.turn = 0  # identifies the current round of requests
         self.answers = ()
         self.result = None
-        self.version = 0  # the writer's; there is only one
+        self.version = 0  # used by the single writer
 
     def on_message(self, ctx, sender, msg):
         if sender == "ext":

@@ -1,4 +1,4 @@
-"""Seats of a cinema in a SQLite file.  It knows nothing of demi.
+"""A service that sells cinema seats from a SQLite file. It does not depend on demi.
 
 demi fuzz examples/seats_app.py:app
 """

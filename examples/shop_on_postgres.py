@@ -1,4 +1,4 @@
-"""Two customers buy the last item: three services before PostgreSQL, all as they run elsewhere.
+"""Two customers buy the last item from three unmodified services backed by PostgreSQL.
 
 demi fuzz examples/shop_on_postgres.py          # apt-get install postgresql; pip install pg8000
 """
@@ -16,7 +16,7 @@ target = demi.processes(
         "stock": f"{RUN} stock {{db}}",
         "payments": f"{RUN} payments {{db}}",
         "shop": f"{RUN} shop {{stock}} {{payments}}",
-        "ann": None,  # a client: it runs the commands of inputs
+        "ann": None,  # a client, which runs the commands that inputs return
         "bob": None,
     },
     items=(2, 3),
@@ -30,6 +30,6 @@ def buy():
 
 @target.history
 def sold_once(operations):
-    """There was one item."""
+    """The only item is sold at most once."""
     sold = [one.text for one in operations if one.status == "ok"]
     return " and ".join(sold) if len(sold) > 1 else None

@@ -1,4 +1,4 @@
-"""Three services of a shop that sells one item.  `stock` reads how many are left, and then writes it."""
+"""Three services of a shop that sells one item. `stock` reads the count and then writes it back."""
 
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -21,7 +21,7 @@ def payments(sql):
 
 
 def shop():
-    """Raises HTTPError where a service refuses."""
+    """Call another service. Raises HTTPError if it responds with an error."""
     for host in hosts:
         urlopen(Request(f"http://{host}:8000/", method="POST")).close()
     return True

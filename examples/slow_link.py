@@ -1,7 +1,7 @@
-"""A lock with a lease.  The clocks are right, and timeouts come in order; one slow link breaks it.
+"""A lock with a lease. Even with correct clocks and ordered timeouts, one slow link breaks it.
 
-demi fuzz examples/slow_link.py                     # a write that is late overwrites a newer one
-demi fuzz examples/slow_link.py --set fencing=true  # the store refuses old writes: nothing to find
+demi fuzz examples/slow_link.py                     # a delayed write overwrites a newer one
+demi fuzz examples/slow_link.py --set fencing=true  # the store rejects stale writes: no violation
 """
 
 import demi
@@ -10,7 +10,7 @@ LEASE = 5.0  # seconds
 
 
 class Lock(demi.Node):
-    """Gives the lock to one client at a time, for the time of a lease."""
+    """Grants the lock to one client at a time, for the duration of a lease."""
 
     def on_start(self, ctx):
         self.number = 0
@@ -44,7 +44,7 @@ class Client(demi.Node):
 
 
 class Store(demi.Node):
-    """Keeps the number of each lease under which something was written."""
+    """Records the lease number of every write."""
 
     def __init__(self, fencing):
         self.fencing = fencing

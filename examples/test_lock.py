@@ -1,4 +1,4 @@
-"""Tests of the lock server with the pytest plugin.  The last one replays traces, so record one first:
+"""Tests of the lock server with the pytest plugin. The last one replays traces, so record one first:
 
 demi fuzz examples/lock.py --seed 2 --out traces/lock
 pytest examples/test_lock.py
@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 from store import store
 
 import demi
-from demi.core.invariant import Detail, StateInvariant
+from demi import Detail, StateInvariant
 
 
 @demi.test(target="examples/lock.py", runs=50, set={"timers": "ordered"})
 def test_the_lock_has_one_holder():
-    """Fifty runs; in virtual time the work is done long before the lease runs out."""
+    """With ordered timers, the work always finishes before the lease expires."""
 
 
 @demi.test(target="examples/lock.py", runs=20)
@@ -31,7 +31,7 @@ def test_another_property():
 @settings(max_examples=2, deadline=None)
 @demi.test(target="examples/lock.py", runs=10)
 def test_whatever_the_timers(timers):
-    """Each draw is a search of its own."""
+    """Each generated example runs its own search."""
 
 
 def test_the_slow_client(demi_world):

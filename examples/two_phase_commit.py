@@ -1,12 +1,12 @@
-"""Two-phase commit whose participants lose patience: one aborts by itself after it has voted yes.
+"""Two-phase commit in which a participant times out and aborts after it has voted yes.
 
-demi fuzz examples/two_phase_commit.py                           # finds it
-demi fuzz examples/two_phase_commit.py --set patient=true        # who has voted waits: clean
+demi fuzz examples/two_phase_commit.py                           # finds the disagreement
+demi fuzz examples/two_phase_commit.py --set patient=true        # participants wait: no violation
 """
 
 import demi
 
-# ---- the protocol
+# The protocol.
 
 
 class Coordinator(demi.Node):
@@ -49,7 +49,7 @@ class Participant(demi.Node):
         self.decision = self.decision or "abort"
 
 
-# ---- the target
+# The target.
 
 NODES = {"c": Coordinator, "p1": Participant, "p2": Participant}
 commit = demi.actors("two_phase_commit", NODES, settings={"patient": False}, items=(1, 1))

@@ -1,7 +1,7 @@
 """Two FastAPI services, served by uvicorn and called with httpx: a payment is made twice.
 
-demi fuzz examples/two_services.py                     # the answer to a payment fails: it is made again
-demi fuzz examples/two_services.py --set keyed=true    # the bank knows a payment again: clean
+demi fuzz examples/two_services.py                     # a lost response causes a second payment
+demi fuzz examples/two_services.py --set keyed=true    # the bank deduplicates: no violation
 """
 
 import itertools
@@ -14,7 +14,7 @@ import demi
 
 PORT = 8000
 
-# ---- the services: plain FastAPI
+# The services: plain FastAPI.
 
 
 class Account:
@@ -49,14 +49,14 @@ async def shop():
     async def buy(item: str):
         order = next(orders)
         answer = await client.post(f"/pay/{order}")
-        if answer.status_code >= 500:  # once more
+        if answer.status_code >= 500:  # retry
             answer = await client.post(f"/pay/{order}")
         return {"item": item, **answer.json()}
 
     await serve(app)
 
 
-# ---- the target
+# The target.
 
 NODES = {"shop": shop, "bank": bank, "alice": None, "bob": None}
 target = demi.services("two_services", NODES, settings={"keyed": False}, items=(1, 3), life=4.0)

@@ -1,7 +1,7 @@
-"""A queue and a worker that sleeps while there is nothing to do: is every item done in the end?
+"""A queue and a worker that sleeps when it is idle, with a lost wake-up.
 
-demi fuzz examples/wake_up.py                         # an item waits for ever
-demi explore examples/wake_up.py --set look_again=true  # the queue looks again: none does
+demi fuzz examples/wake_up.py                         # an item waits forever
+demi explore examples/wake_up.py --set look_again=true  # the queue rechecks: no violation
 """
 
 import demi
@@ -18,7 +18,7 @@ class Queue(demi.Node):
             self.items += 1
         elif msg == "sleep":
             self.asleep = True
-            if not self.look_again:  # what came while this message was under way wakes nobody
+            if not self.look_again:  # items added while this message was in flight wake nobody
                 return
         elif self.items:
             self.items -= 1
@@ -55,6 +55,6 @@ def put() -> str:
 
 @wake_up.leads_to(lambda view: view["queue"].items > 0)
 def done(view: demi.View) -> str | None:
-    """Whenever there are items, the worker comes to do them all."""
+    """Whenever there are items, the worker eventually processes all of them."""
     items = view["queue"].items
     return f"{items} in the queue" if items else None
