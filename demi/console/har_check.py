@@ -76,7 +76,7 @@ class _RequestRecording:
 def _read(text: str) -> _RequestRecording:
     """Raises TraceError."""
     from demi.history.request_history import parts_of
-    from demi.history.serial_checker import AT_ONCE_MAX
+    from demi.history.serial_runs import AT_ONCE_MAX
     from demi.importers.har import read_archive
 
     history, begun = read_archive(text)

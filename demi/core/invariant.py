@@ -107,13 +107,14 @@ def worst_first(violation: Violation) -> tuple[int, int]:
 def as_columns(rows: Sequence[tuple[str, str, str]], width: int = 0) -> list[str]:
     """The rows of a `Detail` below each other, as lines of at most so many cells, 0 for any."""
     left = max((len(asked) for _, asked, told in rows if told), default=0)
+    label = max([WORD, *(len(word) + 2 for word, _, _ in rows)])
     if width:
         most = max((len(told) for _, _, told in rows), default=0)
-        left = min(left, max(width - WORD - 2 - most, LEFT))
+        left = min(left, max(width - label - 2 - most, LEFT))
     lines = []
     for word, asked, told in rows:
         text = f"{_cut(asked, left) if told and width else asked:<{left}}  {told}".rstrip()
-        lines.append(_cut(f"{word:<{WORD}}{text}", width or len(text) + WORD))
+        lines.append(_cut(f"{word:<{label}}{text}", width or len(text) + label))
     return lines
 
 

@@ -15,8 +15,9 @@ from dataclasses import dataclass, replace
 from itertools import combinations
 
 from demi.history.serial import PLAIN, HttpResult, Scenario, SerialRun, ServiceRequest, ServiceRun
-from demi.history.serial_checker import AT_ONCE_MAX, REFUSALS, SerialChecker, possible_orders
+from demi.history.serial_checker import REFUSALS, SerialChecker
 from demi.history.serial_report import SerialViolation
+from demi.history.serial_runs import AT_ONCE_MAX, possible_orders
 
 SERVER_ERROR = 500
 READS = ("GET", "HEAD", "OPTIONS")

@@ -1,94 +1,143 @@
-"""Scenarios of requests and their outcomes: the data that the serial check compares."""
+"""Scenarios of requests and their outcomes: the data that the serial checks compare.
+
+An application is its own specification: what concurrent requests give should be what some sequential
+order of the same requests gives. Every backend describes its runs with the classes of this module.
+The field names of `Scenario` and the field order of `HttpResult` are part of stored traces.
+"""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 ServiceRequest = Mapping[str, Any]
-"""`operation` (`POST /items/{id}/buy`), `method`, `path`, and where it has them `body`, `form`, `auth`."""
+"""A request: `operation` (`POST /items/{id}/buy`), `method`, `path`, and optionally `body` and `form`."""
 
-PLAIN, BACK_TO_BACK = 0, -1
-"""How a serial run is made; numbers from 1 on: as the plain one, with another seed and some days later.
-
-Hurried: each request is sent as soon as the one before is answered, and not when the service is at rest."""
+PLAIN = 0
+"""The ordinary variant of a sequential run: the application is idle before each request."""
+BACK_TO_BACK = -1
+"""The variant that sends each request right after the previous response, ahead of any background work."""
+OTHERS = (1, 2)
+"""Variants with another seed and a later clock. What differs from the plain run is a generated value."""
+RESEEDED = 9
+"""A variant that also gives each request another random stream, if the backend controls these."""
 CLOCK_SHIFT_SECONDS = 3.3 * 86_400
-"""How much later the clock is in each numbered variant of a sequential run."""
-OTHERS = (1, 2)  # equal runs but for seed and date, from which is learnt what is generated
+"""The clock of a variant is ahead by this much, multiplied by the variant's number."""
+
+TABLE, MEMORY, OUTGOING, FILES = "table ", "memory ", "outgoing ", "files"
+STATE_PREFIXES = TABLE, MEMORY, OUTGOING, FILES
+"""How the name of a piece of state begins: `table orders`, `outgoing POST api.example.com`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """What clients ask.  first: one after the other.  at_once: each by a client of its own.  then: reads."""
+    """The requests of one test."""
 
     first: tuple[ServiceRequest, ...]
+    """The setup requests, which are sent sequentially."""
     at_once: tuple[ServiceRequest, ...]
+    """The concurrent requests, each of which has its own client."""
     then: tuple[ServiceRequest, ...] = ()
+    """The final reads, which are sent when the application is idle again."""
 
     def as_data(self) -> dict[str, Any]:
-        """For JSON."""
-        return {name: [dict(one) for one in getattr(self, name)] for name in self.__slots__}
+        """Return the scenario as JSON data."""
+        return {name: [dict(request) for request in getattr(self, name)] for name in self.__slots__}
 
     @classmethod
     def of(cls, data: Mapping[str, Any]) -> Scenario:
-        """The inverse of `as_data`."""
+        """Read what `as_data` returned."""
         return cls(*(tuple(data.get(name, ())) for name in cls.__slots__))
+
+
+def program_key(program: Scenario) -> str:
+    """Return a string that identifies a scenario."""
+    return json.dumps(program.as_data(), sort_keys=True)
 
 
 @dataclass(frozen=True, slots=True)
 class HttpResult:
-    """What one request was answered, or what a table has (status 200, the rows as body).
-
-    operation: of the request, or `table NAME`.  body: JSON, or a text.  sent, answered: moments of any
-    counter that grows; answered 0, with status 0: never.  asked: the request as it was sent, for people.
-    """
+    """The response to one request, or the content of one piece of state."""
 
     operation: str
+    """The operation of the request, or a name that begins with one of `STATE_PREFIXES`."""
     status: int
+    """The HTTP status; 0 if there was no response, and 200 for state."""
     body: Any = None
+    """JSON data or text. For a table, the list of its rows."""
     sent: int = 0
+    """When the request was sent, on any counter that grows during the run."""
     answered: int = 0
+    """When the response arrived, on the same counter; 0 for never."""
     asked: str = ""
+    """The request as it was sent, for reports."""
+
+    @property
+    def is_state(self) -> bool:
+        """Whether this is a piece of state rather than a response."""
+        return self.operation.startswith(STATE_PREFIXES)
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether the status is below 400."""
+        return 0 < self.status < 400
+
+    @property
+    def is_error(self) -> bool:
+        """Whether the request ended with a server error or without a response."""
+        return not 0 < self.status < 500
+
+
+class Statement(NamedTuple):
+    """A database statement that a concurrent request executed."""
+
+    request: int
+    """The position of the request in `Scenario.at_once`."""
+    sql: str
+    source: str = ""
+    """The application's line that executed it, as in `shop/orders.py:31`."""
+    changed: bool = True
+    """False if the statement is known to have changed no row."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceRun:
-    """The answers to a `RequestProgram`.
-
-    at_once: by position in the program, None for a request that was left out.  then: to the reads, and then
-    what the tables have; of a run that has none of either, only the answers are judged.
-    """
+    """The outcome of one run of a scenario, sequential or concurrent."""
 
     first: tuple[HttpResult, ...]
+    """The responses to the setup requests."""
     at_once: tuple[HttpResult | None, ...]
+    """The responses to the concurrent requests, by position. None marks a request that was not sent."""
     then: tuple[HttpResult, ...]
+    """The responses to the final reads, followed by the state. Missing state counts as empty."""
+    statements: tuple[Statement, ...] = ()
+    """The statements of the concurrent requests in the order of execution, if the backend sees them."""
+    references: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """The declared foreign keys: for each table, the table that each column refers to."""
+    clock: tuple[float, float] | None = None
+    """The application's time at the start and at the end of the run, in seconds, if it is known."""
 
     def as_data(self) -> list[Any]:
-        """For JSON."""
-        return [[_fields(one) for one in getattr(self, name)] for name in self.__slots__]
+        """Return the responses, the state and the clock as JSON data."""
+        parts = [[*map(_fields, part)] for part in (self.first, self.at_once, self.then)]
+        return parts if self.clock is None else [*parts, [*self.clock]]
 
     @classmethod
     def of(cls, data: Sequence[Any]) -> ServiceRun:
-        """The inverse of `as_data`."""
-        first, at_once, then = ([one and HttpResult(*one) for one in part] for part in data)
-        return cls(tuple(first), tuple(at_once), tuple(then))
+        """Read what `as_data` returned."""
+        first, at_once, then = ([row and HttpResult(*row) for row in part] for part in data[:3])
+        clock = (data[3][0], data[3][1]) if len(data) > 3 else None
+        return cls(tuple(first), tuple(at_once), tuple(then), clock=clock)
 
 
-def _fields(answer: HttpResult | None) -> list[Any] | None:
-    return None if answer is None else [getattr(answer, name) for name in answer.__slots__]
+def _fields(result: HttpResult | None) -> list[Any] | None:
+    return None if result is None else [getattr(result, name) for name in result.__slots__]
 
 
-SerialRun = Callable[[Scenario, tuple[int, ...], int], ServiceRun]
-"""run(program, order, how): the first requests, those at once at these positions one after the other, and the
-reads, of a service that begins anew.  how: see `PLAIN`."""
+Order = tuple[int, ...]
+"""Positions in `Scenario.at_once`, in the order in which they are sent. Some may be left out."""
 
-
-TABLE = "table "
-"""How the operation of what a table has begins."""
-
-
-def program_key(program: Scenario) -> str:
-    """What tells one from all others."""
-    return json.dumps(program.as_data(), sort_keys=True)
+SerialRun = Callable[[Scenario, Order, int], ServiceRun]
+"""What a backend offers: run a scenario sequentially from the initial state, in an order and a variant."""

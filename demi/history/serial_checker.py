@@ -22,9 +22,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import combinations, permutations
+from itertools import combinations
 from typing import Any
 
+from demi.core.invariant import Detail
 from demi.history.serial import (
     BACK_TO_BACK,
     OTHERS,
@@ -45,8 +46,8 @@ from demi.history.serial_report import (
     SerialViolation,
     is_error,
 )
+from demi.history.serial_runs import AT_ONCE_MAX, SequentialRuns, possible_orders
 
-AT_ONCE_MAX = 5  # requests at once whose orders are searched: 120 serial runs at most
 REFUSALS = (409, 423, 425, 429, 503)  # statuses that say: nothing was done, try again
 
 
@@ -60,14 +61,11 @@ class SerialChecker:
 
     def __init__(self, run: SerialRun | None, known: Mapping[str, Any] | None = None) -> None:
         self.run = run
-        self._known: dict[str, dict[str, ServiceRun]] = {}
+        self.runs = SequentialRuns(run, known)
         self._generated: dict[str, set[str]] = {}
-        for program, runs in (known or {}).items():
-            self._known[program] = {how: ServiceRun.of(data) for how, data in runs.items()}
-        self.runs = 0
         self.unsteady: set[str] = set()
 
-    def knows_nothing(self, program: Scenario) -> bool:
+    def is_unsteady(self, program: Scenario) -> bool:
         """Is it one about which nothing can be said?"""
         return program_key(program) in self.unsteady
 
@@ -98,23 +96,14 @@ class SerialChecker:
                 return ERROR
         return STATE if any(one.in_state for one in why) else ANSWERS
 
-    def evidence(self, program: Scenario) -> dict[str, Any]:
-        """The serial runs of a program so far, for JSON; a judge that knows them needs no more."""
-        key = program_key(program)
-        return {key: {how: one.as_data() for how, one in self._known.get(key, {}).items()}}
+    def verdict(self, scenario: Scenario, seen: ServiceRun) -> Detail | None:
+        """Return the result of `explain` as the detail of a violation."""
+        found = self.explain(scenario, seen)
+        return None if found is None else Detail((), found.text, found.key, rows=tuple(found.rows))
 
-    # ---- serial runs
-
-    def serial(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        """The serial run of a program in that order, which is made once."""
-        runs = self._known.setdefault(program_key(program), {})
-        name = f"{','.join(map(str, order))}/{how}"
-        if name not in runs:
-            if self.run is None:
-                raise KeyError(f"no serial run {name}")
-            runs[name] = self.run(program, order, how)
-            self.runs += 1
-        return runs[name]
+    def serial(self, scenario: Scenario, order: tuple[int, ...], variant: int) -> ServiceRun:
+        """Return a sequential run, which is made only once."""
+        return self.runs.get(scenario, order, variant)
 
     def _learn(self, program: Scenario, orders: Iterable[tuple[int, ...]]) -> bool | None:
         """Look for generated values in these orders: were there more?  None: statuses differ as well."""
@@ -170,22 +159,6 @@ class SerialChecker:
             for count in range(1, len(refused) + 1)
             for out in combinations(refused, count)
         )
-
-
-def possible_orders(seen: ServiceRun, out: Sequence[int]) -> Iterator[tuple[int, ...]]:
-    """Those that respect real time, first that in which the answers came."""
-    at = {i: one for i, one in enumerate(seen.at_once) if one is not None and i not in out}
-    late = 1 << 62
-
-    def possible(order: tuple[int, ...]) -> bool:
-        return not any(
-            0 < at[after].answered < at[before].sent
-            for place, before in enumerate(order)
-            for after in order[place + 1 :]
-        )
-
-    likely = sorted(at, key=lambda i: (at[i].answered or late, at[i].sent))
-    return filter(possible, permutations(likely))
 
 
 def _pairs(

@@ -4,52 +4,59 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import ClassVar, Protocol
 
 from demi.core.invariant import Detail, View
-from demi.history.serial import (
-    Scenario,
-    ServiceRun,
-)
-from demi.history.serial_checker import SerialChecker
+from demi.history.serial import Order, Scenario, SerialRun, ServiceRun
 
-Told = Callable[[View], "tuple[Scenario, ServiceRun] | None"]
-"""What was asked in a run so far, and what was answered; None before there is anything to judge."""
+Observation = Callable[[View], "tuple[Scenario, ServiceRun] | None"]
+"""Returns the requests of a run and their outcome, or None while there is nothing to check."""
+
+
+class RunChecker(Protocol):
+    """Compares concurrent runs with sequential ones."""
+
+    run: SerialRun | None
+
+    def verdict(self, scenario: Scenario, seen: ServiceRun) -> Detail | None:
+        """Return what is wrong with a run, or None."""
+
+    def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        """Return a sequential run, which is made only once."""
 
 
 @dataclass(frozen=True, slots=True)
 class Serial:
-    """What requests at once are answered, and what is there then, is what some order of them gives.
+    """Concurrent requests must give the responses and the state of some sequential order.
 
-    `check(demi.Serial())` is all that a target made with `demi.application` needs: the application itself
-    says what is right.  judge, told: who makes the serial runs, and what was seen in a run.
+    `check(demi.Serial())` is all that a target made with `demi.application` needs, because the
+    application is its own specification. The target then fills in `judge`, which makes and compares the
+    sequential runs, and `told`, which observes the concurrent run.
     """
 
-    judge: SerialChecker | None = None
-    told: Told = lambda view: None
+    judge: RunChecker | None = None
+    told: Observation = lambda view: None
     name: str = "Serial"
-    doc: str = (
-        "some order of the same requests, one after the other, gives the same answers and state"
-    )
+    doc: str = "concurrent requests give the same state and responses as some sequential order"
     local: bool = False
     at_rest: ClassVar[bool] = True
 
     @property
     def of_application(self) -> bool:
-        """Does it wait for an application that makes its serial runs?"""
+        """Whether this invariant still needs an application to make its sequential runs."""
         return self.judge is None
 
     def premise(self, view: View) -> bool:
-        """See `demi.invariant.Conditional`."""
+        """Tell whether the run has ended, so that there is something to check."""
         return view.quiescent() and self.told(view) is not None
 
     def start(self) -> None:
-        """It remembers nothing."""
+        """Return the initial memory; this invariant needs none."""
 
     def check(self, view: View, memory: None) -> tuple[None, Detail | None]:
+        """Check the run once the system is quiescent."""
         view.ask_every_step()
-        told = self.told(view) if view.quiescent() else None
-        wrong = None if told is None or self.judge is None else self.judge.explain(*told)
-        return None, None if wrong is None else Detail(
-            (), wrong.text, wrong.key, rows=tuple(wrong.rows)
-        )
+        observed = self.told(view) if view.quiescent() else None
+        if observed is None or self.judge is None:
+            return None, None
+        return None, self.judge.verdict(*observed)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from demi.core.invariant import as_columns
+from demi.history.anomaly import CONCURRENT, SETUP
 from demi.history.serial import (
     TABLE,
     HttpResult,
@@ -144,8 +145,8 @@ def refused_since(rows: Sequence[tuple[str, str, str]], run: ServiceRun) -> str:
 
     rows: of the earlier run, as `Unexplained.rows`.
     """
-    for part, answers in (("first", run.first), ("at once", run.at_once)):
-        before = [told.partition(" ")[0] for word, _, told in rows if word == part]
+    for part, label, answers in (("first", SETUP, run.first), ("at once", CONCURRENT, run.at_once)):
+        before = [told.partition(" ")[0] for word, _, told in rows if word in (part, label)]
         now = [one for one in answers if one is not None]
         taken = [one for one in before if one.isdecimal() and int(one) < REFUSED]
         if not taken or not now:

@@ -45,8 +45,8 @@ from demi.history.serial import (
     ServiceRequest,
     ServiceRun,
 )
-from demi.history.serial_checker import AT_ONCE_MAX
 from demi.history.serial_report import SerialViolation
+from demi.history.serial_runs import AT_ONCE_MAX
 
 INPUTS_MAX = 3000  # that are repeated to judge one history; some hundred orders of a long one
 STEPS_MAX = 2000  # events until an operation has ended

@@ -6,3 +6,11 @@ CLIENTS = ("c1", "c2", "c3")
 """The nodes that send requests. The first one also sends the setup requests and the final reads."""
 SETTINGS = {"login": "", "skip": "", "api": ""}
 """The settings of every web target, with their defaults."""
+
+RULES = "rules"
+"""The setting that says by which rules a run is executed and checked, so that old traces replay."""
+GRADED_RULES = 2
+"""The rules with grades, a random stream for each request, and stubs for outside services.
+
+Under version 1, which traces without the setting have, any difference from all orders is a failure.
+"""

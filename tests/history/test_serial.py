@@ -159,7 +159,7 @@ def test_what_no_order_explains(program, schedule, kind, last):
     found = judge.explain(program, at_once(program, schedule, locked=False))
     assert (found and found.kind) == kind
     assert not found or found.lines()[-1] == last
-    again = SerialChecker(None, judge.evidence(program))
+    again = SerialChecker(None, judge.runs.evidence(program))
     repeated = again.explain(program, at_once(program, schedule, locked=False))
     assert (repeated and repeated.key) == (found and found.key)
 

@@ -188,7 +188,7 @@ class ServiceHunt:
                     return False
                 seen.empty = {REFUSED: 1}
                 break  # nothing was done, and no order changes that
-        if self._judge.knows_nothing(program):
+        if self._judge.is_unsteady(program):
             seen.empty = {NONDETERMINISTIC_RESPONSES: 1}
             names = " + ".join(one["operation"] for one in program.at_once)
             self._system.world.notices.add(f"{names}: not judged, as {NONDETERMINISTIC_RESPONSES}")
@@ -253,7 +253,7 @@ class ServiceHunt:
         there = switch.way[-1:]
         program, judge, tables = self._smaller(found, switch)
         recorded = {
-            "program": program.as_data(), "gave": judge.evidence(program),
+            "program": program.as_data(), "gave": judge.runs.evidence(program),
             "clients": len(program.at_once), "databases": [*tables],
         }  # fmt: skip
         config = {**self._config, ORDERS: json.dumps(recorded, separators=(",", ":"))}

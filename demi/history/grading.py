@@ -1,0 +1,421 @@
+"""Grade a concurrent run against the sequential runs of the same requests, whatever the backend.
+
+Every order that respects real time is a candidate, also without the requests that did not succeed. For
+each candidate the state is compared first and the responses afterwards. The run gets the differences of
+the candidate whose worst difference is the mildest. Sequential runs are made only when they are needed,
+so a run that matches its likeliest order exactly costs one of them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
+from itertools import combinations, permutations
+from typing import Any
+
+from demi.history.anomaly import (
+    Anomaly,
+    Difference,
+    Grade,
+    describe_response,
+    describe_rows,
+    describe_value,
+)
+from demi.history.comparison import Comparison, is_web_token
+from demi.history.outcomes import (
+    ScenarioRuns,
+    UnsteadyScenario,
+    read_names,
+    response_name,
+    state_names,
+)
+from demi.history.racing import written_tables
+from demi.history.serial import (
+    BACK_TO_BACK,
+    FILES,
+    MEMORY,
+    OUTGOING,
+    PLAIN,
+    TABLE,
+    HttpResult,
+    Order,
+    Scenario,
+    SerialRun,
+    ServiceRun,
+    program_key,
+)
+from demi.history.serial_runs import AT_ONCE_MAX, SequentialRuns, possible_orders
+
+Acceptance = Callable[[Difference, Sequence[str]], bool]
+"""Tells whether the user accepts a difference between concurrent requests of the given operations."""
+
+SAFE_METHODS = "GET", "HEAD", "OPTIONS"
+_DELETION = re.compile(r"^DELETE |(?<![a-z])(delete|remove|destroy)(?![a-z])", re.I)
+_IDENTIFIER = re.compile(
+    r"(^|_)(id|pk|uuid|code|key|slug|number|no|num|token|location|ref|reference|ticket|serial|seq"
+    r"|sequence|seat|slot|position)$|[a-z](I[dD]|Number|Code|Key|Token)$"
+)
+_OUTCOME_FIELDS = "status", "result", "outcome", "message", "msg", "detail", "error", "location"
+
+
+class GradedChecker:
+    """Checks concurrent runs of one application.
+
+    Args:
+        run: Makes sequential runs. Without it, `recorded` must contain all that are needed.
+        recorded: What `evidence` returned for an earlier checker.
+        accepts: The user's accepted anomalies.
+        seeded: Whether the backend gives each request the same random stream in every run.
+        back_to_back: Whether the backend can make the variant `BACK_TO_BACK`.
+    """
+
+    def __init__(
+        self,
+        run: SerialRun | None,
+        recorded: Mapping[str, Any] | None = None,
+        *,
+        accepts: Acceptance = lambda difference, operations: False,
+        seeded: bool = False,
+        back_to_back: bool = True,
+    ) -> None:
+        self.runs = SequentialRuns(run, recorded)
+        self.unsteady: set[str] = set()
+        """The keys of the scenarios whose equal sequential runs gave different statuses."""
+        self.ignored: set[str] = set()
+        """The places whose numbers were not compared, because equal sequential runs differ there."""
+        self._accepts = accepts
+        self._seeded = seeded
+        self._variants = (PLAIN, BACK_TO_BACK) if back_to_back else (PLAIN,)
+        self._latest: ScenarioRuns | None = None
+
+    def check(self, scenario: Scenario, seen: ServiceRun) -> Anomaly | None:
+        """Return how a run differs from all sequential orders; None if one explains it.
+
+        None is also returned if the scenario cannot be checked; see `is_unsteady`.
+        """
+        if self.is_unsteady(scenario) or len(scenario.at_once) > AT_ONCE_MAX:
+            return None
+        if self._latest is None or self._latest.scenario != scenario:
+            self.runs.trim()
+            self._latest = ScenarioRuns(self.runs, scenario, self._seeded)
+        try:
+            grader = _RunGrader(self._latest, self.runs.share_rows(seen), self._accepts)
+            return grader.grade(self._variants)
+        except UnsteadyScenario:
+            self.unsteady.add(program_key(scenario))
+            return None
+        finally:
+            self.ignored |= {re.sub(r" #\d+|\[\]", "", path) for path in self._latest.ignored_paths}
+
+    def is_unsteady(self, scenario: Scenario) -> bool:
+        """Tell whether a scenario was left unchecked because its statuses depend on chance or time."""
+        return bool(self.unsteady) and program_key(scenario) in self.unsteady
+
+    def evidence(self, scenario: Scenario) -> dict[str, Any]:
+        """Return the sequential runs of a scenario as JSON data, so that a replay needs no backend."""
+        return self.runs.evidence(scenario)
+
+
+class _RunGrader:
+    """Grades one concurrent run."""
+
+    def __init__(self, runs: ScenarioRuns, seen: ServiceRun, accepts: Acceptance) -> None:
+        self._runs, self._scenario, self._seen = runs, runs.scenario, seen
+        self._accepts = accepts
+        self._results = {index: result for index, result in enumerate(seen.at_once) if result}
+        self._operations = [request["operation"] for request in runs.scenario.at_once]
+        self._all_orders = [*permutations(self._results)]
+        # A request that never ended may be in the middle of a transaction, so no state was read.
+        self._has_state = all(result.status for result in self._results.values()) or bool(seen.then)
+
+    def grade(self, variants: Sequence[int]) -> Anomaly | None:
+        if any(map(self._matches_exactly, possible_orders(self._seen, ()))):
+            return None
+        best: tuple[tuple[int, ...], Anomaly] | None = None
+        for order, variant in self._candidates(variants):
+            expected = self._runs.get(order, variant)
+            if [*map(_status, self._seen.first)] != [*map(_status, expected.first)]:
+                raise UnsteadyScenario
+            found = self._find_differences(order, expected)
+            if not found:
+                return None
+            found.sort(key=lambda difference: -difference.grade)
+            accepted = tuple(entry for entry in found if self._accepts(entry, self._operations))
+            remaining = tuple(entry for entry in found if entry not in accepted)
+            worst = remaining[0].grade if remaining else 0
+            parts = len({entry.part for entry in remaining if entry.grade == worst})
+            distance = worst, parts, -len(order), found[0].grade, len(remaining)
+            if best is None or distance < best[0]:
+                differences = remaining or accepted
+                best = (
+                    distance,
+                    Anomaly(self._scenario, self._seen, order, expected, differences, accepted),
+                )
+        assert best is not None  # the order in which the responses arrived is always a candidate
+        return best[1]
+
+    def _candidates(self, variants: Sequence[int]) -> Iterator[tuple[Order, int]]:
+        for variant in variants:
+            yield from ((order, variant) for order in possible_orders(self._seen, ()))
+        idle = [*filter(self._may_have_done_nothing, self._results)]
+        for count in range(1, len(idle) + 1):
+            for omitted in combinations(idle, count):
+                yield from ((order, PLAIN) for order in possible_orders(self._seen, omitted))
+
+    def _matches_exactly(self, order: Order) -> bool:
+        expected = self._runs.get(order)
+        if [*map(_status, self._seen.at_once)] != [*map(_status, expected.at_once)]:
+            return False
+        names = [response_name(self._scenario, position) for position in order]
+        if self._has_state:
+            if _read_statuses(self._seen) != _read_statuses(expected):
+                return False
+            names += read_names(self._scenario)
+        comparison = self._runs.compare_exactly(self._seen, expected)
+        stored = state_names(self._seen, expected) if self._has_state else []
+        return all(comparison.has_same_shape(name, ordered=True) for name in names) and all(
+            map(comparison.has_same_shape, stored)
+        )
+
+    # ---- which requests may be left out of an order
+
+    def _may_have_done_nothing(self, position: int) -> bool:
+        """Tell whether a request was refused in some way. The state then decides whether that is true.
+
+        A request that reports its usual success is never left out: that would excuse a lost update.
+        """
+        result = self._results[position]
+        if not result.succeeded:
+            return True
+        is_page = result.status >= 300 or isinstance(result.body, str)
+        if is_page and self._seen.statements and not self._executed_write(position):
+            return True  # a form that refuses often looks the same as one that succeeds
+        alike = [
+            order
+            for order in self._all_orders
+            if _outline(self._runs.get(order).at_once[position]) == _outline(result)
+        ]
+        if alike and self._state_is_hidden:
+            return False
+        return not any(self._takes_effect(position, order) for order in alike)
+
+    def _executed_write(self, position: int) -> bool:
+        own = (entry for entry in self._seen.statements if entry.request == position)
+        return any(entry.changed and written_tables(entry.sql) for entry in own)
+
+    def _takes_effect(self, position: int, order: Order) -> bool:
+        """Tell whether a request changes the state at its place in a sequential order."""
+        index = order.index(position)
+        return self._runs.changes_state(order[:index], order[: index + 1])
+
+    @cached_property
+    def _state_is_hidden(self) -> bool:
+        """Whether the requests change nothing that demi can see, so that only responses are evidence."""
+        return not any(self._runs.changes_state((), order) for order in self._all_orders)
+
+    # ---- the differences from one candidate
+
+    def _find_differences(self, order: Order, expected: ServiceRun) -> list[Difference]:
+        comparison = self._runs.compare(self._seen, expected, order)
+        stored = state_names(self._seen, expected) if self._has_state else []
+        state = [
+            difference
+            for name in comparison.differing(stored)
+            for difference in self._describe_state(name, comparison, expected)
+        ]
+        # Reads and responses only repeat a difference in the stored state, so they are not added.
+        found = state or [*self._compare_reads(comparison, expected, stored)]
+        is_state_wrong = any(difference.grade is Grade.STATE for difference in found)
+        names = [response_name(self._scenario, position) for position in order]
+        unlike = comparison.differing(names, stored)
+        responses = [*self._identifier_differences]
+        for position in self._results:
+            responses += self._compare_response(position, order, expected, comparison, unlike)
+        serious = [difference for difference in responses if difference.grade > Grade.NOTE]
+        return found + (serious if serious or is_state_wrong else responses)
+
+    def _describe_state(
+        self, name: str, comparison: Comparison, expected: ServiceRun
+    ) -> list[Difference]:
+        fields = comparison.differing_fields(name)
+        if name.startswith(MEMORY):
+            first, second = (_content(run, name) for run in (self._seen, expected))
+            values = describe_value(first) or "nothing", describe_value(second) or "nothing"
+        else:
+            seen, other = comparison.unmatched_rows(name)
+            if name.startswith(OUTGOING) or not (seen or other) or not fields:
+                seen, other = comparison.changed_rows(name)
+            values = describe_rows(name, seen, fields), describe_rows(name, other, fields)
+        if name.startswith(OUTGOING):
+            text = (
+                f"The concurrent requests send other messages ({name}) than any sequential order."
+            )
+        else:
+            what = {
+                TABLE: name,
+                MEMORY: f"the variable {name.removeprefix(MEMORY)}",
+                FILES: "the files",
+            }
+            subject = next(text for prefix, text in what.items() if name.startswith(prefix))
+            text = f"The concurrent requests leave {subject} in a state that no sequential order gives."
+        return [
+            Difference(Grade.STATE, name, text, field, None, values) for field in fields or [""]
+        ]
+
+    def _compare_reads(
+        self, comparison: Comparison, expected: ServiceRun, stored: Sequence[str]
+    ) -> Iterator[Difference]:
+        names = read_names(self._scenario) if self._has_state else []
+        unlike = comparison.differing(names, stored)
+        for name, seen, other in zip(names, self._seen.then, expected.then, strict=False):
+            part = f"final {seen.operation}"
+            values = describe_response(seen), describe_response(other)
+            if name in unlike or seen.status != other.status:
+                text = f"Afterwards, {seen.operation} returns what it returns after no sequential order."
+                for field in comparison.differing_fields(name) or [""]:
+                    yield Difference(Grade.STATE, part, text, field, None, values)
+            elif not comparison.has_same_shape(name, ordered=True):
+                text = (
+                    f"Afterwards, {seen.operation} returns the right items, but in another order."
+                )
+                yield Difference(Grade.NOTE, f"order of {seen.operation}", text, "", None, values)
+
+    def _compare_response(
+        self,
+        position: int,
+        order: Order,
+        expected: ServiceRun,
+        comparison: Comparison,
+        unlike: Sequence[str],
+    ) -> Iterator[Difference]:
+        seen, other = self._results[position], expected.at_once[position]
+        operation, name = seen.operation, response_name(self._scenario, position)
+
+        def about_status(grade: Grade, text: str) -> Difference:
+            return Difference(grade, f"status of {operation}", text, request=position)
+
+        if seen.is_error and not self._fails_sequentially(position):
+            what = f"fails with status {seen.status}" if seen.status else "gets no response"
+            yield about_status(Grade.ERROR, f"{operation} {what} only when it runs concurrently.")
+        elif other is None or (other.succeeded and not seen.succeeded):
+            text = f"{operation} is refused only when it runs concurrently, and changes nothing."
+            yield about_status(Grade.NOTE, text)
+        elif seen.succeeded and not other.succeeded:
+            text = (
+                f"{operation} succeeds, but sequentially it is refused with status {other.status}."
+            )
+            yield about_status(
+                Grade.SUCCESSES if self._is_exclusive(position) else Grade.NOTE, text
+            )
+        elif seen.status != other.status or name in unlike:
+            grade, text = self._grade_body(position, order, comparison.has_same_shape(name))
+            for field in comparison.differing_fields(name) or [""]:
+                yield Difference(grade, f"response of {operation}", text, field, position)
+        elif not comparison.has_same_shape(name, ordered=True):
+            text = f"{operation} returns the right items, but in another order."
+            yield Difference(Grade.NOTE, f"order of {operation}", text, request=position)
+
+    def _grade_body(self, position: int, order: Order, same_shape: bool) -> tuple[Grade, str]:
+        """Grade a response that differs although its request succeeded, or failed, in both runs."""
+        seen = self._results[position]
+        if seen.succeeded and not same_shape and self._is_exclusive(position):
+            if self._state_is_hidden:
+                return (
+                    Grade.SUCCESSES,
+                    f"{seen.operation} gets a result that no sequential order gives.",
+                )
+            if not self._takes_effect(position, order) and self._responds_as_if_alone(position):
+                text = f"{seen.operation} reports its effect, but sequentially it finds nothing left to do."
+                return Grade.SUCCESSES, text
+        return (
+            Grade.NOTE,
+            f"The state is right, but no sequential order gives this response to {seen.operation}.",
+        )
+
+    def _responds_as_if_alone(self, position: int) -> bool:
+        alone = (position,)
+        comparison = self._runs.compare(self._seen, self._runs.get(alone), alone)
+        is_alike = comparison.has_same_shape(response_name(self._scenario, position))
+        return is_alike and self._takes_effect(position, alone)
+
+    def _fails_sequentially(self, position: int) -> bool:
+        results = (self._runs.get(order).at_once[position] for order in self._all_orders)
+        return any(result is not None and result.is_error for result in results)
+
+    def _is_exclusive(self, position: int) -> bool:
+        """Tell whether it matters that a request succeeds too often: it writes, and is no deletion."""
+        request = self._scenario.at_once[position]
+        if _DELETION.search(request["operation"]):
+            return False
+        return request.get("method") not in SAFE_METHODS or self._takes_effect(
+            position, (position,)
+        )
+
+    @cached_property
+    def _identifier_differences(self) -> list[Difference]:
+        """Ids that two requests share although no order gives them the same one, and the reverse."""
+        found = []
+        for first, second in combinations(self._results, 2):
+            seen = _compare_identifiers(self._seen, first, second)
+            for field, is_shared in seen.items():
+                runs = map(self._runs.get, self._all_orders)
+                sequential = {_compare_identifiers(run, first, second).get(field) for run in runs}
+                if sequential == {not is_shared} and self._is_exclusive(first):
+                    text = (
+                        f"Two requests receive the same {field}, but sequentially each gets its own."
+                        if is_shared
+                        else f"Each request receives its own {field}, but sequentially both get the same."
+                    )
+                    part = f"response of {self._operations[first]}"
+                    found.append(Difference(Grade.SUCCESSES, part, text, field, first))
+        return found
+
+
+def _compare_identifiers(run: ServiceRun, first: int, second: int) -> dict[str, bool]:
+    """Tell for each identifying field of two successes of one operation whether both have one value."""
+    one, other = run.at_once[first], run.at_once[second]
+    if one is None or other is None or one.operation != other.operation:
+        return {}
+    if not (one.succeeded and other.succeeded):
+        return {}
+    own, others = dict(_identifiers(one.body)), dict(_identifiers(other.body))
+    return {field: value == others[field] for field, value in own.items() if field in others}
+
+
+def _identifiers(body: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in body.items() if isinstance(body, Mapping) else ():
+        if isinstance(value, Mapping) and not prefix:
+            yield from _identifiers(value, f"{name}.")
+        elif _IDENTIFIER.search(name) and type(value) in (int, str) and not is_web_token(value):
+            yield prefix + name, value
+
+
+def _outline(result: HttpResult | None) -> Any:
+    """Return the parts of a response that say how the request went, without its data."""
+    if result is None:
+        return None
+    if not isinstance(result.body, Mapping):
+        body = result.body
+        return result.status, body if isinstance(body, bool) else type(body) is str and _mask(body)
+    return result.status, {
+        name: value if isinstance(value, bool) else name in _OUTCOME_FIELDS and _mask(str(value))
+        for name, value in result.body.items()
+    }
+
+
+def _mask(text: str) -> str:
+    """Remove numbers, and words that are long enough to be tokens."""
+    return re.sub(r"[\w-]*\d[\w-]*|[\w-]{16,}", "", text)
+
+
+def _status(result: HttpResult | None) -> int | None:
+    return None if result is None else result.status
+
+
+def _read_statuses(run: ServiceRun) -> list[int]:
+    return [result.status for result in run.then if not result.is_state]
+
+
+def _content(run: ServiceRun, name: str) -> Any:
+    return next((result.body for result in run.then if result.operation == name), None)

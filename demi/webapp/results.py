@@ -1,0 +1,60 @@
+"""Assemble the results of requests and the pieces of state, in the same way for every backend."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+from typing import Any
+
+from demi.history.serial import FILES, OUTGOING, TABLE, HttpResult
+
+FILE_TEXT_MAX = 1 << 20
+"""Larger files are compared by their digest."""
+_NOT_STATE = ".log", ".pyc", ".lock", ".pid"
+"""Files with these endings are not compared: a log always shows the order of its writers."""
+
+
+def describe_request(method: str, path: str, body: str) -> str:
+    """Return a request in one line, as in `POST /items {"left": 1}`."""
+    return " ".join(part for part in (method, path, body) if part)
+
+
+def with_location(body: Any, headers: Mapping[str, str]) -> Any:
+    """Add a response's Location header to its body, because it is often the only place of a new id."""
+    if "location" in headers and (body is None or isinstance(body, dict)):
+        return {"location": headers["location"], **(body or {})}
+    return body
+
+
+def table_results(tables: Mapping[str, Any]) -> list[HttpResult]:
+    """Return the rows of each table as a piece of state."""
+    return [HttpResult(TABLE + name, 200, tables[name]) for name in sorted(tables)]
+
+
+def outgoing_results(messages: Mapping[str, Sequence[Any]]) -> list[HttpResult]:
+    """Return the messages that the stub has recorded for each destination as a piece of state."""
+    return [HttpResult(OUTGOING + name, 200, [*messages[name]]) for name in sorted(messages)]
+
+
+def file_results(files: Mapping[str, bytes]) -> list[HttpResult]:
+    """Return the files that a run has written, by path, as one piece of state."""
+    rows = [
+        {"path": path, "content": _file_content(files[path])}
+        for path in sorted(files)
+        if not path.endswith(_NOT_STATE) and ".log." not in path
+    ]
+    return [HttpResult(FILES, 200, rows)] if rows else []
+
+
+def _file_content(data: bytes) -> Any:
+    """Return a file's lines, whose order then does not count, or a digest if it is not text."""
+    if len(data) <= FILE_TEXT_MAX:
+        try:
+            text = data.decode().strip()
+        except UnicodeDecodeError:
+            pass
+        else:
+            lines = text.splitlines()
+            is_one_document = text[:1] in ("{", "[") and lines[-1] in ("}", "]")
+            return text if is_one_document or len(lines) < 2 else lines
+    return f"{len(data)} bytes, sha256 {sha256(data).hexdigest()[:32]}"
