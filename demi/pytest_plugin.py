@@ -32,6 +32,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--demi-profile", metavar="NAME", default="", help="[tool.demi.profiles.NAME].")
     group.addoption("--demi-save", metavar="DIR", help="Where found traces go [traces].")
     group.addoption(
+        "--demi-strict",
+        action="store_true",
+        default=None,
+        help="Let possible violations and notes fail a test, too.",
+    )
+    group.addoption(
         "--demi-update", action="store_true",
         help="Record traces again that no longer replay exactly and still show their violation.",
     )  # fmt: skip
@@ -58,6 +64,7 @@ def test(
     set: Mapping[str, Any] | None = None,
     expect: str = "",
     settings: Mapping[str, Any] | None = None,
+    strict: bool | None = None,
 ) -> Callable[[Callable[..., Any]], Callable[..., None]]:
     """`@demi.test(target="raft", runs=200)`: the test hunts, and fails with the minimal sequence.
 
@@ -66,7 +73,9 @@ def test(
     An `async` function is awaited first.  settings: as `demi.fuzz` has it; `set` is the same.
     """
     named = {"runs": runs, "strategy": strategy, "seed": seed, "depth": depth, "steps": steps}
-    given = {k: v for k, v in {**named, "max_time": max_time}.items() if v is not None}
+    given = {
+        k: v for k, v in {**named, "max_time": max_time, "strict": strict}.items() if v is not None
+    }
 
     def decorate(function: Callable[..., Any]) -> Callable[..., None]:
         drawn = getattr(function, "hypothesis", None)
@@ -101,7 +110,12 @@ def _options(config: pytest.Config) -> PytestOptions:
 
     given = {
         key: value
-        for key, option in (("seed", "seed"), ("runs", "runs"), ("out", "save"))
+        for key, option in (
+            ("seed", "seed"),
+            ("runs", "runs"),
+            ("out", "save"),
+            ("strict", "strict"),
+        )
         if (value := config.getoption(f"--demi-{option}")) is not None
     }
     update = config.getoption("--demi-update")
@@ -110,7 +124,7 @@ def _options(config: pytest.Config) -> PytestOptions:
 
 def _fail(item: pytest.Item, failed: FailedTest) -> None:
     item.stash[_FAILED] = failed.picture
-    pytest.fail(failed.words, pytrace=False)
+    pytest.fail(failed.message, pytrace=False)
 
 
 _running: list[
@@ -131,21 +145,21 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
 def _hunt(wish: HuntRequest, invariants: Any, function: Callable[..., Any]) -> None:
     """What a test with `@demi.test` does."""
     from demi.core.errors import DemiError, UsageError
-    from demi.testing import error_text, hunt_for
+    from demi.testing import PassedTest, error_text, hunt_for
 
     if not _running:
         raise UsageError("@demi.test runs under pytest", remedy="demi.fuzz is a plain function")
     item = _running[-1]
-    said: list[str] = []
     try:
         place = _place(wish.target, function, item.config)
-        failed = hunt_for(wish, _options(item.config), invariants, place, said.append)
+        report = hunt_for(wish, _options(item.config), invariants, place)
     except DemiError as error:
         pytest.fail(error_text(error), pytrace=False)
     item.user_properties[:] = [one for one in item.user_properties if one[0] != SECTION]
-    item.user_properties.extend((SECTION, line) for line in said)  # of the last draw
-    if failed is not None:
-        _fail(item, failed)
+    if isinstance(report, PassedTest):  # with Hypothesis, the last example's notes remain
+        item.user_properties.extend((SECTION, line) for line in report.notes)
+    else:
+        _fail(item, report)
 
 
 def _place(target: Any, function: Callable[..., Any], config: pytest.Config) -> str:

@@ -1,9 +1,7 @@
-"""What the pytest plugin does once a test asks for it: hunt, drive by hand, replay; and say what failed.
+"""What the pytest plug-in does for a test: search, drive a run by hand, or replay a trace.
 
-A failing test should end as a command of the same purpose does, so the hunt of a test
-is the hunt of `demi fuzz` with its words caught, and only the picture is added.
-
-Not here: pytest (`demi/pytest_plugin.py` imports this module only when it is needed).
+A test's search is the engine's `run_hunt`, as for `demi fuzz`, and its failure is built from the
+same events. This module does not import pytest, and `pytest_plugin.py` imports it only when needed.
 """
 
 from __future__ import annotations
@@ -11,24 +9,30 @@ from __future__ import annotations
 import contextlib
 import io
 import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from demi.console.hunt import HuntReporter, job_of, prepare
-from demi.console.hunt_store import HuntStore
-from demi.console.hunt_summary import in_one_line
-from demi.console.minimize import target_words
-from demi.console.session import CommandSession, ViolationFilter, make_subject, not_default
-from demi.console.writer import HumanWriter
+from demi.console.messages import command, command_lines
+from demi.console.writer import HumanWriter, Line, format_lines
 from demi.core.errors import DemiError, NothingTested, UsageError
 from demi.core.invariant import Invariant, same_bug
-from demi.core.target import Target, as_target, configure, configure_recorded
+from demi.core.target import Target, configure, configure_recorded
 from demi.core.world import World
-from demi.engine.api import replay as again
+from demi.engine.api import replay as replay_with_api
 from demi.engine.api import tests_nothing
-from demi.engine.loader import LoadedTarget, load_recorded, load_target
+from demi.engine.events import FindingReported, HuntEvent, Notice, OldFailuresRetried
+from demi.engine.loader import load_recorded
+from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
+from demi.engine.project import (
+    Project,
+    changed_settings,
+    make_recorded_subject,
+    make_subject,
+    parse_sets,
+    target_options,
+)
 from demi.engine.settings import RANDOM
 from demi.interpose.python.process_setup import require
 from demi.render.lanes import render
@@ -36,139 +40,203 @@ from demi.scheduler.replay import Driver, follow, replay
 from demi.trace.codec import load, save
 from demi.trace.model import Trace
 
-CELLS = 100  # columns of the picture in a report
+if TYPE_CHECKING:
+    from demi.engine.search import HuntFinished
 
-ROWS_MAX = 60  # a longer picture hides the rest of the report; the last rows matter
+PICTURE_WIDTH = 100
+MAX_PICTURE_ROWS = 60
+"""A longer picture would hide the rest of the report, so only its last rows are shown."""
 
-SEED = 0  # where nothing says otherwise: the same test does the same runs
+DEFAULT_SEED = 0
+"""A test makes the same runs each time, unless something chooses another seed."""
 
-EXPECTED = ("passed", "violated")
+EXPECTED_RESULTS = ("passed", "violated")
 
 
 @dataclass(frozen=True, slots=True)
 class HuntRequest:
-    """What a test wants to hunt.  given: settings by name, as `[tool.demi]` spells them.
-
-    arguments: of the test; those with the name of a setting of the target set it.
-    """
+    """The arguments of `@demi.test`."""
 
     target: str | Target
     bug: str = ""
     set: Mapping[str, Any] = field(default_factory=dict)
+    """Settings of the target."""
     expect: str = ""
     given: Mapping[str, Any] = field(default_factory=dict)
+    """Settings of the search, by their names in `[tool.demi]`."""
     arguments: Mapping[str, Any] = field(default_factory=dict)
+    """The test's arguments. One that has the name of a setting of the target sets it."""
 
 
 @dataclass(frozen=True, slots=True)
 class PytestOptions:
-    """The command line's: settings that win over the test's own, profile, root of the project.
-
-    update: record traces again where that helps.
-    """
+    """The options of pytest's command line that concern demi."""
 
     root: Path
     profile: str = ""
     given: Mapping[str, Any] = field(default_factory=dict)
+    """Settings of the search, which win over the test's own."""
     update: bool = False
+    """Record a trace again if it no longer replays exactly but still shows its violation."""
 
 
 @dataclass(frozen=True, slots=True)
 class FailedTest:
-    """Why a test fails: the words, and the picture with the commands to paste next."""
+    """The report of a failing test."""
 
-    words: str
+    message: str
     picture: str
+    """The trace and the next commands, which pytest prints in a section of their own."""
 
 
-def _invariants(returned: object) -> tuple[Invariant, ...]:
-    """What the function of a test returned.  Raises UsageError for anything else."""
-    own = tuple(returned) if isinstance(returned, Iterable) else ()
-    if own and all(hasattr(one, "name") and hasattr(one, "doc") for one in own):
-        return own
+@dataclass(frozen=True, slots=True)
+class PassedTest:
+    """The report of a search that found no failure."""
+
+    notes: tuple[str, ...]
+    """Lines for pytest's summary: what happened in the runs, and any advisories."""
+
+
+def hunt_for(
+    request: HuntRequest,
+    options: PytestOptions,
+    invariants: Sequence[Invariant] | None = None,
+    spec: str = "",
+) -> FailedTest | PassedTest:
+    """Run the search of a test. Raise DemiError if it cannot run or tests nothing.
+
+    Args:
+        request: The arguments of `@demi.test`.
+        options: Those of pytest's command line.
+        invariants: What the test function returned, to replace the target's invariants.
+        spec: The name by which a command can find a target that was given as an object.
+    """
+    from demi.engine.hunt import run_hunt  # not needed for tests that are merely collected
+
+    events: list[HuntEvent] = []
+
+    def listen(event: HuntEvent) -> None:
+        is_warning = isinstance(event, Notice) and event.is_warning
+        if is_warning or isinstance(event, FindingReported | OldFailuresRetried):
+            events.append(event)
+
+    with contextlib.chdir(options.root):
+        prepared = _prepare(request, options, invariants, spec)
+        with prepared.subject:
+            finished = run_hunt(prepared, listen)
+            if finished.result.interrupted:
+                raise KeyboardInterrupt
+            if finished.findings:
+                return _describe_failure(prepared, finished, events)
+        finished.raise_error()
+        return _describe_pass(finished)
+
+
+def _prepare(
+    request: HuntRequest, options: PytestOptions, invariants: object, spec: str
+) -> PreparedHunt:
+    project = Project(options.profile)
+    loaded = project.load(request.target, spec)
+    if invariants is not None:
+        own = _check_invariants(invariants)
+        loaded = replace(loaded, target=replace(loaded.target, invariants=lambda config: own))
+    given = {"workers": 1, **request.given, **options.given}
+    settings = project.settings(loaded.spec, given)
+    seed_is_open = settings.seed == RANDOM
+    if seed_is_open and "seed" not in given:
+        settings = replace(settings, seed=DEFAULT_SEED)
+    defaults = loaded.target.defaults
+    values = {**request.set, **{k: v for k, v in request.arguments.items() if k in defaults}}
+    # As on the command line, a value is converted to the type of its setting by way of its text.
+    lists = {key: value for key, value in values.items() if isinstance(value, list)}
+    texts = [f"{key}={value}" for key, value in values.items() if key not in lists]
+    return prepare_hunt(
+        project,
+        loaded,
+        settings,
+        bug=request.bug,
+        chosen={**parse_sets(loaded.target, texts), **lists},
+        wanted=ViolationFilter(request.expect),
+        mode=HuntMode(retry_old_failures=seed_is_open),
+    )
+
+
+def _check_invariants(returned: object) -> tuple[Invariant, ...]:
+    """Return the invariants that a test function has returned. Raise UsageError for anything else."""
+    items = tuple(returned) if isinstance(returned, Iterable) else ()
+    if items and all(hasattr(item, "name") and hasattr(item, "doc") for item in items):
+        return items
     raise UsageError(
         f"the test returned a {type(returned).__name__}, not a list of invariants",
         remedy="return nothing to check the invariants of the target",
     )
 
 
-def hunt_for(
-    wish: HuntRequest,
-    options: PytestOptions,
-    invariants: Sequence[Invariant] | None = None,
-    spec: str = "",
-    report: Callable[[str], object] = str,
-) -> FailedTest | None:
-    """Hunt; None when nothing was found.  invariants: instead of the target's own.
+def _describe_failure(
+    prepared: PreparedHunt, finished: HuntFinished, events: Sequence[HuntEvent]
+) -> FailedTest:
+    """Build the report of a failing test from the events of its search."""
+    from demi.console.hunt import retried_message
+    from demi.console.messages import from_notice
+    from demi.console.violation import next_commands, write_finding
 
-    spec: how a command finds a target that was given as an object.  report: gets a line that says what
-    happened in the runs of a hunt that found nothing.  Raises DemiError.
-    """
-    from demi.fuzzer.run import drain_events  # few tests that are collected hunt
-
-    buffer = io.StringIO()
-    session = CommandSession(
-        HumanWriter(buffer, buffer, "never"), quiet=True, profile=options.profile
-    )
-    with contextlib.chdir(options.root):
-        loaded = find(session, wish.target, spec)
-        if invariants is not None:
-            own = _invariants(invariants)
-            loaded = replace(loaded, target=replace(loaded.target, invariants=lambda config: own))
-        given = {"workers": 1, **wish.given, **options.given}
-        settings = session.settings(loaded.spec, given)
-        free = settings.seed == RANDOM
-        if free and "seed" not in given:
-            settings = replace(settings, seed=SEED)
-        drawn = {k: v for k, v in wish.arguments.items() if k in loaded.target.defaults}
-        words = [f"{key}={value}" for key, value in {**wish.set, **drawn}.items()]
-        job = prepare(session, loaded, settings, wish.bug, words, ViolationFilter(wish.expect))
-        with job.subject:
-            wanted = replace(job_of(session, job), resumable=False)
-            memory = HuntStore(session, job, "fuzz")
-            with HuntReporter(session, job, memory) as tell:
-                result = drain_events(tell.stream(wanted, retry=free), tell).checked().result
-        if result.interrupted:
-            raise KeyboardInterrupt
-        if not result.runs and result.timed_out:
-            raise UsageError("the time was up within the first run", remedy="raise max_time=")
-        if not result.runs:
-            raise UsageError("nothing ran: the budget allows no run", remedy="raise runs=")
-        if not tell.found and result.refused:
-            raise result.refused[0].error
-        if not tell.found and result.blind is not None and result.activity.chose:
-            raise UsageError(f"tests nothing: {result.blind.why}", remedy=result.blind.remedy)
-        if not tell.found:  # where nothing is a choice, one run may be all that the test wants
-            report(in_one_line(result))
-            return None
-        return _failed(buffer.getvalue(), tell.found[0].trace)
+    text = io.StringIO()
+    writer = HumanWriter(text, text, "never")
+    for event in events:
+        if isinstance(event, Notice):
+            writer.emit(from_notice(event))
+        elif isinstance(event, OldFailuresRetried):
+            writer.emit(retried_message(event))
+        elif isinstance(event, FindingReported):
+            write_finding(writer, prepared.subject, event.finding, ())
+    errors = [*finished.errors, *(found.error for found in finished.findings if found.error)]
+    text.writelines(f"{error_text(error)}\n" for error in errors)
+    worst = finished.findings[0]
+    # A CI log is read on another machine, where a finding's number means nothing.
+    commands = next_commands(prepared.loaded, prepared.subject, worst, by_number=False)
+    return failed_test(text.getvalue().rstrip(), worst.trace, commands)
 
 
-def find(session: CommandSession, target: str | Target, spec: str = "") -> LoadedTarget:
-    """A target by name, path or object."""
-    made = as_target(target)
-    if made is not None:
-        loaded = LoadedTarget(made, spec or made.name, spec)
-    else:
-        loaded = load_target(str(target), session.configuration)
-    require(loaded.target.hash_seed)
-    return loaded
+def _describe_pass(finished: HuntFinished) -> PassedTest:
+    """Summarize a search without a failure. Raise DemiError if it has not tested anything."""
+    from demi.console.activity import activity_in_one_line
+
+    result = finished.result
+    if not result.runs and result.timed_out:
+        raise UsageError("the time ran out during the first run", remedy="raise max_time=")
+    if not result.runs:
+        raise UsageError("nothing ran, because the budget allows no run", remedy="raise runs=")
+    if result.refused:
+        raise result.refused[0].error
+    # If the scheduler never had a choice, a single run may be all that the test wants.
+    if result.blind is not None and result.activity.chose:
+        raise UsageError(f"tests nothing: {result.blind.why}", remedy=result.blind.remedy)
+    notes = [activity_in_one_line(result)]
+    paths = {found.violation.fingerprint: found.path for found in finished.advisories}
+    for advisory in result.advisories:
+        violation = advisory.first.violation
+        if violation.severity.fails(strict=True):
+            path = paths.get(violation.fingerprint)
+            notes.append(
+                f"{violation.severity.label} {violation.fingerprint} ({violation.detail.text})"
+                + (f", only if {violation.detail.condition}" if violation.detail.condition else "")
+                + (f"; saved as {path}" if path else "")
+                + "; it fails the test only with strict=True or --demi-strict"
+            )
+    return PassedTest(tuple(notes))
 
 
-def _failed(said: str, trace: Trace) -> FailedTest:
-    words, _, commands = said.partition("\nnext ")
-    rows = render(trace, CELLS)
-    if len(rows) > ROWS_MAX:
-        rows = render(trace, CELLS, first=max(1, len(trace) - ROWS_MAX + 15))
-    after = f"\n\nnext {commands.rstrip()}" if commands else ""
-    return FailedTest(words.rstrip(), "\n".join(row.rstrip() for row in rows) + after)
-
-
-# ---- by hand
+def failed_test(message: str, trace: Trace, commands: Sequence[str]) -> FailedTest:
+    """Return a report with a picture of the trace, followed by the commands to run next."""
+    rows = render(trace, PICTURE_WIDTH)
+    if len(rows) > MAX_PICTURE_ROWS:
+        rows = render(trace, PICTURE_WIDTH, first=max(1, len(trace) - MAX_PICTURE_ROWS + 15))
+    picture = "\n".join(row.rstrip() for row in rows)
+    return FailedTest(message, f"{picture}\n\n{format_lines(command_lines(commands))}".rstrip())
 
 
 class HandDriven:
-    """`demi_world(target)`: a run to drive by event names; see `Driver`."""
+    """A run that a test drives by event ids, as the fixture `demi_world` returns it."""
 
     def __init__(self, driver: Driver, world: World) -> None:
         self._driver = driver
@@ -176,12 +244,12 @@ class HandDriven:
 
     @property
     def enabled(self) -> tuple[str, ...]:
-        """Ids of the deliveries and timers that may happen now."""
+        """The ids of the deliveries and timers that can happen now."""
         return self._driver.enabled
 
     @property
     def violation(self) -> str | None:
-        """The fingerprint of what broke, None so far."""
+        """The fingerprint of the violation, or None if there has been none."""
         found = self._driver.violation
         return found.fingerprint if found else None
 
@@ -191,12 +259,12 @@ class HandDriven:
         return self._driver.trace()
 
     def take(self, *event_ids: str, args: object = None) -> None:
-        """Let events happen, in this order.  args: the content of an input from outside."""
+        """Execute events in this order. `args` is the content of an external input."""
         for event_id in event_ids:
             self._driver.take(event_id, args)
 
     def state(self, node: str) -> Any:
-        """What the target observes of a node; None while it is down."""
+        """Return the observed state of a node, or None while it is down."""
         names = list(self._world.names)
         if node not in names:
             raise UsageError(f"no node {node!r}", remedy="known: " + ", ".join(names))
@@ -208,78 +276,86 @@ class HandDriven:
 
 
 def drive(
-    target: str | Target, options: PytestOptions, seed: int, bug: str, sets: Any
+    target: str | Target, options: PytestOptions, seed: int, bug: str, settings: Mapping[str, Any]
 ) -> HandDriven:
-    """A fresh run of a target.  Raises DemiError."""
-    session = CommandSession(HumanWriter(io.StringIO(), io.StringIO()), quiet=True)
+    """Start a run of a target that the test drives by hand. Raise DemiError."""
     with contextlib.chdir(options.root):
-        loaded = find(session, target)
-        subject = make_subject(loaded.target, configure(loaded.target, bug, sets))
+        loaded = Project().load(target)
+        subject = make_subject(loaded.target, configure(loaded.target, bug, settings))
     return HandDriven(Driver(subject, seed), subject.world)
 
 
 def recorded(path: Path, options: PytestOptions, target: str, expect: str) -> FailedTest | None:
-    """Replay a trace.  expect: `passed` (the bug is gone) or `violated` (it still reproduces).
+    """Replay a trace as a regression test. Raise DemiError if it cannot be replayed at all.
 
-    Raises DemiError when it cannot be replayed at all.
+    Args:
+        path: The trace.
+        options: The options of pytest's command line.
+        target: The name of the trace's target, or "" if its header identifies it.
+        expect: "passed" if the bug must be gone, or "violated" if it must still reproduce.
     """
-    if expect not in EXPECTED:
-        raise UsageError(f"expect may not be {expect!r}", remedy="passed or violated")
-    session = CommandSession(HumanWriter(io.StringIO(), io.StringIO()), quiet=True)
+    if expect not in EXPECTED_RESULTS:
+        raise UsageError(f"expect may not be {expect!r}", remedy="use 'passed' or 'violated'")
     with contextlib.chdir(options.root):
         trace = load(path)
         require(trace.header.hash_seed)
+        project = Project(options.profile)
+        # Not `Project.load_recorded`: a test must not depend on the findings of this machine.
+        loaded = load_recorded(trace.header.target, target, project.configuration)
         if expect == "violated":
-            return _reproduces(session, trace, target, path if options.update else None)
-        loaded = load_recorded(trace.header.target, target, session.configuration)
+            loaded = project.load_recorded(trace.header, loaded.spec)
+            return _check_reproduces(loaded.target, trace, path if options.update else None)
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore", NothingTested)  # it is said below
-            done = again(trace, loaded.target, lenient=True)
-        seen = done.violation
-        shown = path.relative_to(options.root) if path.is_relative_to(options.root) else path
-        words = " ".join(target_words(loaded, trace))
-        tail = f" {words}" if words else ""
-        if tests_nothing(trace, done):
-            left = len(trace) - len(done.absent)
-            said = (
-                f"{shown} tests nothing any more: {left} of its {len(trace)} events can still happen,"
-                f" without {done.absent[0]} and others.  Find the bug again, or delete the trace\n"
-                f"next      demi fuzz {loaded.spec}\n          demi replay {shown} --lenient{tail}"
-            )
-            return _failed(said, trace)
-        if seen is None:
-            return None
-        config = configure_recorded(loaded.target, trace.header.config)
-        settings, today = not_default(loaded.target, config)
-        mended = f"\nsettings  it has {settings}, which is not the default now" if settings else ""
-        other = " ".join(["", "--lenient", *today]) if settings else ""
-        said = (
-            f"VIOLATED {seen.fingerprint} by {shown}: the {len(trace)} recorded events still break it"
-            f"{mended}\n"
-            f"next      demi view {shown}{tail}\n          demi replay {shown}{tail}{other}"
+            warnings.simplefilter("ignore", NothingTested)  # it is reported below
+            replayed = replay_with_api(trace, loaded.target, lenient=True)
+        is_strict = project.settings(loaded.spec, options.given).strict
+    shown = path.relative_to(options.root) if path.is_relative_to(options.root) else path
+    arguments = [shown, *target_options(loaded, trace)]
+    if tests_nothing(trace, replayed):
+        message = (
+            f"{shown} tests nothing any more: only {len(trace) - len(replayed.absent)} of its"
+            f" {len(trace)} events can still happen, and {replayed.absent[0]} cannot."
+            " Find the bug again, or delete the trace"
         )
-        return _failed(said, trace)
+        commands = [command("fuzz", loaded.spec), command("replay", *arguments, "--lenient")]
+        return failed_test(message, trace, commands)
+    seen = replayed.violation
+    # A trace of a note or a possible violation that is kept as a test is meant to fail.
+    was_kept_for = (
+        seen is not None and trace.violation and trace.violation.severity is seen.severity
+    )
+    if seen is None or not seen.severity.fails(strict=bool(is_strict or was_kept_for)):
+        return None
+    config = configure_recorded(loaded.target, trace.header.config)
+    changed, today = changed_settings(loaded.target, config)
+    message = (
+        f"{seen.severity.label} {seen.fingerprint} by {shown}:"
+        f" the {len(trace)} recorded events still break it"
+    )
+    if changed:
+        text = f"it was recorded with {changed}, which is not the default now"
+        message += "\n" + format_lines([Line("settings", text, wrap=False)])
+    replay_options = ["--lenient", *today] if changed else []
+    commands = [command("view", *arguments), command("replay", *arguments, *replay_options)]
+    return failed_test(message, trace, commands)
 
 
-def _reproduces(
-    session: CommandSession, trace: Trace, target: str, update: Path | None
-) -> FailedTest | None:
-    """update: the file that is written anew where the violation can still be shown."""
-    _, subject = session.recorded(trace, target)
-    with subject:
+def _check_reproduces(target: Target, trace: Trace, update: Path | None) -> FailedTest | None:
+    """Replay strictly. If only a lenient replay shows the violation, write that to `update`."""
+    with make_recorded_subject(target, trace, {}) as subject:
         divergence = replay(subject, trace).divergence
         if divergence is None:
             return None
-        now = follow(subject, trace)[0] if update is not None else trace
-    want, got = trace.violation, now.violation
-    if update is not None and want and got and same_bug(want.fingerprint, got.fingerprint):
-        save(now, update)
+        replayed = follow(subject, trace)[0] if update is not None else trace
+    wanted, seen = trace.violation, replayed.violation
+    if update is not None and wanted and seen and same_bug(wanted.fingerprint, seen.fingerprint):
+        save(replayed, update)
         return None
     lost = "" if update is None else ", and its events no longer show the violation"
-    said = f"the trace does not reproduce{lost}: {divergence.brief()}"
-    return FailedTest(said, divergence.describe())
+    message = f"the trace does not reproduce{lost}: {divergence.brief()}"
+    return FailedTest(message, divergence.describe())
 
 
 def error_text(error: DemiError) -> str:
-    """An error of demi as the words of a failing test."""
+    """Format an error of demi as the message of a failing test."""
     return f"demi: {error}"

@@ -190,6 +190,7 @@ if __name__ == "__main__":
         "demi.store.findings",
         "demi.render.timeline",
         "demi.engine.api",
+        "demi.console.hunt",
         "importlib.metadata",
         "multiprocessing.popen_fork",
         "psutil",

@@ -9,9 +9,10 @@ from typing import Annotated
 import typer
 
 from demi import __version__
-from demi.console.session import CommandSession, load_entry_point
+from demi.console.session import CommandSession
 from demi.console.writer import make_writer
 from demi.core.errors import UsageError, nearest
+from demi.engine.project import load_entry_point
 from demi.interpose.python.sandbox import allow
 
 EPILOG = (

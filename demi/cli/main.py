@@ -149,7 +149,7 @@ def culprit(text: str) -> Culprit | None:
 def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     """What to paste after an error, from its kind and what the session was about."""
     target = session.target
-    if first := list(session.again) or _installs(error, target):
+    if first := list(session.next_on_error) or _installs(error, target):
         return first
     unknown = isinstance(error, UnknownTargetError)
     if isinstance(error, TargetImportError):
@@ -158,9 +158,9 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
         path = error.suggested_path if isinstance(error, TargetRequiredError) else "FILE.py"
         return [command(session.command, session.trace, "--target", path), "demi targets"]
     if isinstance(error, DivergenceError):
-        given = ["--target", session.given] if session.given else []
+        given = ["--target", session.target_option] if session.target_option else []
         replay = [command("replay", session.trace, "--lenient", *given)] if session.trace else []
-        check = [command("check", target, *session.words)] if target else []
+        check = [command("check", target, *session.setting_options)] if target else []
         return [*replay, *check] or ["demi targets"]
     if isinstance(error, TraceError) and error.reader:
         return [command(error.reader, error.where)]
@@ -225,7 +225,7 @@ def perform(words: list[str], own_process: bool = False) -> int:
     from demi.console.session import plain_session
 
     session = plain_session()
-    session.pins = own_process
+    session.may_restart = own_process
     try:
         result = get_command(
             make_app(words)

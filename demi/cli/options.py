@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
@@ -14,7 +15,21 @@ from demi.engine.loader import target_names
 from demi.engine.settings import DEFAULTS, renamed_option
 
 TraceFile = Annotated[
-    Path, typer.Argument(help="A trace file, .jsonl or .jsonl.gz.", metavar="TRACE")
+    Path | None,
+    typer.Argument(
+        help="A trace file or the number of a finding [the latest finding].",
+        metavar="[TRACE]",
+        show_default=False,
+    ),
+]
+
+Strict = Annotated[
+    bool | None,
+    typer.Option(
+        "--strict/--no-strict",
+        help="Treat possible violations and notes as failures, with exit code 1 [no].",
+        show_default=False,
+    ),
 ]
 
 TargetOption = Annotated[
@@ -84,6 +99,12 @@ FullScreen = Annotated[
         "--ui", help="Show progress on the full screen; q closes it, and the search goes on."
     ),
 ]
+
+
+def names_trace(argument: object) -> bool:
+    """Tell whether an argument is a trace, in a command whose trace may be left out before others."""
+    text = str(argument)
+    return text.isdigit() or ".jsonl" in text or os.path.isfile(text)
 
 
 REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host", "stub"})

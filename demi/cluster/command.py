@@ -27,15 +27,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from demi import __version__
-from demi.console.hunt import prepare
 from demi.console.messages import command, summary
-from demi.console.session import ANY, CommandSession, make_subject, worker_count
+from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.target import Profile
 from demi.engine.applications import COMPOSE_SUFFIXES
 from demi.engine.loader import LoadedTarget, load_code
+from demi.engine.prepare import prepare_hunt, worker_count
+from demi.engine.project import make_subject
 from demi.interpose.python.process_setup import require
 
 if TYPE_CHECKING:
@@ -186,7 +187,7 @@ def _check(session: CommandSession, address: str, name: str) -> int:
         )
     loaded = session.load(name)
     settings = session.settings(loaded.spec, {"seed": 0, "runs": CHECK_RUNS})
-    job = prepare(session, loaded, settings, looked_for=ANY)
+    job = prepare_hunt(session.project, loaded, replace(settings, on=address))
     with hunt_on(address, job.loaded, job.config, job.plan, CHECK_RUNS) as engine:
         blocks = engine.each(RunSpan(0, CHECK_RUNS, CHECK_SECONDS))
     job.subject.world.close()

@@ -1,397 +1,239 @@
-"""What `demi explore` explores and how: bounds, the program, one search or several, and what is left over.
-
-A target and a trace come down to the same thing, choices taken first and inputs that
-may then happen in any order, so one search serves both.  A search that was interrupted by hand is saved
-even where no file was named, so that another command can go on from there.
-
-Not here: the options and the answer (`commands/explore.py`), the form of the file (`demi/dpor/resume.py`).
-"""
+"""Show the progress and the result of `demi explore`."""
 
 from __future__ import annotations
 
-import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
-from functools import partial
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from demi.console.messages import command
+from demi.console.messages import command, summary
 from demi.console.progress import ProgressLine
-from demi.console.session import (
-    ANY,
-    CommandSession,
-    ViolationFilter,
-    make_subject,
-    on_cluster,
-    parse_sets,
-    settings_words,
-)
-from demi.console.writer import Line
-from demi.core.atomic_write import write
-from demi.core.errors import UsageError
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode
 from demi.core.formatting import count, pace, plural
-from demi.core.target import judging, varied
-from demi.engine.loader import LoadedTarget
+from demi.core.invariant import Verdict
+from demi.dpor.tally import SearchEnd, SearchProgress
+from demi.engine.explore import DEFAULT_SECONDS, ExplorationJob, ParallelProgress
 from demi.engine.status import ProgressStats
 
 if TYPE_CHECKING:
-    from demi.core.events import Program
-    from demi.core.target import Profile
     from demi.dpor.bounds import Bounds
-    from demi.dpor.parallel import Part
     from demi.dpor.result import Result
-    from demi.dpor.tally import SearchProgress as Tick
-    from demi.engine.settings import Settings
-    from demi.scheduler.execute import Subject
-    from demi.scheduler.record import Taken
 
+ENDLESS = "no run has reached its end, perhaps because a timer is set again and again"
+ENDLESS_AFTER_RUNS = 3
+"""After this many runs were cut off and none ended, the next ones differ only in their last steps."""
 
-CLUSTER_WORKERS = 8  # the tree of a search on a cluster is split for so many at least
-
-
-def read_rest(path: Path | None) -> dict[str, Any] | None:
-    """The rest of an interrupted search.  Raises UsageError when the file is not one."""
-    import msgspec
-
-    if path is None or not path.exists():
-        return None
-    try:
-        saved = msgspec.json.decode(path.read_bytes())
-    except (OSError, msgspec.DecodeError) as error:
-        raise UsageError(
-            f"not a saved exploration: {error}", where=str(path), remedy="start over"
-        ) from None
-    if not isinstance(saved, dict) or saved.get("demi") != "explore":
-        raise UsageError("not a saved exploration", where=str(path), remedy="start over")
-    return saved
-
-
-def keep_rest(path: Path | None, result: Result, default: Path, chosen: bool = True) -> Path | None:
-    """Save what an ended search left over; a finished one leaves no file behind.
-
-    default: where, when the user named no file and did not choose the end of the search: it was interrupted,
-    or (not `chosen`) the budget was that of demi.
-    """
-    import msgspec
-
-    if result.resume is None:
-        if path is not None:
-            path.unlink(missing_ok=True)
-        return None
-    if path is None:
-        if chosen and result.ended.name not in ("INTERRUPTED", "GONE"):
-            return None
-        path = default
-    write(path, msgspec.json.encode(dict(result.resume)))
-    return path
-
-
-def again(rest: Path) -> str:
-    """The command that goes on."""
-    words = sys.argv[1:]
-    return command(*words, *(() if "--resume" in " ".join(words) else ("--resume", rest)))
-
-
-BUDGET_SECONDS = 120.0  # where nobody named one: long enough for most, short enough to wait for
-SUFFIXES = (".jsonl", ".jsonl.gz")
-
-
-@dataclass(frozen=True, slots=True)
-class ExplorationJob:
-    """What is explored: `prefix` is taken first, then every order of the rest of `program`."""
-
-    loaded: LoadedTarget
-    subject: Subject
-    program: Program
-    prefix: tuple[Taken, ...]
-    seed: int
-    missing: int = 0  # how many inputs more the shortest run of the target has
-
-    def notes(self, sets: Sequence[str]) -> list[str]:
-        """What the search leaves out: the order of what is taken first, more inputs, and other settings.
-
-        sets: settings that somebody chose.
-        """
-        target, notes = self.loaded.target, []
-        for name, values in varied(target, self.subject.config, parse_sets(target, sets)).items():
-            others = [str(value) for value in values if value != self.subject.config[name]]
-            if others:
-                here = f"{name} is {self.subject.config[name]}"
-                notes.append(f"{here}; a hunt also tries {', '.join(others)}")
-        if self.prefix:
-            taken = plural(len(self.prefix), "event")
-            notes.append(f"executed first, in this order: {taken} (the beginning)")
-        if self.missing:
-            notes.append(
-                f"every run of this target has at least {plural(self.missing, 'input')} more: what needs"
-                " them is not covered; --items draws them"
-            )
-        return notes
-
-
-ITEMS = 2  # inputs that are drawn where none is fixed: one alone races with nothing
-ITEMS_MAX = 4  # where the target's own runs have more: each input multiplies the orders
-
-
-def drawn(profile: Profile) -> int:
-    """How many inputs are explored unless the user says it: as many as the shortest run of the target has."""
-    return 0 if profile.prefix else min(max(ITEMS, profile.items[0]), ITEMS_MAX)
-
-
-@dataclass(frozen=True, slots=True)
-class Request:
-    """What the options say about the program."""
-
-    bug: str
-    sets: list[str]
-    items: int | None
-    any_order: bool
-    around: int | None
-    target: str
-    judged: ViolationFilter = ANY
-
-    @property
-    def words(self) -> list[str]:
-        """The options that choose the same system again."""
-        return [*settings_words(self.bug, self.sets), *self.judged.words]
-
-
-@dataclass(frozen=True, slots=True)
-class Deepening:
-    """One bound that grows round by round."""
-
-    name: str
-    low: int
-    high: int
-
-
-def parse_bounds(words: list[str]) -> tuple[Bounds, Deepening | None]:
-    """`steps=40`, `timers=1..3` and the like.  Raises UsageError naming the nearest match."""
-    from demi.core.errors import nearest
-    from demi.dpor.bounds import Bounds
-
-    known = tuple(Bounds.__dataclass_fields__)
-    chosen: dict[str, int] = {}
-    deepening = None
-    for word in words:
-        name, _, value = word.partition("=")
-        if name not in known:
-            raise UsageError(
-                f"unknown bound {name!r}", where="--bound", remedy=nearest(name, known)
-            )
-        found = re.fullmatch(r"([0-9]{1,9})(?:\.\.([0-9]{1,9}))?", value)
-        if found is None:
-            raise UsageError(
-                f"--bound {name} wants a number",
-                remedy=f"as in --bound {name}=3, or {name}=1..3 to deepen step by step",
-            )
-        chosen[name] = low = int(found[1])
-        if found[2] is None:
-            continue
-        if deepening is not None or low > int(found[2]):
-            raise UsageError(
-                f"--bound {word}: one bound may grow, from low to high",
-                remedy=f"as in --bound {name}=1..3",
-            )
-        deepening = Deepening(name, low, int(found[2]))
-    return Bounds(**chosen), deepening
-
-
-@dataclass(frozen=True, slots=True)
-class Procedure:
-    """How to explore.  seconds: for all rounds, 0 for no limit.
-
-    keep: different violations that end it, 0 for none.  on: the address of a cluster, "" for none.
-    """
-
-    algorithm: str
-    workers: int
-    max_executions: int
-    seconds: float
-    sound_for: str
-    rest: dict[str, Any] | None
-    keep: int = 1
-    on: str = ""
-
-    @property
-    def several(self) -> bool:
-        """Several processes, or what several left over."""
-        return self.workers > 1 or self.on != "" or (self.rest is not None and "tasks" in self.rest)
-
-    def check(self, deepening: Deepening | None, resume: Path | None) -> None:
-        """Raises UsageError for what cannot be combined."""
-        many = "--on" if self.on else "-j"
-        if self.several and self.algorithm not in ("auto", "source"):
-            raise UsageError(
-                f"{many} works only with the algorithm source",
-                where=f"--algorithm {self.algorithm}",
-                remedy=f"leave out {many} or --algorithm",
-            )
-        if self.several and self.max_executions:
-            raise UsageError(
-                "only a search in one process can count its executions",
-                where="--max-executions",
-                remedy=f"leave out {many}, or use --max-time",
-            )
-        if deepening is not None and (resume is not None or self.max_executions):
-            raise UsageError(
-                "a bound that grows cannot be combined with --resume or --max-executions",
-                where=f"--bound {deepening.name}={deepening.low}..{deepening.high}",
-                remedy=f"--bound {deepening.name}={deepening.high}",
-            )
-
-
-ENDLESS = "no run came to its end: is a timer armed again and again? Then bound timers"
-ENDLESS_RUNS = (
-    3  # that were cut, and none ended: the next ones differ from them in their last steps only
+TRY_DELAY_BOUND = (
+    "an exploration that is cut short covers only a small corner; with a bound on delays it first"
+    " tries all runs that deviate from the default schedule in few places"
 )
+DEFAULT_BUDGET_SPENT = (
+    f"the default limit of {DEFAULT_SECONDS / 60:.0f} minutes has passed; raise it with --max-time"
+    " (0 means no limit), or make the exploration smaller with --bound"
+)
+_UNITS = {"stateful": "state", "naive": "interleaving", "delays": "schedule"}
 
 
-def run(job: ExplorationJob, way: Procedure, bounds: Bounds, progress: ProgressLine) -> Result:
-    from demi.dpor.explore import explore, explore_processes
+class ExplorationProgress:
+    """Shows the engine's progress reports on a progress line."""
 
-    name = f"explore {job.loaded.target.name}"
-    known: list[str] = []  # what was said of runs without an end
+    def __init__(self, name: str, bounds: Bounds, seconds: float, line: ProgressLine) -> None:
+        self._title = f"explore {name}"
+        self._seconds = seconds
+        self._line = line
+        self._may_be_endless = (bounds.steps, bounds.timers, bounds.timers_per_node) == (None,) * 3
+        self._warnings: list[str] = []
 
-    def look(executions: int, cut: int) -> None:
-        """Say early that runs do not end.  They are judged all the same, so the search goes on."""
-        chosen = bounds.steps, bounds.timers, bounds.timers_per_node
-        if known or executions or cut < ENDLESS_RUNS or chosen != (None, None, None):
+    def __call__(self, progress: SearchProgress | ParallelProgress) -> None:
+        if isinstance(progress, ParallelProgress):
+            self._show_parallel(progress)
             return
-        known.append(f"{ENDLESS}, as in --bound timers=4")
-        progress.remark(Line("endless", f"{known[0]}. The search goes on", "warn"))
+        self._warn_if_endless(progress.executions or progress.states, progress.cut)
+        self._line.publish(self._stats(progress))
+        if progress.states:
+            done = f"{plural(progress.states, 'state')}  {count(progress.steps)} transitions"
+        else:
+            done = f"{plural(progress.executions, 'execution')}  {count(progress.blocked)} blocked"
+            done += f"  {count(progress.cut)} cut" if progress.cut else ""
+            done += f"  about {count(progress.estimate)} in all" if progress.estimate else ""
+        rate = pace(progress.states or progress.executions + progress.cut, progress.seconds)
+        self._line.update(f"{self._title}  {done}{rate}  {progress.seconds:.0f} s")
 
-    def tell(now: Tick) -> None:
-        about = f"  about {count(now.estimate)} in all" if now.estimate else ""
-        done = (
-            f"{plural(now.states, 'state')}  {count(now.steps)} transitions"
-            if now.states
-            else f"{plural(now.executions, 'execution')}  {count(now.blocked)} blocked"
-            f"{f'  {count(now.cut)} cut' if now.cut else ''}{about}"
+    def _show_parallel(self, progress: ParallelProgress) -> None:
+        total, done = progress.total, progress.finished_subtrees
+        self._warn_if_endless(total.executions, total.cut)
+        counts = {"executions": total.executions, "blocked": total.blocked, "subtrees": done}
+        goals = {"subtrees": progress.subtrees}
+        self._line.publish(ProgressStats(self._line.elapsed, counts, goals, ("executions",)))
+        self._line.update(
+            f"{self._title}  {plural(total.executions, 'execution')}  {count(total.blocked)} blocked"
+            f"  {done} of {progress.subtrees} subtrees"
         )
-        look(now.executions or now.states, now.cut)
-        progress.figures(figures(now, way.seconds, progress.elapsed, known))
-        rate = pace(now.states or now.executions + now.cut, now.seconds)
-        progress.tell(f"{name}  {done}{rate}  {now.seconds:.0f} s")
 
-    def tell_part(so_far: Part, done: int, tasks: int) -> None:
-        look(so_far.executions, so_far.cut)
-        counts = {"executions": so_far.executions, "blocked": so_far.blocked, "subtrees": done}
-        goals = {"subtrees": tasks}
-        progress.figures(ProgressStats(progress.elapsed, counts, goals, ("executions",)))
-        runs, blocked = plural(so_far.executions, "execution"), count(so_far.blocked)
-        progress.tell(f"{name}  {runs}  {blocked} blocked  {done} of {tasks} subtrees")
+    def _warn_if_endless(self, finished: int, cut: int) -> None:
+        if self._may_be_endless and not finished and cut >= ENDLESS_AFTER_RUNS:
+            self._may_be_endless = False
+            self._warnings.append(f"{ENDLESS}; try --bound timers=4")
+            self._line.remark(Line("endless", f"{self._warnings[0]}. The search continues", "warn"))
 
-    common: dict[str, Any] = {
-        "bounds": bounds, "seconds": way.seconds, "prefix": job.prefix, "seed": job.seed,
-        "sound_for": way.sound_for, "resume": way.rest, "keep": way.keep,
-    }  # fmt: skip
-    if way.several:
-        target, config = job.loaded.target, job.subject.config
-        return explore_processes(
-            lambda: make_subject(target, dict(config)),
-            job.program,
-            workers=max(way.workers, CLUSTER_WORKERS) if way.on else way.workers,
-            progress=tell_part,
-            elsewhere=partial(on_cluster("explore"), way.on, job.loaded, job.subject.config)
-            if way.on
-            else None,
-            **common,
+    def _stats(self, progress: SearchProgress) -> ProgressStats:
+        elapsed = self._line.elapsed
+        left = max(0.0, self._seconds - elapsed) if self._seconds else -1.0
+        if progress.states:
+            counts = {"states": progress.states, "transitions": progress.steps}
+            return ProgressStats(elapsed, counts, {}, ("states",), left=left)
+        return ProgressStats(
+            elapsed,
+            {"classes": progress.executions, "blocked": progress.blocked, "steps": progress.steps},
+            {"classes": progress.estimate},
+            ("classes",),
+            (f"{100 * progress.share:.1f} % of the tree that is known so far", *self._warnings),
+            progress.violations,
+            left,
         )
-    return explore(
-        job.subject, job.program, algorithm=way.algorithm, max_executions=way.max_executions,
-        progress=tell, **common,
-    )  # fmt: skip
 
 
-def figures(now: Tick, seconds: float, elapsed: float, notes: Sequence[str] = ()) -> ProgressStats:
-    """Where a search stands, for its screen."""
-    left = max(0.0, seconds - elapsed) if seconds else -1.0
-    if now.states:
-        counts = {"states": now.states, "transitions": now.steps}
-        return ProgressStats(elapsed, counts, {}, ("states",), (), (), left)
-    counts = {"classes": now.executions, "blocked": now.blocked, "steps": now.steps}
-    share = f"{100 * now.share:.1f} % of the tree as it is known now"
-    return ProgressStats(
-        elapsed,
-        counts,
-        {"classes": now.estimate},
-        ("classes",),
-        (share, *notes),
-        now.violations,
-        left,
+def describe_amount(result: Result) -> str:
+    """Say how much was explored."""
+    if result.states:
+        return f"{plural(result.states, 'state')}, {plural(result.transitions, 'transition')}"
+    return (
+        f"{plural(result.executions, 'execution')}, {count(result.blocked)} blocked, "
+        f"{count(result.cut)} cut"
     )
 
 
-def deeper(
-    job: ExplorationJob, way: Procedure, bounds: Bounds, growing: Deepening, progress: ProgressLine
-) -> Iterator[tuple[Bounds, Result]]:
-    """A search per round; the time is shared."""
-    from demi.dpor.explore import deepen
+@dataclass(frozen=True, slots=True)
+class ExplorationSummary:
+    """Everything that the last message of `demi explore` depends on."""
 
-    def within(bounds: Bounds) -> Result:
-        left = max(0.001, way.seconds - progress.elapsed) if way.seconds else 0.0
-        return run(job, replace(way, seconds=left), bounds, progress)
+    job: ExplorationJob
+    result: Result
+    options: Sequence[str]
+    """The options that select the same target configuration and invariants."""
+    limitations: Sequence[str]
+    rounds: str
+    """The results of the rounds, if a bound was raised step by step."""
+    checkpoint: Path | None
+    has_failure: bool
+    """Whether a violation was found that fails the command."""
+    untested: str
+    """Why nothing was tested, or "" if something was."""
+    require_complete: bool
+    user_set_budget: bool
+    accepts_delay_bound: bool
+    """Whether a bound on delays can be added to the same command."""
 
-    return deepen(within, bounds, growing.name, growing.low, growing.high)
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of the command."""
+        result = self.result
+        if self.has_failure:
+            return ExitCode.VIOLATION
+        if result.ended is SearchEnd.INTERRUPTED:
+            return ExitCode.INTERRUPTED
+        if result.ended is SearchEnd.GONE:
+            return ExitCode.USAGE
+        is_incomplete = self.require_complete and not result.complete
+        return (
+            ExitCode.NOTHING if not result.depth or self.untested or is_incomplete else ExitCode.OK
+        )
+
+    def message(self) -> Message:
+        """Return the summary, which always says whether the exploration was complete."""
+        result = self.result
+        complete = "yes" if result.complete else "no"
+        complete += f"; limited by: {result.limit}" if result.limit else ""
+        lines = [
+            *([Line("deepened", self.rounds)] if self.rounds else []),
+            Line(
+                "explored", f"{describe_amount(result)}, depth {result.depth}; complete: {complete}"
+            ),
+            Line(
+                "how", f"{result.algorithm} ({result.why}); {result.model}; bounds: {result.bounds}"
+            ),
+            *(Line("note", note) for note in (*self.limitations, *result.notes)),
+        ]
+        verdict_lines, commands = ([], []) if self.has_failure else self._without_failure()
+        lines += verdict_lines
+        if result.ended is SearchEnd.SECONDS and not self.user_set_budget:
+            lines.append(Line("stopped", DEFAULT_BUDGET_SPENT, "warn"))
+            commands.insert(0, _same_command("--max-time", "30m"))
+        if self.checkpoint is not None:
+            lines.append(Line("rest", f"the unexplored part is saved in {self.checkpoint}"))
+            resumes = any(argument.startswith("--resume") for argument in sys.argv[1:])
+            commands.insert(0, _same_command(*(() if resumes else ("--resume", self.checkpoint))))
+        only_advisories = result.violations and not self.has_failure
+        return summary(
+            (Verdict.NOT_FOUND if only_advisories else result.verdict).value,
+            self.exit_code,
+            lines,
+            commands,
+            target=self.job.loaded.target.name,
+            complete=result.complete,
+            limit=result.limit,
+            executions=result.executions,
+            blocked=result.blocked,
+            cut=result.cut,
+            classes=result.classes,
+            depth=result.depth,
+            states=result.states,
+            transitions=result.transitions,
+            algorithm=result.algorithm,
+            why=result.why,
+            model=result.model,
+            bounds=result.bounds,
+            notes=list(result.notes),
+            sound=result.sound,
+            rest=str(self.checkpoint or ""),
+            seconds=round(result.seconds, 3),
+        )
+
+    def _without_failure(self) -> tuple[list[Line], list[str]]:
+        """Return the verdict and the next commands of an exploration that found no failure."""
+        result, target = self.result, (self.job.loaded.spec, *self.options)
+        if result.violations:
+            text = (
+                "no failure was found in what was explored, but a run ends at a possible violation"
+                " or a note; --each continues with the other runs, and --strict makes these fail"
+            )
+            return [Line("result", text, "warn")], []
+        if not result.depth and result.ended is SearchEnd.DONE:
+            line = Line("nothing", "ran, because no event is enabled within these bounds", "bad")
+            return [line], [command("explore", *target, "--items", 2)]
+        if self.untested:
+            return [Line("nothing", f"was tested: {self.untested}", "bad")], [
+                command("run", *target)
+            ]
+        if result.verdict is Verdict.EXHAUSTED:
+            return [self._exhausted()], []
+        lines = [Line("result", "not found in what was explored. This is not a proof.")]
+        commands = [command("fuzz", *target)]
+        is_endless = result.cut and not result.executions and "timers" not in result.bounds
+        timer_bound = ("--bound", "timers=4") if is_endless else ()
+        if self.accepts_delay_bound and result.ended is SearchEnd.SECONDS:
+            lines.append(Line("hint", TRY_DELAY_BOUND))
+            commands.insert(0, _same_command(*timer_bound, "--bound", "delays=1..4"))
+        if is_endless:
+            lines.append(Line("endless", ENDLESS, "warn"))
+            commands.insert(0, _same_command(*timer_bound))
+        return lines, commands
+
+    def _exhausted(self) -> Line:
+        result = self.result
+        scope = "anywhere" if result.complete else "within these bounds"
+        scope += f", {result.given}" if result.given else ""
+        if not self.job.subject.invariants:
+            return Line("result", f"no crash {scope}; the target has no invariant to check", "warn")
+        if result.sound:
+            unit = _UNITS.get(result.algorithm, "class")
+            return Line("result", f"no violation {scope}: every {unit} was explored", "good")
+        return Line("result", f"no violation {scope}, in one run of each class (see the notes)")
 
 
-def prepare(
-    session: CommandSession, settings: Settings, what: str, asked: Request
-) -> ExplorationJob:
-    """What the words of the command mean."""
-    if what.endswith(SUFFIXES):
-        return _from_trace(session, Path(what), asked)
-    from demi.core.events import Program
-    from demi.fuzzer.plan import with_request
-
-    if asked.around is not None:
-        raise UsageError("--around needs a trace", remedy="demi explore TRACE --around STEP")
-    loaded = session.load(what)
-    config = session.config(loaded, asked.bug, asked.sets)
-    loaded = judged(loaded, config, asked.judged)
-    profile = loaded.target.profile(config)
-    items = drawn(profile) if asked.items is None else asked.items
-    missing = 0 if profile.prefix else max(0, profile.items[0] - items)
-    profile = replace(profile, items=(items, items), spacing=(0, 0), postfix=())
-    subject = make_subject(loaded.target, config)
-    program = with_request(subject, profile, settings.seed)
-    if asked.any_order:
-        return ExplorationJob(loaded, subject, program, (), settings.seed, missing)
-    inputs = tuple(program.externals())
-    first = len(tuple(Program(profile.prefix).externals()))
-    return ExplorationJob(
-        loaded, subject, Program(inputs[first:]), inputs[:first], settings.seed, missing
-    )
-
-
-def judged(loaded: LoadedTarget, config: Mapping[str, Any], by: ViolationFilter) -> LoadedTarget:
-    """The target with the invariants that were asked for."""
-    return replace(loaded, target=judging(loaded.target, config, by.only, by.ignored))
-
-
-def _from_trace(session: CommandSession, path: Path, asked: Request) -> ExplorationJob:
-    """The externals of a trace in every order, or what may follow its first `around` events."""
-    from demi.core.events import External, Program
-    from demi.scheduler.replay import replay
-
-    trace = session.read(path)
-    loaded, subject = session.recorded(trace, asked.target, asked.sets)
-    if asked.judged != ANY:
-        subject.world.close()
-        loaded = judged(loaded, subject.config, asked.judged)
-        subject = make_subject(loaded.target, subject.config)
-    kept = min(asked.around or 0, len(trace))
-    prefix: tuple[Taken, ...] = ()
-    if kept:
-        done = replay(subject, trace, until=kept)
-        if done.divergence is not None:
-            from demi.core.errors import DivergenceError
-
-            raise DivergenceError(done.divergence.brief(), where=str(path))
-        prefix = done.choices
-    taken = {choice.id for choice in prefix if isinstance(choice, External)}
-    rest = [e.external() for e in trace if e.is_external and e.id not in taken]
-    return ExplorationJob(loaded, subject, Program(tuple(rest)), prefix, trace.header.seed)
+def _same_command(*more: object) -> str:
+    """Return the command line of this process with further arguments."""
+    return command(*sys.argv[1:], *more)

@@ -1,248 +1,194 @@
-"""A hunt on the command line: what it says of each event, and the progress while it searches.
-
-Not here: the hunt (`demi/engine/hunt.py`), what a command asks for (`context.py`), the block of a violation
-(`found.py`), the end of a hunt (`hunt_result.py`).
-"""
+"""Print the events of a search as they arrive. `hunt_summary.py` has the last message."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import replace
-from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from demi.console.hunt_store import HuntStore, finding_message
-from demi.console.hunt_summary import tell_notices, tell_refused, title
-from demi.console.progress import ProgressLine, searching
-from demi.console.session import CommandSession, PreparedHunt, on_cluster, trace_path, worker_count
-from demi.console.violation import minimized, save_violating, show
+from demi.console.hunt_summary import describe_strategy
+from demi.console.messages import command, notice, refused, started
+from demi.console.progress import ProgressLine, describe_search
+from demi.console.session import CommandSession
+from demi.console.violation import (
+    MinimizeReporter,
+    finding_message,
+    next_commands,
+    raise_minimizer_error,
+    write_advisory,
+    write_finding,
+)
+from demi.console.writer import Message
 from demi.core.errors import DivergenceError
 from demi.core.formatting import plural
-from demi.engine import hunt as hunting
-from demi.engine.drivers import driver_for
+from demi.engine.events import (
+    AdvisoryReported,
+    FindingNotSaved,
+    FindingReported,
+    HuntEvent,
+    HuntStarted,
+    KnownFindingSkipped,
+    OldFailuresRetried,
+    SearchStarted,
+    SearchStopped,
+)
+from demi.engine.prepare import PreparedHunt, worker_count
 from demi.engine.status import ProgressStats
+from demi.fuzzer.results import HuntProgress
 
 if TYPE_CHECKING:
-    from demi.fuzzer.results import HuntProgress, HuntResult
-    from demi.trace.model import Trace
+    from demi.engine.prepare import HuntJob
+    from demi.fuzzer.plan import FuzzPlan
 
-
-from demi.console.session import (
-    ANY,
-    ViolationFilter,
-    draw_seed,
-    make_subject,
-    parse_sets,
-    settings_words,
-)
-from demi.core.errors import UsageError
-from demi.core.target import judging
-from demi.engine.loader import LoadedTarget
-from demi.engine.settings import DEFAULTS, RANDOM, Settings
-
-Event = hunting.HuntEvent
-
-
-def as_run(order: PreparedHunt, job: hunting.HuntJob) -> PreparedHunt:
-    """What was asked for, with the seed and the number of runs of a search."""
-    on = order.settings.on if job.engine else ""
-    return replace(order, plan=job.plan, settings=replace(order.settings, runs=job.runs, on=on))
-
-
-def job_of(session: CommandSession, order: PreparedHunt) -> hunting.HuntJob:
-    """What was asked for, as the hunt takes it."""
-    settings, plan = order.settings, order.plan
-    keep = max(settings.max_violations, hunting.EACH_MAX) if plan.each else settings.max_violations
-    engine = None
-    if settings.on:
-        engine = partial(on_cluster("hunt"), settings.on, order.loaded, order.config, keep=keep)
-    return hunting.HuntJob(
-        order.subject, plan, settings.runs, settings.max_time, keep, worker_count(settings),
-        minimize=settings.minimize, new_only=order.new_only, cover=order.ui or session.watched,
-        resumable=True, engine=engine, look=not settings.max_time,
-    )  # fmt: skip
+MAX_ERROR_KINDS_SHOWN = 3
+"""Of the kinds of errors in which runs ended; the first few are enough to start fixing."""
 
 
 class HuntReporter:
-    """Tells the events of a hunt.  found: the violations that count, so far.
-
-    memory: of earlier hunts.  instead: tells an event itself, and then returns True.
-    """
+    """A listener for `run_hunt` that prints each event. Use it as a context manager."""
 
     def __init__(
-        self,
-        session: CommandSession,
-        order: PreparedHunt,
-        memory: HuntStore | None = None,
-        instead: Callable[[Event], bool] = lambda event: False,
+        self, session: CommandSession, prepared: PreparedHunt, full_screen: bool = False
     ) -> None:
         self._session = session
-        self._order = order
-        self._memory = memory
-        self._instead = instead
-        self._there = set(trace_path(order.settings, "").parent.glob("*"))  # before this hunt
-        self._screen = ExitStack()
+        self._prepared = prepared
+        self._full_screen = full_screen
+        self._minimizing = MinimizeReporter(session)
+        self._display = ExitStack()
         self._progress = ProgressLine(quiet=True)
-        self._failed = False
-        self.found: list[hunting.MinimizedViolation] = []
+        self._job: HuntJob | None = None
+        self._shown_errors: set[tuple[str, str]] = set()
 
     def __enter__(self) -> HuntReporter:
         return self
 
     def __exit__(self, *error: object) -> None:
-        self._screen.close()
+        self._minimizing.close()
+        self._display.close()
 
-    def stream(
-        self, job: hunting.HuntJob, *, retry: bool = False, before: HuntResult | None = None
-    ) -> hunting.Stream:
-        """The hunt whose events are told here; its files are where the settings say."""
-
-        def shrink(path: Path, trace: Trace, wanted: bool) -> hunting.MinimizedViolation:
-            return minimized(
-                self._session, self._order, path, trace, wanted=wanted, memory=self._memory
-            )
-
-        save = partial(save_violating, self._order.settings)
-        return hunting.hunt(job, shrink, save=save, memory=self._memory, retry=retry, before=before)
-
-    def __call__(self, event: Event | HuntProgress) -> None:
+    def __call__(self, event: HuntEvent) -> None:
+        self._minimizing(event)  # which also prints notices
+        session, loaded, subject = self._session, self._prepared.loaded, self._prepared.subject
         match event:
-            case hunting.Searching():
-                self._searching(event.job)
-            case hunting.Retried():
-                self._retried(event)
-            case hunting.Searched():
-                self._screen.close()
-                tell_notices(self._session, event.result.notices)
-                tell_refused(self._session, as_run(self._order, event.job), event.result)
-                self._instead(event)
-            case hunting.Unsaved():
-                self._unsaved(event)
-            case hunting.KeptFinding():
-                self._kept(event)
-            case _:
-                self._figures(event)
+            case HuntStarted():
+                self._show_start(event.prepared)
+            case SearchStarted():
+                self._open_progress(event.job)
+            case HuntProgress():
+                self._show_progress(event)
+            case OldFailuresRetried():
+                session.writer.note(retried_message(event))
+            case SearchStopped():
+                self._show_stop(event)
+            case FindingNotSaved():
+                self._show_unsaved(event)
+            case FindingReported():
+                commands = next_commands(loaded, subject, event.finding)
+                write_finding(session.writer, subject, event.finding, commands)
+                raise_minimizer_error(session, loaded, event.finding)
+            case AdvisoryReported():
+                write_advisory(session.writer, loaded, subject, event.advisory, event.finding)
+            case KnownFindingSkipped():
+                session.writer.detail(finding_message(event.match))
 
-    def _searching(self, job: hunting.HuntJob) -> None:
-        self._screen.close()
-        on = self._order.settings.on if job.engine else ""
-        name = title(self._order.loaded.target.name, job.plan, job.workers, on)
-        self._progress = self._screen.enter_context(self._session.campaign(name, self._order.ui))
-        self._job = job
-
-    def _figures(self, now: HuntProgress) -> None:
-        job, progress = self._job, self._progress
-        progress.figures(figures(now, job, progress.elapsed))
-        progress.tell(
-            searching(
-                self._order.loaded.target.name, now.runs, now.steps, progress.elapsed, job.plan.seed,
-                job.seconds, job.runs,
+    def _show_start(self, prepared: PreparedHunt) -> None:
+        target, settings = prepared.loaded.target, prepared.settings
+        self._session.writer.note(
+            started(
+                target.name,
+                target.version(prepared.config),
+                describe_strategy(prepared.plan),
+                prepared.plan.seed,
+                settings.runs,
+                worker_count(settings),
+                prepared.bug,
+                settings.on,
             )
-        )  # fmt: skip
-
-    def _retried(self, event: hunting.Retried) -> None:
-        from demi.console.messages import notice
-
-        if event.seed is None:
-            text = f"{plural(event.seeds + event.runs, 'run')} that failed before: no violation now"
-            self._session.writer.note(notice("first", text, seeds=event.seeds, runs=event.runs))
-            return
-        text = f"seed {event.seed}, which failed before, fails again"
-        if event.minimized:
-            text = "a minimized run of an earlier hunt fails again"
-        self._session.writer.note(notice("first", text, seed=event.seed))
-
-    def _unsaved(self, event: hunting.Unsaved) -> None:
-        """Say what was found all the same; the first failure ends the command, with commands for it."""
-        from demi.console.messages import command, notice
-
-        found, plan, spec = event.found, event.job.plan, self._order.loaded.spec
-        repeats = not isinstance(event.error, DivergenceError)
-        if repeats:
-            text = f"{found.violation.fingerprint} with seed {found.seed}, but cannot save it"
-            self._session.writer.note(notice("found", text, "bad", seed=found.seed))
-        if self._failed:
-            return
-        self._failed = True
-        words = [*self._order.words, "--strategy", plan.strategy, "--seed", found.seed, "-n", 1]
-        check = command("check", spec, *self._session.words, "--seed", found.seed)
-        self._session.again = (
-            (command("fuzz", spec, *words, "--out", "ANOTHER/DIRECTORY"),)
-            if repeats
-            else (check, command("fuzz", spec, *words, "-j", 1))
         )
 
-    def _kept(self, event: hunting.KeptFinding) -> None:
-        small = event.small
-        if event.counts:
-            self.found.append(small)
-            if not self._instead(event):
-                show(self._session, as_run(self._order, event.job), small, last=event.last)
-        elif small.place is not None:
-            self._session.writer.detail(finding_message(small.place))
-            for file in {small.original[0], small.path} - self._there:
-                file.unlink(missing_ok=True)
+    def _open_progress(self, job: HuntJob) -> None:
+        self._display.close()
+        cluster = self._prepared.settings.on if job.cluster else ""
+        title = search_title(self._prepared.loaded.target.name, job.plan, job.workers, cluster)
+        display = self._session.search_progress(title, self._full_screen)
+        self._progress, self._job = self._display.enter_context(display), job
+
+    def _show_progress(self, progress: HuntProgress) -> None:
+        job, line = self._job, self._progress
+        assert job is not None  # `SearchStarted` comes first
+        stats = progress_stats(progress, job, line.elapsed)
+        line.publish(stats)
+        line.update(describe_search(self._prepared.loaded.target.name, job.plan.seed, stats))
+
+    def _show_stop(self, event: SearchStopped) -> None:
+        self._display.close()
+        session, result = self._session, event.result
+        session.show_notices(result.notices)
+        for group in result.refused[:MAX_ERROR_KINDS_SHOWN]:
+            key = group.error.kind, group.error.where
+            if key not in self._shown_errors:  # a search can stop and continue several times
+                self._shown_errors.add(key)
+                session.writer.fail(refused(group, result.runs, event.job.plan.seed + group.number))
+        hidden = len(result.refused) - MAX_ERROR_KINDS_SHOWN
+        if hidden > 0:
+            session.show_notices([f"runs ended in {plural(hidden, 'more kind')} of errors"])
+
+    def _show_unsaved(self, event: FindingNotSaved) -> None:
+        """Name the violation, and prepare the commands for the error that will end the command."""
+        session, found, spec = self._session, event.found, self._prepared.loaded.spec
+        is_reproducible = not isinstance(event.error, DivergenceError)
+        if is_reproducible:
+            text = f"{found.violation.fingerprint} with seed {found.seed}, but cannot save it"
+            session.writer.note(notice("found", text, "bad", seed=found.seed))
+        if session.next_on_error:
+            return
+        same_run = ["fuzz", spec, *self._prepared.options, "--strategy", event.job.plan.strategy]
+        same_run += ["--seed", str(found.seed), "-n", "1"]
+        if is_reproducible:
+            session.next_on_error = (command(*same_run, "--out", "ANOTHER/DIRECTORY"),)
+        else:
+            check = command("check", spec, *session.setting_options, "--seed", found.seed)
+            session.next_on_error = (check, command(*same_run, "-j", 1))
 
 
-def figures(now: HuntProgress, job: hunting.HuntJob, elapsed: float) -> ProgressStats:
-    """Where a hunt stands, for its screen."""
-    rate = now.runs / elapsed if elapsed > 0 else 0.0
-    left = (job.runs - now.runs) / rate if rate else -1.0
+def retried_message(event: OldFailuresRetried) -> Message:
+    """Say whether one of the failures of earlier searches has occurred again."""
+    seeds, traces, seed = event.seed_count, event.trace_count, event.failing_seed
+    if seed is None:
+        text = f"retried {plural(seeds + traces, 'run')} that failed before: no violation now"
+        return notice("first", text, seeds=seeds, runs=traces)
+    if event.was_trace:
+        return notice("first", "a minimized run of an earlier search fails again", seed=seed)
+    return notice("first", f"seed {seed}, which failed before, fails again", seed=seed)
+
+
+def search_title(target: str, plan: FuzzPlan, workers: int, cluster: str) -> str:
+    """Return the heading of a running search, for the full screen and the dashboard."""
+    where = f"cluster {cluster}" if cluster else plural(workers, "worker")
+    return f"fuzz {target}  {describe_strategy(plan)}  seed {plan.seed}  {where}"
+
+
+def progress_stats(progress: HuntProgress, job: HuntJob, elapsed: float) -> ProgressStats:
+    """Return the figures of a running search, with an estimate of the time that is left."""
+    rate = progress.runs / elapsed if elapsed > 0 else 0.0
+    left = (job.runs - progress.runs) / rate if rate else -1.0
     if job.seconds:
-        rest = max(0.0, job.seconds - elapsed)
-        left = min(left, rest) if left >= 0 else rest
+        budget_left = max(0.0, job.seconds - elapsed)
+        left = min(left, budget_left) if left >= 0 else budget_left
     return ProgressStats(
         elapsed,
-        {"runs": now.runs, "steps": now.steps, "classes": now.classes, "states": now.states},
+        {
+            "runs": progress.runs,
+            "steps": progress.steps,
+            "classes": progress.classes,
+            "states": progress.states,
+        },
         {"runs": job.runs},
-        ("states", "classes") if now.classes < now.runs else ("states",),
+        ("states", "classes") if progress.classes < progress.runs else ("states",),
         ("classes: runs that are not equivalent; states: different states of single nodes",),
         tuple(
-            f"{one.violation.fingerprint}  run {one.number}, seed {one.seed}, step "
-            f"{one.violation.step + 1}: {one.violation.detail.text}"
-            for one in now.found
+            f"{found.violation.fingerprint}  run {found.number}, seed {found.seed}, step "
+            f"{found.violation.step + 1}: {found.violation.detail.text}"
+            for found in progress.found
         ),
         left,
     )
-
-
-def prepare(
-    session: CommandSession,
-    loaded: LoadedTarget,
-    settings: Settings,
-    bug: str = "",
-    sets: list[str] | None = None,
-    looked_for: ViolationFilter = ANY,
-) -> PreparedHunt:
-    """From the options of a hunt to its plan, also for `@demi.test`.
-
-    Raises UsageError and TargetError before anything runs.
-    """
-    from demi.fuzzer.plan import make_plan
-
-    config = session.config(loaded, bug, sets or [])
-    target = judging(loaded.target, config, looked_for.only, looked_for.ignored)
-    loaded = replace(loaded, target=target)
-    known = target.bugs.get(bug) or target.bugs.get(f"{target.name}-{bug}")
-    wanted = looked_for.expect or (known.finds if known else "")
-    seed = driver_for(target).first_seed(
-        draw_seed(settings), chosen_by_user=settings.seed != RANDOM
-    )
-    plan = make_plan(
-        target, config, parse_sets(target, sets or []), settings.strategy, settings.depth, settings.steps,
-        seed=seed, wanted=wanted, events_min=settings.min_events, each=looked_for.each,
-        only=looked_for.only,
-    )  # fmt: skip
-    subject = make_subject(target, config)
-    try:
-        subject.check_expected(wanted)
-    except UsageError:
-        subject.world.close()
-        raise
-    words = [*settings_words(bug, sets or []), *looked_for.words]
-    for key in ("depth", "steps", "min_events"):
-        if getattr(settings, key) != getattr(DEFAULTS, key):
-            words += ["--" + key.replace("_", "-"), str(getattr(settings, key))]
-    return PreparedHunt(loaded, settings, config, subject, plan, bug, tuple(words))

@@ -1,9 +1,6 @@
-"""The messages of the commands: one function each, from facts to both forms.
+"""Build the messages that several commands share, each as text for people and as JSON data.
 
-The order of a report is part of its meaning (what, where it is kept, what next), so it
-is written down here once and every command ends alike.
-
-Not here: escaping and colour (`demi.cli`).
+Every report has the same order: what happened, where it is saved, and what to do next.
 """
 
 from __future__ import annotations
@@ -17,15 +14,17 @@ from typing import TYPE_CHECKING, Any
 from demi.console.writer import HEAD, SUMMARY, WIDTH, Line, Message
 from demi.core.errors import ExitCode
 from demi.core.formatting import count, plural
-from demi.core.invariant import as_columns
+from demi.core.invariant import Severity, as_columns
 
 if TYPE_CHECKING:
     from demi.core.invariant import Violation
     from demi.core.world import World
     from demi.debugger.expressions import NewValue
+    from demi.engine.events import Notice
     from demi.fuzzer.results import RefusedRuns
     from demi.minimizer.driver import Report
     from demi.minimizer.model import Stage
+    from demi.minimizer.oracles import Rate
     from demi.scheduler.replay import Divergence
     from demi.trace.model import Trace
 
@@ -33,24 +32,34 @@ if TYPE_CHECKING:
 TEXT_MAX = 400  # characters of a violation's text on the screen: five rows
 
 
-def command(*words: object) -> str:
-    return shlex.join(["demi", *map(str, words)])
+def command(*arguments: object) -> str:
+    """Return a `demi` command line, quoted so that it can be pasted into a shell."""
+    words = ["demi"]
+    for argument in map(str, arguments):
+        key, equals, value = argument.partition("=")
+        if words[-1] == "--set" and equals and "\n" in value:
+            # The values of a repeated option are joined by newlines, which would not survive
+            # printing, so the option is repeated again.
+            words[-1:] = [word for line in value.split("\n") for word in (f"--{key}", line)]
+        else:
+            words.append(argument)
+    return shlex.join(words)
 
 
-def stop_in(world: World, path: object, *words: object) -> list[str]:
-    """The command that stops in the program where it fails, if its nodes are Python."""
+def debug_command(world: World, *arguments: object) -> list[str]:
+    """Return `demi debug` for a trace, or nothing if the world's nodes are not Python."""
     from demi.interpose.python.inspection import inside
 
-    return [] if inside(world) is None else [command("debug", path, *words)]
+    return [] if inside(world) is None else [command("debug", *arguments)]
 
 
-def after(commands: Sequence[str]) -> list[Line]:
-    """The commands to paste next; a long one goes on behind a backslash."""
+def command_lines(commands: Sequence[str]) -> list[Line]:
+    """Lay out the commands to run next. A long one is continued with a backslash."""
     lines = []
-    for number, one in enumerate(commands):
-        head = "" if number else "next"
+    for index, text in enumerate(commands):
+        head = "" if index else "next"
         row = ""
-        for word in re.findall(r"(?:'[^']*'|[^\s'])+", one):
+        for word in re.findall(r"""(?:'[^']*'|"[^"]*"|[^\s'"])+""", text):
             if row and len(row) + len(word) + 3 > WIDTH - HEAD:
                 lines.append(Line(head, row + " \\", wrap=False))
                 head, row = "", "    " + word
@@ -61,21 +70,49 @@ def after(commands: Sequence[str]) -> list[Line]:
 
 
 def notice(head: str, text: str, style: str = "head", **data: Any) -> Message:
+    """Return a message of one line, whose JSON type is `note`."""
     return Message("note", {"about": head, "text": text, **data}, (Line(head, text, style),))
 
 
+def from_notice(event: Notice) -> Message:
+    """Return the message for a notice of the engine."""
+    line = Line(event.topic, event.text, "warn" if event.is_warning else "head")
+    if event.topic == "kept":  # the only notice that has a JSON type of its own
+        return Message("kept", event.data, (line,))
+    return Message("note", {"about": event.topic, "text": event.text, **event.data}, (line,))
+
+
+def rated(rate: Rate, subject: str) -> Message:
+    """Say how often something happened, with the 95 % confidence interval."""
+    low, high = rate.interval
+    data = {"hits": rate.hits, "tries": rate.tries, "low": round(low, 4), "high": round(high, 4)}
+    return Message("rate", data, (Line("rate", f"{subject} {rate.text} runs, 95 % interval"),))
+
+
 def started(
-    target: str, version: str, plan: str, seed: int, runs: int, workers: int, bug: str,
+    target: str,
+    version: str,
+    plan: str,
+    seed: int,
+    runs: int,
+    workers: int,
+    bug: str,
     on: str = "",
-) -> Message:  # fmt: skip
-    """What a hunt is about to do; the seed is enough to do it again.  on: a cluster, instead of workers."""
+) -> Message:
+    """Announce a search with the seed that repeats it. `on` is the address of a cluster, if any."""
     what = f"{target} {version}".strip() + (f", bug {bug}" if bug else "")
     text = f"{what}: {plural(runs, 'run')} from seed {seed}, {plan}, "
     text += f"on {on}" if on else plural(workers, "worker")
     data = {
-        "target": target, "target_version": version, "bug": bug, "plan": plan, "seed": seed,
-        "runs": runs, "workers": workers, "on": on,
-    }  # fmt: skip
+        "target": target,
+        "target_version": version,
+        "bug": bug,
+        "plan": plan,
+        "seed": seed,
+        "runs": runs,
+        "workers": workers,
+        "on": on,
+    }
     return Message("run", data, (Line("fuzz", text),))
 
 
@@ -87,45 +124,52 @@ def violated(
     minimized: Path | None = None,
     report: Report | None = None,
     before: int = 0,
-    hint: str = "",
     next_commands: Sequence[str] = (),
+    show_commands: bool = True,
     finding: Message | None = None,
     confirmed: Message | None = None,
     only_if: str = "",
     stack: Sequence[str] = (),
+    fails: bool = True,
 ) -> Message:
-    """The block that ends every command which saw a violation.
+    """Return the block by which every command reports a violation.
 
-    trace: the run that showed it.  before: events of the original, if that is another run.
-    hint: how to see more of the shrinking.  finding: what is known of it from earlier hunts.
-    confirmed: whether it shows without models of services.
-    only_if: what must happen for it that the target's own timers exclude; then it is a hint.
-    stack: the functions in which a program ended, the innermost first.
+    Args:
+        trace: The run that showed it.
+        violation: The violation.
+        saved: The file of `trace`.
+        minimized: The file of the minimized trace.
+        report: The minimizer's report.
+        before: The length of the original trace, if that is not `trace`.
+        next_commands: The commands that examine it.
+        show_commands: Print those commands. The JSON data has them in any case.
+        finding: The stored finding that it belongs to.
+        confirmed: Whether it also occurs without models of services.
+        only_if: What it needs that the target's default timers rule out.
+        stack: The stack of a crashed process, with the innermost function first.
+        fails: Whether it fails the command. If not, the JSON type is `advisory`.
     """
     from demi.trace.model import original_text
 
-    shown = trace.header.seed
+    seed, detail = trace.header.seed, violation.detail.text
     before = before or len(trace)
-    at = f"step {violation.step + 1} of {len(trace)}" if len(trace) else "before any event"
-    where = f"seed {shown}, {at}, {plural(len(trace.header.nodes), 'node')}"
-    title, detail = violation.fingerprint, violation.detail.text
-    lines = list(_title(title, readable(detail), where, "POSSIBLE" if only_if else "VIOLATED"))
-    for row in as_columns(violation.detail.rows, WIDTH):
-        lines.append(Line(row[:HEAD].rstrip(), row[HEAD:], wrap=False))
-    if only_if:
-        lines.append(Line("only if", only_if, "warn"))
+    step = f"step {violation.step + 1} of {len(trace)}" if len(trace) else "before any event"
+    where = f"seed {seed}, {step}, {plural(len(trace.header.nodes), 'node')}"
+    only_if = violation.detail.condition or only_if
+    lines = _violation_lines(violation, where, only_if)
     data: dict[str, Any] = {
         "fingerprint": violation.fingerprint,
         "invariant": violation.invariant,
         "text": detail,
         "nodes": list(violation.detail.nodes),
-        "seed": shown,
+        "seed": seed,
         "step": violation.step + 1,
         "at": violation.step + 1 if len(trace) else 0,
         "steps": len(trace),
         "externals": trace.externals,
         "target": trace.header.target,
         "only_if": only_if,
+        **_grade_data(violation),
         "saved": str(saved) if saved else None,
         "minimized": None,
         "next": list(next_commands),
@@ -152,7 +196,7 @@ def violated(
             "complete": not (report.interrupted or report.exhausted),
             "text": small.violation.detail.text if small.violation else "",
         }
-        lines.append(Line("minimized", _shrunk(before, report, hint)))
+        lines.append(Line("minimized", describe_reduction(before, report)))
         if small is not trace and original_text(small.header, small.violation):
             lines.append(Line("", f"its violation: {data['minimized']['text']}", hang=2))
     if not len(trace):
@@ -163,70 +207,114 @@ def violated(
     if confirmed is not None:
         data["confirmed"] = confirmed.data
         lines.extend(confirmed.lines)
-    return Message("violation", data, (*lines, *after(next_commands)))
+    lines += _advice_lines(violation)
+    lines += command_lines(next_commands) if show_commands else []
+    return Message("violation" if fails else "advisory", data, tuple(lines))
 
 
-def readable(text: str) -> str:
-    """The beginning and the end of a long text, and how much there is; traces and NDJSON hold the whole."""
+def advisory_without_trace(violation: Violation, seed: int) -> Message:
+    """Return the block of a possible violation or a note that was not recorded."""
+    condition = violation.detail.condition
+    lines = [*_violation_lines(violation, "not saved", condition), *_advice_lines(violation)]
+    data = {
+        "fingerprint": violation.fingerprint,
+        "invariant": violation.invariant,
+        "text": violation.detail.text,
+        "nodes": list(violation.detail.nodes),
+        "seed": seed,
+        "only_if": condition,
+        "saved": None,
+        **_grade_data(violation),
+    }
+    return Message("advisory", data, tuple(lines))
+
+
+def _grade_data(violation: Violation) -> dict[str, object]:
+    detail = violation.detail
+    rows = [list(row) for row in detail.rows]
+    return {"severity": violation.severity.value, "advice": detail.advice, "rows": rows}
+
+
+def _violation_lines(violation: Violation, where: str, condition: str) -> list[Line]:
+    """Return the heading of a violation, its table of requests, and its condition."""
+    severity = violation.severity
+    head = Severity.POSSIBLE.label if condition and severity.fails() else severity.label
+    style = "bad" if severity.fails() else "warn"
+    title = f"{violation.fingerprint}  ({shorten(violation.detail.text)})"
+    room = HEAD - 1  # one space after "VIOLATED"
+    if len(title) + len(where) + 3 + room <= WIDTH:
+        lines = [Line(head, f"{title}   {where}", style, room=room)]
+    else:
+        lines = [Line(head, title, style, room=room), Line("", where)]
+    for row in as_columns(violation.detail.rows, WIDTH):
+        lines.append(Line(row[:HEAD].rstrip(), row[HEAD:], wrap=False))
+    return [*lines, Line("only if", condition, "warn")] if condition else lines
+
+
+def _advice_lines(violation: Violation) -> list[Line]:
+    """Return a violation's advice unwrapped, since it may have to be pasted into a file."""
+    rows = violation.detail.advice.splitlines()
+    return [Line("" if index else "advice", row, wrap=False) for index, row in enumerate(rows)]
+
+
+def shorten(text: str) -> str:
+    """Keep the start and the end of a long text. Traces and JSON output hold all of it."""
     if len(text) <= TEXT_MAX:
         return text
     half = TEXT_MAX // 2
     return f"{text[:half]} … {text[-half:]}; {count(len(text))} characters in the trace"
 
 
-def _title(title: str, detail: str, where: str, head: str) -> list[Line]:
-    whole = f"{title}  ({detail})   {where}"
-    tight = HEAD - 1  # one blank behind the word
-    if len(whole) + tight <= WIDTH:
-        return [Line(head, whole, "bad", room=tight)]
-    first = f"{title}  ({detail})"
-    return [Line(head, first, "bad", room=tight), Line("", where)]
-
-
-def _shrunk(before: int, report: Report, hint: str) -> str:
-    small = report.trace
-    if not len(small):
+def describe_reduction(before: int, report: Report) -> str:
+    """Say how many steps the minimized trace has, which is what `demi view` will show."""
+    trace = report.trace
+    if not len(trace):
         return "to no event at all: it fails when the nodes start"
-    kept = len(small) if small.chosen is None else len(small.chosen)
-    ordinary = (
-        "" if kept == len(small) else f" and {count(len(small) - kept)} in the ordinary order"
-    )
+    essential = len(trace) if trace.chosen is None else len(trace.chosen)
+    inputs = f"{count(trace.externals)} {'input or fault' if trace.externals == 1 else 'inputs or faults'}"
     text = (
-        f"{count(before)} -> {plural(kept, 'event')} "
-        f"({plural(small.externals, 'external')}){ordinary} in {report.seconds:.1f} s, "
-        f"{plural(report.replays, 'replay')}"
+        f"{count(before)} -> {plural(len(trace), 'event')} ({inputs})"
+        f" in {report.seconds:.1f} s, {plural(report.replays, 'replay')}"
     )
+    if essential < len(trace):
+        text += f"; {count(len(trace) - essential)} of the events only follow the default schedule"
     if report.interrupted:
-        return text + "; interrupted, the smallest so far"
+        return text + "; interrupted, so this is the smallest so far"
     if report.exhausted:
-        return text + "; budget used up, the smallest so far"
-    if before == kept:
-        return text + "; no event could be removed"
-    return text + hint
+        return text + "; the budget is used up, so this is the smallest so far"
+    return text + ("; no event could be removed" if before == essential else "")
 
 
-def stage(one: Stage, first: bool) -> Message:
-    """One pass of a minimization; the first brings the head of the table."""
+def stage(finished: Stage, with_heading: bool) -> Message:
+    """Return the table row of one pass of the minimizer."""
     row = (
-        f"{one.name:<14}{count(one.before):>8}{count(one.after):>8}{count(one.replays):>9}"
-        f"{one.seconds:>9.2f}"
+        f"{finished.name:<14}{count(finished.before):>8}{count(finished.after):>8}"
+        f"{count(finished.replays):>9}{finished.seconds:>9.2f}"
     )
-    head = f"{'':<14}{'before':>8}{'after':>8}{'replays':>9}{'seconds':>9}"
-    lines = (Line("stage", head, wrap=False),) if first else ()
+    heading = f"{'':<14}{'before':>8}{'after':>8}{'replays':>9}{'seconds':>9}"
+    lines = (Line("stage", heading, wrap=False),) if with_heading else ()
     data = {
-        "name": one.name, "before": one.before, "after": one.after, "replays": one.replays,
-        "seconds": round(one.seconds, 3),
-    }  # fmt: skip
+        "name": finished.name,
+        "before": finished.before,
+        "after": finished.after,
+        "replays": finished.replays,
+        "seconds": round(finished.seconds, 3),
+    }
     return Message("stage", data, (*lines, Line("", row, wrap=False)))
 
 
 def new_value(found: NewValue) -> Message:
-    """A watched value has changed."""
+    """Report that a watched value has changed."""
     node, field = found.field or ("", "")
     data = {
-        "step": found.step, "expression": found.word, "node": node, "field": field, "value": found.value,
-        "event": found.event, "stack": list(found.stack),
-    }  # fmt: skip
+        "step": found.step,
+        "expression": found.word,
+        "node": node,
+        "field": field,
+        "value": found.value,
+        "event": found.event,
+        "stack": list(found.stack),
+    }
     text = f"{found.step:>6}  {found.word} = {found.value}  ({found.event})"
     lines = [Line("watch", text, wrap=False)]
     if found.stack:
@@ -237,19 +325,24 @@ def new_value(found: NewValue) -> Message:
 def diverged(
     divergence: Divergence, times: str, next_commands: Sequence[str], cause: str = ""
 ) -> Message:
-    """Where a replay left the record, and what usually does that.  cause: the one that we know."""
+    """Report where a replay diverged, with its `cause` if known, or else the usual causes."""
     first, *rest = divergence.describe().split("\n")
     data = {
-        "step": divergence.step + 1, "event": divergence.event, "what": divergence.what,
-        "expected": divergence.expected, "got": divergence.got,
-        "enabled": list(divergence.enabled), "text": divergence.describe(),
-        "cause": cause, "next": list(next_commands),
-    }  # fmt: skip
+        "step": divergence.step + 1,
+        "event": divergence.event,
+        "what": divergence.what,
+        "expected": divergence.expected,
+        "got": divergence.got,
+        "enabled": list(divergence.enabled),
+        "text": divergence.describe(),
+        "cause": cause,
+        "next": list(next_commands),
+    }
     lines = [Line("DIVERGED", f"{first}{times}", "bad", room=HEAD - 1)]
     if cause:
         rest[-1] = f"cause: {cause}"  # in place of the usual ones
     lines += [_divergence_row(row) for row in rest]
-    return Message("divergence", data, (*lines, *after(next_commands)))
+    return Message("divergence", data, (*lines, *command_lines(next_commands)))
 
 
 def _divergence_row(row: str) -> Line:
@@ -260,19 +353,25 @@ def _divergence_row(row: str) -> Line:
     return Line(head.removeprefix("usual ") if text else "", (text or head).strip(), "warn")
 
 
-def refused(one: RefusedRuns, runs: int, seed: int) -> Message:
-    """An error that ended some runs of a hunt, which went on.  seed: of the first of them."""
-    error = one.error
+def refused(group: RefusedRuns, runs: int, seed: int) -> Message:
+    """Report an error that ended some runs of a search. `seed` is that of the first such run."""
+    error = group.error
     lines = [
-        Line("error", f"{plural(one.count, 'run')} of {count(runs)} ended in: {error.what}", "bad")
+        Line(
+            "error", f"{plural(group.count, 'run')} of {count(runs)} ended in: {error.what}", "bad"
+        )
     ]
     lines += [Line("where", error.where)] if error.where else []
     lines += [Line("remedy", error.remedy)] if error.remedy else []
     lines += [Line("first", f"seed {seed}")]
     data = {
-        "error": error.kind, "what": error.what, "where": error.where,
-        "remedy": error.remedy, "count": one.count, "seed": seed,
-    }  # fmt: skip
+        "error": error.kind,
+        "what": error.what,
+        "where": error.where,
+        "remedy": error.remedy,
+        "count": group.count,
+        "seed": seed,
+    }
     return Message("refused", data, tuple(lines))
 
 
@@ -283,13 +382,13 @@ def summary(
     next_commands: Sequence[str] = (),
     **data: Any,
 ) -> Message:
-    """The last message of every command in NDJSON; `lines` is what people still need to hear."""
+    """Return the last message of a command, with its verdict and exit code."""
     payload = {"verdict": verdict, "exit": int(code), **data, "next": list(next_commands)}
-    return Message(SUMMARY, payload, (*lines, *after(next_commands)))
+    return Message(SUMMARY, payload, (*lines, *command_lines(next_commands)))
 
 
 def failure(what: str, where: str, remedy: str, code: int, next_commands: Sequence[str]) -> Message:
-    """Why a command could not do its work."""
+    """Report why a command could not do its work."""
     lines = [Line("error", what, "bad")]
     if where:
         lines.append(Line("where", where))
@@ -297,4 +396,4 @@ def failure(what: str, where: str, remedy: str, code: int, next_commands: Sequen
         lines.append(Line("remedy", remedy))
     data = {"what": what, "where": where, "remedy": remedy, "exit": code}
     data["next"] = list(next_commands)
-    return Message("error", data, (*lines, *after(next_commands)))
+    return Message("error", data, (*lines, *command_lines(next_commands)))

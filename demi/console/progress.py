@@ -25,7 +25,7 @@ import msgspec
 from demi.console.writer import WIDTH, Line, layout, wants_color
 from demi.core.formatting import clock, count, pace
 from demi.core.quoting import visible
-from demi.engine.status import ProgressStats, Reporter
+from demi.engine.status import ProgressStats, StatusFile
 
 if TYPE_CHECKING:
     from rich.live import Live
@@ -42,7 +42,7 @@ class ProgressLine:
     """A context manager; `tell(text)` as often as you like.  reporter: gets the figures as well."""
 
     def __init__(
-        self, quiet: bool = False, color: str = "auto", reporter: Reporter | None = None
+        self, quiet: bool = False, color: str = "auto", reporter: StatusFile | None = None
     ) -> None:
         self._quiet = quiet
         self._reporter = reporter
@@ -68,7 +68,7 @@ class ProgressLine:
         if self._live is not None:
             self._live.stop()
         if self._reporter is not None:
-            self._reporter.end()
+            self._reporter.remove()
 
     def _colored(self) -> bool:
         return wants_color(self._color, sys.stderr)
@@ -78,7 +78,7 @@ class ProgressLine:
         """Seconds since it was made."""
         return time.monotonic() - self._started
 
-    def tell(self, text: str) -> None:
+    def update(self, text: str) -> None:
         """Show `text` now if it is time to."""
         now = time.monotonic()
         if self._quiet or now < self._due:
@@ -105,24 +105,21 @@ class ProgressLine:
     @property
     def watched(self) -> bool:
         """Does somebody look at the figures?"""
-        return self._reporter is not None and self._reporter.watched
+        return self._reporter is not None and self._reporter.is_watched
 
-    def figures(self, now: ProgressStats) -> None:
+    def publish(self, now: ProgressStats) -> None:
         """Where a campaign stands, for a full screen or a web page."""
         if self._reporter is not None:
-            self._reporter.tell(now)
+            self._reporter.update(now)
 
 
-def searching(
-    name: str, runs: int, steps: int, elapsed: float, seed: int, max_time: float, total: int
-) -> str:
-    """`fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`."""
-    rate = runs / elapsed if elapsed > 0 else 0.0
-    left = (total - runs) / rate if rate else 0.0
-    left = max(0.0, min(left, max_time - elapsed) if max_time else left)
+def describe_search(name: str, seed: int, stats: ProgressStats) -> str:
+    """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`."""
+    runs, steps = stats.counts["runs"], stats.counts["steps"]
+    left = f"  {clock(stats.left)} left" if runs and stats.left >= 0 else ""
     return (
-        f"fuzz {name[:16]}  {count(runs)} runs{pace(runs, elapsed)}  {count(steps)} steps  "
-        f"seed {seed}" + (f"  {clock(left)} left" if rate else "")
+        f"fuzz {name[:16]}  {count(runs)} runs{pace(runs, stats.seconds)}  {count(steps)} steps  "
+        f"seed {seed}{left}"
     )
 
 
@@ -137,7 +134,7 @@ class Screen(ProgressLine):
     """Progress with a screen.  Used as a context manager around the work."""
 
     def __init__(
-        self, title: str, quiet: bool, color: str, plain: bool, reporter: Reporter | None = None
+        self, title: str, quiet: bool, color: str, plain: bool, reporter: StatusFile | None = None
     ) -> None:
         super().__init__(quiet, color, reporter)
         self._title = title
@@ -172,17 +169,17 @@ class Screen(ProgressLine):
             super().__enter__()
         return self._process is not None
 
-    def tell(self, text: str) -> None:
+    def update(self, text: str) -> None:
         if not self.watched:
-            super().tell(text)
+            super().update(text)
 
     def remark(self, line: Line) -> None:
         if not self.watched:  # else it is among the notes of the figures
             super().remark(line)
 
-    def figures(self, now: ProgressStats) -> None:
+    def publish(self, now: ProgressStats) -> None:
 
-        super().figures(now)
+        super().publish(now)
         if now.seconds < self._next or not self.watched:
             return
         self._next = now.seconds + LIVE_SECONDS

@@ -1,391 +1,235 @@
-"""One use of the command line: what the user said, and how to get from names to what they mean.
+"""The state of one command: its project, its output, and what it is working on.
 
-Every command needs the same steps (configuration, target, settings, subject, trace), so
-they are taken here once, everything that can be wrong with the words is refused before anything runs, and a
-failure anywhere knows which target and which trace it was about.
-
-Not here: what the commands do.
+The session remembers the target and the trace that a command has named, so that an error raised
+anywhere can end with a useful next command.
 """
 
 from __future__ import annotations
 
-import json
-import os
-import re
 import sys
-import traceback
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from demi.console.messages import command, notice
 from demi.console.progress import ProgressLine
 from demi.console.writer import HumanWriter, Writer, has_screen
 from demi.core.atomic_write import write
-from demi.core.errors import DemiError, TargetError, UsageError, meant_keyword
-from demi.core.invariant import same_bug
-from demi.core.target import Target, configure, configure_recorded, find, names
-from demi.engine.loader import LoadedTarget, load_recorded, load_target
-from demi.engine.settings import (
-    AUTO,
-    RANDOM,
-    WORKERS_MAX,
-    Configuration,
-    Settings,
-    read_configuration,
+from demi.core.errors import TargetError, UsageError
+from demi.engine.loader import LoadedTarget
+from demi.engine.project import (
+    Project,
+    make_recorded_subject,
+    parse_sets,
+    setting_options,
+    target_options,
 )
-from demi.engine.status import Reporter
+from demi.engine.references import TraceReference, is_finding_number, resolve_finding
+from demi.engine.settings import Configuration, Settings
+from demi.engine.status import StatusFile
 from demi.interpose.python.process_setup import pin
-
-if TYPE_CHECKING:
-    from demi.fuzzer.plan import FuzzPlan
-    from demi.scheduler.execute import Subject
-    from demi.trace.model import Trace
-
-
-from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from demi.scheduler.execute import Subject
     from demi.trace.model import RunHeader, Trace
 
 
-SEED_BITS = 32  # of a seed that is drawn: short enough to read out, long enough not to repeat
-
-
 @dataclass
 class CommandSession:
-    """writer, quiet, verbose, color: from the global options.  target, trace: what it is about.
-
-    profile: of the configuration.  given: what `--target` said.  pins: may the process be started again,
-    under the hash seed that a target needs?
-    words: the options that choose the settings of the target.  again: commands that a failure should end
-    with, if it is known.  told: notices that were shown.
-    """
+    """One use of the command line."""
 
     writer: Writer
     quiet: bool = False
     verbose: bool = False
     color: str = "auto"
-    command: str = ""
-    target: str = ""
-    trace: str = ""
-    given: str = field(default="", repr=False)
-    words: list[str] = field(default_factory=list)
-    again: tuple[str, ...] = ()
     profile: str = ""
-    pins: bool = False
-    told: set[str] = field(default_factory=set, repr=False)
+    command: str = ""
+    """The name of the running command."""
+    may_restart: bool = False
+    """Whether this process may execute itself again, under the hash seed that a target needs."""
+    target: str = ""
+    """The name of the target that the command works on."""
+    target_option: str = field(default="", repr=False)
+    """The value of `--target`."""
+    setting_options: list[str] = field(default_factory=list, repr=False)
+    """The options that select the target's settings."""
+    trace: str = ""
+    """The path or the finding's number of the trace that the command works on."""
+    reference: TraceReference | None = field(default=None, repr=False)
+    """The first trace argument, once it has been resolved."""
+    next_on_error: tuple[str, ...] = ()
+    """The commands to suggest if an error follows, where the command knows better than `main`."""
+    shown_notices: set[str] = field(default_factory=set, repr=False)
 
     @cached_property
+    def project(self) -> Project:
+        """The project in the current directory."""
+        return Project(self.profile, self.ensure_hash_seed)
+
+    @property
     def configuration(self) -> Configuration:
-        """The nearest pyproject.toml."""
-        return read_configuration(Path.cwd())
+        """The `[tool.demi]` table of the nearest pyproject.toml."""
+        return self.project.configuration
+
+    def settings(self, target: str, given: Mapping[str, Any]) -> Settings:
+        """Return the settings for a target. Options in `given` are None if they were not given."""
+        return self.project.settings(target, given)
+
+    def ensure_hash_seed(self, seed: str) -> None:
+        """Continue under the hash seed that a target or a trace needs, if we may restart."""
+        if self.may_restart:
+            pin(seed)
+
+    # Output
+
+    def show_notices(self, texts: Sequence[str]) -> None:
+        """Print notes that decide nothing. Each text is printed only once."""
+        for text in texts:
+            if text not in self.shown_notices:
+                self.shown_notices.add(text)
+                self.writer.note(notice("note", text))
 
     def progress(self) -> ProgressLine:
+        """Return a progress line, to be used as a context manager."""
         return ProgressLine(self.quiet, self.color)
 
     @property
-    def watched(self) -> bool:
-        """Does a server want to know how far a search is?"""
-        folder = self.configuration.store_folder(self.settings("", {}))
-        return folder is not None and Reporter(folder, "").watched
+    def is_watched(self) -> bool:
+        """Whether a dashboard is running that shows the progress of searches."""
+        folder = self.project.store_folder()
+        return folder is not None and StatusFile(folder, "").is_watched
 
-    def campaign(self, title: str, ui: bool) -> ProgressLine:
-        """A progress line, or a full screen where one was asked for and can be."""
-        folder = self.configuration.store_folder(self.settings("", {}))
-        reporter = Reporter(folder, title) if folder else None
-        if not ui or self.quiet:
-            return ProgressLine(self.quiet, self.color, reporter)
-        if not has_screen():
-            from demi.console.messages import notice
+    def search_progress(self, title: str, full_screen: bool) -> ProgressLine:
+        """Return the progress display of a search, which the dashboard can see as well."""
+        folder = self.project.store_folder()
+        status = StatusFile(folder, title) if folder else None
+        if full_screen and not self.quiet:
+            if has_screen():
+                from demi.console.progress import Screen
 
-            self.writer.note(
-                notice("note", "--ui needs a terminal of 40 x 10; progress is shown in one line")
-            )
-            return ProgressLine(self.quiet, self.color, reporter)
-        from demi.console.progress import Screen
+                ascii_only = "utf" not in (getattr(sys.stdout, "encoding", "") or "").lower()
+                return Screen(title, self.quiet, self.color, ascii_only, status)
+            self.show_notices(["--ui needs a terminal of 40 x 10; progress is shown in one line"])
+        return ProgressLine(self.quiet, self.color, status)
 
-        encoding = getattr(sys.stdout, "encoding", "") or ""
-        return Screen(title, self.quiet, self.color, "utf" not in encoding.lower(), reporter)
-
-    def settings(self, target: str, given: Mapping[str, Any]) -> Settings:
-        """All settings; `given` are the command line's, None where not given."""
-        return self.configuration.settings(target, given, self.profile)
+    # Targets
 
     def load(self, spec: str) -> LoadedTarget:
-        """The target the user named."""
+        """Load the target that the user has named."""
         self.target = spec
-        loaded = load_target(spec, self.configuration)
-        self.pin(loaded.target.hash_seed)
+        loaded = self.project.load(spec)
         if loaded.left_out:
-            from demi.console.messages import notice
-
             self.writer.note(notice("left out", loaded.left_out))
         return loaded
 
-    def pin(self, seed: str) -> None:
-        """Go on under the hash seed that a target or a trace needs; see `interpose/process_setup.py`."""
-        if self.pins:
-            pin(seed)
-
-    def config(self, loaded: LoadedTarget, bug: str, words: Sequence[str]) -> dict[str, Any]:
-        """The target's configuration: its defaults, the bug's, the file's, then `--set`."""
-        target = loaded.target
-        self.words = settings_words(bug, words)
-        chosen = dict(self.configuration.sets.get(loaded.spec, {}))
-        if bug and bug != "none":  # the command line asks for a bug: the file may not undo it
-            found = target.bugs.get(bug) or target.bugs.get(f"{target.name}-{bug}")
-            chosen = {k: v for k, v in chosen.items() if found is None or k not in found.config}
+    def config(self, loaded: LoadedTarget, bug: str, sets: Sequence[str]) -> dict[str, Any]:
+        """Return a target's configuration, given `--bug` and the `KEY=VALUE` of each `--set`."""
+        self.setting_options = setting_options(bug, sets)
         try:
-            return configure(target, bug, {**chosen, **parse_sets(target, words)})
+            return self.project.configure(loaded, bug, parse_sets(loaded.target, sets))
         except TargetError:
-            from demi.console.messages import command
-
-            if self.words:  # it lists the bugs and settings
-                self.again = (command("targets", loaded.spec),)
+            if self.setting_options:  # that command lists the bugs and settings
+                self.next_on_error = (command("targets", loaded.spec),)
             raise
 
-    def read(self, path: Path) -> Trace:
+    # Traces
+
+    def resolve(self, argument: Path | None) -> Path:
+        """Return the file of a trace argument: a path, a finding's number, or None for the latest.
+
+        The first argument of a command decides which stored target `recorded` uses.
+        """
+        if argument is not None and not is_finding_number(str(argument)):
+            reference = TraceReference(argument)
+        else:
+            number = None if argument is None else int(str(argument)[:18])
+            reference = resolve_finding(self.project.store_folder(), number)
+        self.reference = self.reference or reference
+        self.trace = reference.name
+        return reference.path
+
+    def read(self, argument: Path | None) -> Trace:
+        """Load the trace that an argument refers to; see `resolve`."""
         from demi.trace.codec import load
 
-        self.trace = str(path)
-        return load(path)
+        if self.reference is not None and argument == self.reference.path:
+            return load(self.reference.path)
+        return load(self.resolve(argument))
+
+    def stored_target(self, given: str) -> str:
+        """Return the value of `--target`, or else the stored target of the named finding."""
+        return given or (self.reference.target if self.reference else "")
 
     def recorded(
-        self, trace: Trace, given: str, words: Sequence[str] = ()
+        self, trace: Trace, given: str, sets: Sequence[str] = ()
     ) -> tuple[LoadedTarget, Subject]:
-        """The subject of a trace.  given: `--target`.  Raises TargetError when it cannot be that."""
-        from demi.console.messages import command
-        from demi.scheduler.execute import as_recorded
+        """Load the target of a trace and build its world, given `--target` and each `--set`."""
         from demi.trace.model import RECORDING
 
         if RECORDING in trace.header.extra:
-            self.again = (command("view", self.trace), command("init", "--from", self.trace))
+            self.next_on_error = (
+                command("view", self.trace),
+                command("init", "--from", self.trace),
+            )
             raise UsageError(
-                "another tool recorded this run: it says what happened, not how to make it happen again",
+                "another tool recorded this run, so it can be viewed but not replayed",
                 where=self.trace,
-                remedy="write a target from its services and calls",
+                remedy="generate a target from its services and calls",
             )
-        self.given = given
-        loaded = load_recorded(trace.header.target, given, self.configuration)
+        self.target_option = given
+        loaded = self.project.load_recorded(trace.header, self.stored_target(given))
         self.target = loaded.spec
-        target = as_recorded(loaded.target, trace.header)
-        self.pin(target.hash_seed)
-        try:
-            config = configure_recorded(target, trace.header.config, parse_sets(target, words))
-        except TargetError as error:
-            raise TargetError(
-                error.what,
-                where=self.trace,
-                remedy=f"the trace does not fit this target; {error.remedy}",
-            ) from None
-        subject = make_subject(target, config)
-        if tuple(subject.world.names) != trace.header.nodes:
-            raise TargetError(
-                f"the trace has nodes {', '.join(trace.header.nodes)}; "
-                f"{target.name} makes {', '.join(subject.world.names)}",
-                where=self.trace,
-                remedy="is it another target, or another release of it?",
+        chosen = parse_sets(loaded.target, sets)
+        return loaded, make_recorded_subject(loaded.target, trace, chosen, self.trace)
+
+    def trace_arguments(self, loaded: LoadedTarget, trace: Trace) -> list[str]:
+        """Return the arguments by which another command names this command's trace and target."""
+        assert self.reference is not None  # the command has read its trace
+        if self.reference.finding is not None and not self.target_option:
+            return [self.reference.name]
+        return [self.reference.name, *target_options(loaded, trace)]
+
+    def warn_of_other_version(self, trace: Trace, subject: Subject) -> None:
+        """Print a warning if another version of the target recorded the trace."""
+        header, installed = trace.header, subject.target.version(subject.config)
+        if header.target_version != installed:
+            text = (
+                f"the trace was recorded with {header.target}"
+                f" {header.target_version or '(no version)'},"
+                f" but {installed or '(no version)'} is installed"
             )
-        return replace(loaded, target=target), subject
+            data = {"recorded": header.target_version, "installed": installed}
+            self.writer.emit(notice("version", text, "warn", **data))
 
 
 def plain_session() -> CommandSession:
-    """Before any option is read."""
-    import sys
-
+    """Return a session with default output, for use before any option has been read."""
     return CommandSession(HumanWriter(sys.stdout, sys.stderr))
 
 
-def on_cluster(search: str) -> Callable[..., Any]:
-    """What does the tasks of a search, "hunt" or "explore", on the cluster of the option `--on`."""
-    return load_entry_point("demi.engines", search)
-
-
-def load_entry_point(group: str, name: str) -> Callable[..., Any]:
-    """What demi has, but only names in its entry points, since the core does not import it.
-
-    Raises UsageError where the code is newer than its installation, as after `git pull`.
-    """
-    if name not in names({}, group):
-        raise UsageError(
-            f"the installation of demi is older than its code: it has no {name!r} in {group}",
-            remedy="install demi again, as with pip install -e .",
-        )
-    found: Callable[..., Any] = find({}, group, name, "part")
-    return found
-
-
-def make_subject(target: Target, config: dict[str, Any]) -> Subject:
-    """Build a world.  Raises TargetError when the target's own code fails."""
-    from demi.scheduler.execute import Subject
-
-    try:
-        return Subject(target, config)
-    except DemiError:
-        raise
-    except Exception as error:
-        at = traceback.extract_tb(error.__traceback__)[-1]
-        raise TargetError(
-            f"{target.name} cannot be built: {type(error).__name__}: {error}"[:300],
-            where=f"{os.path.basename(at.filename)}:{at.lineno}",
-            remedy=meant_keyword(error) or "correct the target's code, or its settings",
-        ) from error
-
-
-def trace_path(settings: Settings, name: str) -> Path:
-    """A file in the folder for traces; what a target may have in a name and a file may not becomes `_`."""
-    return Path(settings.out) / (re.sub(r"[^\w.-]", "_", name) + ".jsonl")
-
-
-def write_file(path: Path, text: str, *read: Path) -> None:
-    """Write a whole file or leave what was there.  Raises UsageError."""
-    if path.exists() and any(path.samefile(one) for one in read):
-        raise UsageError("would overwrite the trace", where=str(path), remedy="name another file")
+def write_file(path: Path, text: str, *inputs: Path) -> None:
+    """Write a file completely or not at all, and never over one of `inputs`. Raise UsageError."""
+    remedy = "name another file"
+    if path.exists() and any(path.samefile(source) for source in inputs):
+        raise UsageError("the output would overwrite the trace", where=str(path), remedy=remedy)
     try:
         write(path, text)
     except OSError as error:
-        raise UsageError(
-            f"cannot write: {error.strerror or error}", where=str(path), remedy="name another file"
-        ) from error
-
-
-def tell_version(session: CommandSession, trace: Trace, subject: Subject) -> None:
-    """Say so when another release of the target made the trace."""
-    from demi.console.messages import notice
-
-    header, here = trace.header, subject.target.version(subject.config)
-    if header.target_version != here:
-        session.writer.emit(
-            notice(
-                "version",
-                f"recorded with {header.target} {header.target_version or '(no version)'}; "
-                f"installed is {here or '(no version)'}",
-                "warn",
-                recorded=header.target_version,
-                installed=here,
-            )
-        )
-
-
-def settings_words(bug: str, sets: Sequence[str]) -> list[str]:
-    """The options that choose these settings again."""
-    return [*(["--bug", bug] if bug else []), *(word for one in sets for word in ("--set", one))]
-
-
-def not_default(target: Target, config: Mapping[str, Any]) -> tuple[str, list[str]]:
-    """What a run was recorded with that is not as the target has it today, and `--set` words for the latter.
-
-    Both are empty where all is as by default.
-    """
-    now = {name: value for name, value in target.defaults.items() if config.get(name) != value}
-    recorded = " ".join(_set(name, config.get(name)) for name in now)
-    return recorded, [word for name in now for word in ("--set", _set(name, now[name]))]
-
-
-def _set(name: str, value: Any) -> str:
-    """`careful=true`, as `--set` takes it."""
-    return f"{name}={value if isinstance(value, str) else json.dumps(value)}"
-
-
-def parse_sets(target: Target, words: Sequence[str]) -> dict[str, Any]:
-    """`--set key=value` as a mapping; a list is written as JSON."""
-    import msgspec
-
-    chosen: dict[str, Any] = {}
-    for word in words:
-        key, equals, value = word.partition("=")
-        if not equals:
-            raise UsageError(f"--set wants KEY=VALUE, not {word!r}", remedy="as in --set nodes=5")
-        chosen[key] = value
-        if isinstance(target.defaults.get(key), list):
-            try:
-                chosen[key] = msgspec.json.decode(value)
-            except msgspec.DecodeError:
-                raise UsageError(
-                    f"--set {key} wants a JSON list, not {value!r}", remedy=f"as in {key}='[1, 2]'"
-                ) from None
-    return chosen
-
-
-def draw_seed(settings: Settings) -> int:
-    """The seed: as given, or a new one.  The only chance in demi, and it is told to the user."""
-    if settings.seed != RANDOM:
-        return settings.seed
-    return int.from_bytes(os.urandom(SEED_BITS // 8), "big")
-
-
-def worker_count(settings: Settings) -> int:
-    """How many processes: as given, or one per physical core that we may use."""
-    if settings.workers != AUTO:
-        return settings.workers
-    import psutil
-
-    cores = psutil.cpu_count(logical=False) or os.cpu_count() or 1
-    if hasattr(os, "sched_getaffinity"):
-        cores = min(cores, len(os.sched_getaffinity(0)))
-    return max(1, min(cores, WORKERS_MAX))
-
-
-def shows(expected: str, fingerprint: str) -> bool:
-    """Is a fingerprint the expected one, or that invariant's in any form?"""
-    return same_bug(expected, fingerprint) or fingerprint.startswith(expected + "/")
-
-
-@dataclass(frozen=True, slots=True)
-class ViolationFilter:
-    """Which violations count.  expect: a fingerprint, "" for any.  only, ignored: names of invariants.
-
-    each: find one violation of each fingerprint.
-    """
-
-    expect: str = ""
-    only: tuple[str, ...] = ()
-    ignored: tuple[str, ...] = ()
-    each: bool = False
-
-    @property
-    def words(self) -> list[str]:
-        """The same as options."""
-        return [
-            *(["--expect", self.expect] if self.expect else []),
-            *(word for name in self.only for word in ("--invariant", name)),
-            *(word for name in self.ignored for word in ("--ignore", name)),
-            *(["--each"] if self.each else []),
-        ]
-
-
-ANY = ViolationFilter()
-
-
-@dataclass(frozen=True, slots=True)
-class PreparedHunt:
-    """A hunt that is ready to start.  words: options that make the same runs again,
-    but for seed and strategy.  ui: show it on a full screen.  new_only: known findings do not count.
-    """
-
-    loaded: LoadedTarget
-    settings: Settings
-    config: dict[str, Any]
-    subject: Subject
-    plan: FuzzPlan
-    bug: str
-    words: tuple[str, ...]
-    ui: bool = False
-    new_only: bool = False
+        what = f"cannot write: {error.strerror or error}"
+        raise UsageError(what, where=str(path), remedy=remedy) from error
 
 
 def subject_of(session: CommandSession, path: Path, target: str) -> Subject:
-    """The target of a trace file.  Raises TargetError."""
+    """Build the world of a trace file, of which only the header is read. Raise TargetError."""
     from demi.trace.model import Trace
 
     return session.recorded(Trace(read_trace_header(path), ()), target)[1]
 
 
 def read_trace_header(path: Path) -> RunHeader:
-    """The first line of a trace file.  Raises TraceError."""
+    """Read the first line of a trace file. Raise TraceError."""
     from demi.trace.reader import TraceFile
 
     source = TraceFile(path)

@@ -1,195 +1,228 @@
-"""The files of a violation, and what a command says of it: its trace, its minimized trace, the next commands.
-
-Not here: the hunt (`hunt.py`), minimizing (`shrink.py`), the texts (`messages.py`).
-"""
+"""Format a violation that the engine has saved and minimized."""
 
 from __future__ import annotations
 
-from pathlib import Path
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from demi.console.hunt_store import HuntStore, finding_message
-from demi.console.hunt_summary import MAY_DIFFER, only_if
-from demi.console.minimize import OutOfTime, rated, shrink, target_words
-from demi.console.session import CommandSession, PreparedHunt, trace_path
-from demi.console.writer import Message
-from demi.core.errors import DemiError
+from demi.console.messages import (
+    advisory_without_trace,
+    command,
+    debug_command,
+    from_notice,
+    notice,
+    rated,
+    stage,
+    violated,
+)
+from demi.console.session import CommandSession
+from demi.console.writer import Line, Message, Writer
+from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
-from demi.engine.hunt import MinimizedViolation
-from demi.engine.settings import Settings
-from demi.trace.codec import beside
+from demi.engine.events import FindingMatch, HuntEvent, MinimizedViolation, MinimizeProgress, Notice
+from demi.engine.loader import LoadedTarget
+from demi.engine.project import target_options
+from demi.fuzzer.run import ends_process
 
 if TYPE_CHECKING:
-    from demi.engine.loader import LoadedTarget
+    from demi.engine.settings import Settings
+    from demi.fuzzer.results import Advisory
     from demi.scheduler.execute import Subject
     from demi.trace.model import Trace
 
+MAY_DIFFER = "a run may not be reproducible, so a finding is a failure rate and not a proof"
+REPLAYS_OF_INEXACT = 20
 
-def keep(
-    session: CommandSession, loaded: LoadedTarget, subject: Subject, settings: Settings, bug: str,
-    trace: Trace,
-    by: str,
-) -> None:  # fmt: skip
-    """Save a violating run that was not found by a hunt, and minimize and show it as a hunt does.
 
-    by: the command that found it.
+def finding_message(match: FindingMatch) -> Message:
+    """Say which stored finding a violation belongs to, and whether that is new."""
+    finding = match.finding
+    data = {
+        "id": finding.id,
+        "new": match.is_new,
+        "seen": finding.seen,
+        "known": finding.known,
+        "link": finding.link,
+    }
+    link = f"; {finding.link}" if finding.link else ""
+    line = Line("known", f"finding {finding.id}, seen {plural(finding.seen, 'time')}{link}")
+    if match.before is None:
+        line = Line("new", f"finding {finding.id}")
+    elif match.has_returned:
+        line = Line("back", f"finding {finding.id}, which was gone at the last check{link}", "warn")
+    return Message("finding", data, (line,))
+
+
+def next_commands(
+    loaded: LoadedTarget, subject: Subject, finding: MinimizedViolation, *, by_number: bool = True
+) -> list[str]:
+    """Return the commands that examine a finding.
+
+    Args:
+        loaded: The target.
+        subject: Its world.
+        finding: The violation.
+        by_number: Name the finding by its number if the store holds this very trace.
     """
-    from demi.fuzzer.plan import FuzzPlan
-
-    path = save_violating(settings, trace)
-    plan = FuzzPlan(loaded.target.profile(subject.config), trace.header.strategy)
-    job = PreparedHunt(loaded, settings, dict(subject.config), subject, plan, bug, ())
-    memory = HuntStore(session, job, by)
-    small = minimized(session, job, path, trace, wanted=settings.minimize, memory=memory)
-    show(session, job, small, last=True)
-
-
-def save_violating(settings: Settings, trace: Trace) -> Path:
-    """Write a trace under the name of what it breaks."""
-    from demi.trace.codec import digest, save
-
-    assert trace.violation is not None
-    name = f"{trace.header.target}-{trace.violation.invariant}-{digest(trace)[:8]}"
-    path = trace_path(settings, name)
-    save(trace, path)
-    return path
+    trace = [str(finding.path), *target_options(loaded, finding.original)]
+    if by_number and finding.match is not None and finding.match.is_new:
+        trace = [str(finding.match.finding.id)]
+    commands = [command("view", *trace)]
+    if ends_process(finding.original.violation):  # a command that runs it would not come back
+        return commands
+    repeat = (
+        [] if subject.world.capabilities.exact else ["--lenient", "--times", REPLAYS_OF_INEXACT]
+    )
+    commands.append(command("replay", *trace, *repeat))
+    if finding.report is None and not driver_for(loaded.target).minimizes_findings:
+        commands.append(command("minimize", *trace))
+    if finding.stack:
+        return [*commands, command("debug", *trace)]
+    return [*commands, *debug_command(subject.world, *trace)]
 
 
-def minimized(
-    session: CommandSession,
-    job: PreparedHunt,
-    path: Path,
-    trace: Trace,
+def write_finding(
+    writer: Writer,
+    subject: Subject,
+    finding: MinimizedViolation,
+    commands: Sequence[str],
     *,
-    wanted: bool,
-    memory: HuntStore | None,
-) -> MinimizedViolation:
-    """Minimize a saved trace if asked, and compare it with what earlier hunts found.
+    fails: bool = True,
+    show_commands: bool = False,
+) -> None:
+    """Print the block of a violation.
 
-    A minimization that fails is no error here: `show` first says where the original is.
+    Args:
+        writer: The output.
+        subject: The target's world.
+        finding: The violation.
+        commands: The commands that examine it, which the JSON output always has.
+        fails: Whether it fails the command. If not, its JSON type is `advisory`.
+        show_commands: Print the commands now, because no summary will.
     """
-    from demi.fuzzer.run import ends_process
-    from demi.minimizer.model import Budget
-    from demi.scheduler.execute import with_config
-
-    small_already = driver_for(job.loaded.target).minimizes_findings
-    if not wanted or ends_process(trace.violation):
-        seen = None
-        if memory is not None and (wanted or small_already):
-            seen = memory.sighted(trace, None if small_already else trace.header.seed)
-        return MinimizedViolation((path, trace), path, trace, False, place=seen)
-    budget = Budget(job.settings.max_replays, job.settings.max_time)
-    try:
-        with with_config(job.subject, trace.header.config) as own:
-            report, small, rate = shrink(session, own, trace, beside(path, "min"), budget)
-    except OutOfTime:
-        return MinimizedViolation((path, trace), path, trace, False)
-    except DemiError as error:
-        return MinimizedViolation((path, trace), path, trace, False, failure=error)
-    except KeyboardInterrupt:
-        return MinimizedViolation((path, trace), path, trace, True)
-    place = None
-    if memory is not None and not report.interrupted:
-        place = memory.sighted(report.trace, trace.header.seed)
-    return MinimizedViolation(
-        (path, trace), small, report.trace, report.interrupted, report, rate, place=place
+    original, report = finding.original, finding.report
+    for index, finished_stage in enumerate(report.stages if report else ()):
+        writer.detail(stage(finished_stage, with_heading=index == 0))
+    can = subject.world.capabilities
+    if finding.rate is not None:
+        writer.emit(rated(finding.rate, f"{can.how}, not deterministic: the result fails in"))
+    elif not can.exact:
+        writer.note(notice("tier", f"{can.tier}, {can.how}: {MAY_DIFFER}"))
+    varied = {
+        key: value
+        for key, value in original.header.settings.items()
+        if value != subject.config.get(key)
+    }
+    if varied:
+        text = " ".join(f"{key}={value}" for key, value in varied.items())
+        writer.emit(notice("with", f"{text}, chosen at random for this run", settings=varied))
+    writer.emit(
+        violated(
+            original,
+            finding.violation,
+            saved=finding.original_path,
+            minimized=finding.path if report else None,
+            report=report,
+            next_commands=commands,
+            show_commands=show_commands,
+            finding=finding_message(finding.match) if finding.match else None,
+            confirmed=from_notice(finding.confirmation) if finding.confirmation else None,
+            only_if=finding.timer_assumption,
+            stack=finding.stack,
+            fails=fails,
+        )
     )
 
 
-def show(
-    session: CommandSession, job: PreparedHunt, small: MinimizedViolation, *, last: bool
+def write_advisory(
+    writer: Writer,
+    loaded: LoadedTarget,
+    subject: Subject,
+    advisory: Advisory,
+    finding: MinimizedViolation | None,
 ) -> None:
-    """Print the block of a violation.  Raises what ended its minimization."""
-    from demi.console.messages import command, notice, stage, stop_in, violated
-    from demi.fuzzer.run import ends_process
+    """Print a possible violation or a note, with its traces if it was recorded."""
+    if finding is None:
+        writer.emit(advisory_without_trace(advisory.first.violation, advisory.first.seed))
+    else:
+        commands = next_commands(loaded, subject, finding)
+        write_finding(writer, subject, finding, commands, fails=False)
 
-    path, trace = small.original
-    report, rate = small.report, small.rate
-    deadly = ends_process(trace.violation)  # no command that runs it would come back
-    for number, one in enumerate(report.stages if report else ()):
-        session.writer.detail(stage(one, number == 0))
-    can = job.subject.world.capabilities
-    if rate is None and not can.exact:
-        session.writer.note(notice("tier", f"{can.tier}, {can.how}: {MAY_DIFFER}"))
-    if rate is not None:
-        session.writer.emit(rated(rate, f"{can.how}, not deterministic: the result fails in"))
-    odd = {k: v for k, v in trace.header.settings.items() if v != job.config.get(k)}
-    if odd:
-        chosen = " ".join(f"{key}={value}" for key, value in odd.items())
-        session.writer.emit(notice("with", f"{chosen}, drawn for this run", settings=odd))
-    words = target_words(job.loaded, trace)
-    often = [] if can.exact else ["--lenient", "--times", 20]
-    commands = [command("view", small.path, *words)]
-    if not deadly:
-        commands.append(command("replay", small.path, *words, *often))
-    small_already = driver_for(job.loaded.target).minimizes_findings
-    if report is None and not deadly and not small_already:
-        commands.append(command("minimize", small.path, *words))
-    assert trace.violation is not None  # the hunt found it and the record repeated it
-    stack = () if deadly or small.failure else _stack(job, small.trace)
-    if stack:
-        commands.append(command("debug", small.path, *words))
-    elif not deadly:
-        commands += stop_in(job.subject.world, small.path, *words)
-    session.writer.emit(
-        violated(
-            trace, trace.violation, saved=path, minimized=small.path if report else None, report=report,
-            hint="" if session.verbose else "; -v: passes",
-            next_commands=commands if last else (),
-            finding=finding_message(small.place) if small.place else None,
-            confirmed=_confirmed(job, small) if small.failure is None else None,
-            only_if="" if deadly or small.failure else only_if(job, small.trace), stack=stack,
+
+class MinimizeReporter:
+    """A listener that shows the minimizer's progress and notices. Use it as a context manager."""
+
+    def __init__(self, session: CommandSession) -> None:
+        self._session = session
+        self._progress = session.progress()
+        self._is_showing = False
+
+    def __enter__(self) -> MinimizeReporter:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Remove the progress line. The next progress event shows a new one."""
+        if self._is_showing:
+            self._is_showing = False
+            self._progress.__exit__()
+
+    def __call__(self, event: HuntEvent) -> None:
+        if isinstance(event, MinimizeProgress):
+            if not self._is_showing:
+                self._progress, self._is_showing = self._session.progress().__enter__(), True
+            self._progress.update(
+                f"minimize {event.stage}  {event.original_size} -> {plural(event.size, 'event')}"
+                f"  {plural(event.replays, 'replay')}  {self._progress.elapsed:.0f} s"
+            )
+            return
+        self.close()
+        if isinstance(event, Notice):
+            write_notice(self._session, event)
+
+
+def write_notice(session: CommandSession, event: Notice) -> None:
+    """Print a notice of the engine. `--quiet` hides all but warnings."""
+    if event.is_warning:
+        session.writer.emit(from_notice(event))
+    elif event.topic == "note":
+        session.show_notices([event.text])
+    else:
+        session.writer.note(from_notice(event))
+
+
+def raise_minimizer_error(
+    session: CommandSession, loaded: LoadedTarget, finding: MinimizedViolation
+) -> None:
+    """Raise the error that ended a finding's minimization, now that the original has been shown."""
+    if finding.error is not None:
+        session.trace = str(finding.original_path)
+        session.target_option = "".join(target_options(loaded, finding.original)[1:])
+        raise finding.error
+
+
+def keep_and_show(
+    session: CommandSession,
+    loaded: LoadedTarget,
+    subject: Subject,
+    settings: Settings,
+    trace: Trace,
+    found_by: str,
+) -> bool:
+    """Save, minimize, store and print a violation that the command `found_by` has found.
+
+    Return whether the violation fails the command.
+    """
+    from demi.engine.findings import keep_violation
+
+    with MinimizeReporter(session) as reporter:
+        finding = keep_violation(
+            session.project, loaded, subject, settings, trace, found_by, reporter
         )
-    )  # fmt: skip
-    if small.failure is not None:
-        session.trace, session.given = str(path), "".join(words[1:])
-        raise small.failure
-
-
-def _stack(job: PreparedHunt, trace: Trace) -> tuple[str, ...]:
-    """Where the program was that ended, if it runs in a process of its own; the innermost function first."""
-    from demi.core.invariant import CRASH
-    from demi.scheduler.execute import with_config
-
-    found = trace.violation
-    if found is None or found.invariant != CRASH or not found.detail.nodes or not len(trace):
-        return ()
-    from demi.interpose.processes.world import processes  # slow to import
-
-    if processes(job.subject.world) is None:
-        return ()
-    from demi.debugger.native import last_stack
-
-    try:
-        with with_config(job.subject, trace.header.config) as own:
-            return last_stack(own, trace, found.detail.nodes[0])
-    except DemiError:  # the finding is true without it
-        return ()
-
-
-def _confirmed(job: PreparedHunt, small: MinimizedViolation) -> Message | None:
-    """Where models stand for services: does the violation show without them?"""
-    from demi.console.messages import notice
-    from demi.scheduler.confirm import UNDECIDED, confirm
-    from demi.scheduler.execute import Subject, record, with_config
-    from demi.trace.codec import save
-
-    header = small.trace.header
-    config = job.loaded.target.real(header.config)
-    if config is None:
-        return None
-    real = Subject(job.loaded.target, dict(config))
-    try:
-        with with_config(job.subject, header.config) as modeled:
-            found = confirm(modeled, small.trace, real)
-        if not found.choices:
-            return notice(found.verdict, found.text, verdict=found.verdict)
-        path = beside(small.original[0], "real")
-        save(record(real, found.choices, header.seed, strategy="confirmed"), path)
-        return notice(
-            found.verdict, f"{found.text}: {path}", verdict=found.verdict, saved=str(path)
-        )
-    except DemiError as error:
-        return notice(UNDECIDED, f"the run with the real services failed: {error.what}")
-    finally:
-        real.world.close()
+    fails = finding.violation.severity.fails(settings.strict)
+    commands = next_commands(loaded, subject, finding)
+    write_finding(session.writer, subject, finding, commands, fails=fails, show_commands=True)
+    raise_minimizer_error(session, loaded, finding)
+    return fails

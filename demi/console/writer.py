@@ -206,6 +206,11 @@ def layout(line: Line, colored: bool = False) -> list[str]:
     return [(head + rows[0]).rstrip(), *(" " * HEAD * bool(line.room) + row for row in rows[1:])]
 
 
+def format_lines(lines: Sequence[Line]) -> str:
+    """Lay out lines as plain text, for a report that is not printed directly."""
+    return "\n".join(row for line in lines for row in layout(line))
+
+
 def paint(text: str, style: str) -> str:
     """With terminal colours."""
     return f"\x1b[{_STYLES[style]}m{text}\x1b[0m"

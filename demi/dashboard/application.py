@@ -27,9 +27,9 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from demi.console.hunt_store import target_option
 from demi.core.errors import DemiError, StoreError, TraceError, UsageError
 from demi.dashboard.hunts import Asker, Hunts, Watched
+from demi.engine.references import finding_target_options
 from demi.export import html
 from demi.export.html import write_small
 from demi.export.steps import Source
@@ -92,7 +92,7 @@ class Site:
         if name.isascii() and name.isdigit():
             with self.findings() as store:
                 one = table.finding(store, int(name[:9]))
-            return one.trace, "".join(target_option(one, self.store.parent, self.root)[1:])
+            return one.trace, "".join(finding_target_options(one, self.store.parent, self.root)[1:])
         other = re.fullmatch(r"instead-(\d{1,6})", name)
         if other and 0 < int(other[1]) <= len(self.asker.runs):
             return self.asker.runs[int(other[1]) - 1][0], ""
@@ -188,7 +188,7 @@ def finding(site: Site, request: Request) -> Response:
         one = table.finding(store, number)
         seen = table.sightings(store, one, SEEN_MAX)
         notes = table.notes(store, number)
-    target = " ".join(target_option(one, site.store.parent, site.root))
+    target = " ".join(finding_target_options(one, site.store.parent, site.root))
     return site.page(
         "finding", title=f"Finding {number}", one=one, seen=seen, notes=notes, target=target,
         link=one.link if one.link.startswith(("https://", "http://")) else "",

@@ -1,40 +1,40 @@
-"""Fuzz, explore, replay and minimize as functions: targets and traces go in, values come out.
+"""The Python API: fuzz, explore, replay and minimize as functions that return values.
 
     found = demi.fuzz(bank, runs=500, seed=1)
     found.violations[0].minimized.save("bank.min.jsonl")
     assert demi.explore(bank, bounds={"steps": 12}).complete
 
-A hunt is search, record, minimize, and each of the three already proves what the one
-before it found (a violating run is recorded by running it again, and a minimized trace is replayed
-strictly), so the functions only join the engines, which may not import each other.
-
-Nothing is printed and no file is written.  Ctrl-C ends a search with what was found.
-Not here: the values that they return (`outcomes.py`), settings of a project, reports in words (`demi/cli`).
+These functions call the same engine as the commands, and accept the same names of targets. They
+print nothing and write no file, and they take their budgets from their arguments alone, never from
+pyproject.toml or the environment. Ctrl-C ends a search with what it has found.
 """
 
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from demi.core.errors import DemiError, NothingTested, TargetError, UsageError
+from demi.core.errors import NothingTested, TargetRequiredError, UnknownTargetError, UsageError
 from demi.core.events import External, Program
-from demi.core.target import RUNS, Target, as_target, configure, configure_recorded, find, judging
+from demi.core.target import RUNS, Target, configure, configure_recorded
+from demi.engine.events import HuntEvent, Listener, MinimizeProgress
+from demi.engine.loader import LoadedTarget, is_code, load_code, load_recorded
+from demi.engine.prepare import HuntMode, ViolationFilter, prepare_hunt
+from demi.engine.project import Project
 from demi.engine.results import Exploration, Found, Hunt, Replay, Run
+from demi.engine.settings import NOWHERE, Configuration, Settings, parse, read_configuration
+from demi.interpose.python.process_setup import require
 from demi.trace.model import Trace
 
 if TYPE_CHECKING:
-    from demi.minimizer.driver import Report as Shrinking
-    from demi.minimizer.model import Budget
     from demi.scheduler.execute import Subject
 
 FEW = 0.5  # of the events of a trace; when fewer happen, "no violation" says little
-GROUP = "demi.targets"
 Targets = Target | str | Any
-"""A target, a builder of one (`demi.actors(...)`), the name of an installed one, or `file.py:NAME`."""
+"""A target, a builder of one (`demi.actors(...)`), or a name in any form that the commands accept."""
 Recorded = Any
 """A recorded run: a `Run`, a trace, the path of a file of one, or the lines of such a file."""
 Seconds = float | str
@@ -62,80 +62,89 @@ def fuzz(
     each: bool = False,
     minimize: bool = True,
     progress: Report | None = None,
+    strict: bool = False,
 ) -> Hunt:
-    """Make many runs, each with other inputs and another order of events; minimize what was found.
+    """Run a target many times with random inputs and schedules, and minimize what it finds.
 
-    seed: run i uses seed + i, so the same call makes the same runs, however many workers there are.
-    bug: a named bug of the target, settings: its settings.  strategy, steps: the target's own if empty.
-    max_time: for the search, as 90 or "90s", 0 for no limit.
-    expect: a fingerprint to look for; others are counted.
-    invariants, ignore: names of those to check alone, or not at all.  each: make all runs, and keep one
-    violation of each fingerprint, at most `max_violations` or 100 of them.
-    Raises UsageError and TargetError for what cannot be run, DivergenceError where a run does not repeat and
-    nothing else was found.
+    Args:
+        target: The target, its builder, or its name.
+        runs: The largest number of runs.
+        seed: Run i uses `seed + i`, so a call makes the same runs with any number of workers.
+        bug: The name of a known bug of the target, to switch on and look for.
+        settings: Settings of the target.
+        strategy: How events are chosen. By default, the target decides.
+        depth: The bug depth for the strategy `pct`.
+        steps: The largest number of events in a run. By default, the target decides.
+        max_time: The time limit of the search, such as 90 or "90s", or 0 for none.
+        workers: The number of processes.
+        max_violations: The number of violations after which the search ends.
+        expect: A fingerprint to look for. Other violations are only counted.
+        invariants: Check only the invariants with these names.
+        ignore: Do not check the invariants with these names.
+        each: Make all runs, and keep one violation of each fingerprint.
+        minimize: Minimize each violation, if the target is deterministic.
+        progress: Called with the current stage and its number of runs or replays.
+        strict: Count possible violations and notes as violations, instead of as `advisories`.
+
+    Raises:
+        UsageError, TargetError: The target cannot be run with these arguments.
+        DivergenceError: A violating run did not repeat, and nothing else was found.
     """
-    from demi.engine.hunt import (
-        EACH_MAX,
-        HuntEvent,
-        HuntJob,
-        KeptFinding,
-        MinimizedViolation,
-        Unsaved,
-        hunt,
+    from demi.engine.hunt import run_hunt
+
+    project, loaded = _load(target)
+    options = Settings(
+        runs=runs,
+        max_time=_seconds(max_time),
+        strategy=strategy,
+        depth=depth,
+        seed=seed,
+        workers=max(1, workers),
+        steps=steps,
+        max_violations=max_violations,
+        minimize=minimize,
+        store=NOWHERE,
+        strict=strict,
     )
-    from demi.fuzzer.plan import make_plan
-    from demi.fuzzer.results import HuntProgress
-    from demi.fuzzer.run import drain_events, ends_process
-    from demi.scheduler.execute import with_config
-
-    seconds = _seconds(max_time)
-    chosen = _judging(_target(target), bug, settings, invariants, ignore)
-    found: list[Found] = []
-    failures: list[DemiError] = []
-
-    def shrink(path: Path, trace: Trace, wanted: bool) -> MinimizedViolation:
-        exact = subject.world.capabilities.exact
-        if not wanted or not exact or ends_process(trace.violation):  # that can only be recorded
-            return MinimizedViolation((path, trace), path, trace)
-        try:
-            with with_config(subject, trace.header.config) as own:
-                report = _shrink(own, trace, progress)
-        except DemiError as error:
-            return MinimizedViolation((path, trace), path, trace, failure=error)
-        return MinimizedViolation((path, trace), path, report.trace, report.interrupted, report)
-
-    def tell(event: HuntEvent | HuntProgress) -> None:
-        if isinstance(event, HuntProgress) and progress is not None:
-            progress("fuzz", event.runs)
-        elif isinstance(event, KeptFinding):
-            if event.small.failure is not None:
-                failures.append(event.small.failure)
-            else:
-                small = event.small.trace if event.small.report else None
-                found.append(_found(subject, event.small.original[1], small))
-        elif isinstance(event, Unsaved):
-            failures.append(event.error)
-
-    with _subject(chosen, bug, settings) as subject:
-        subject.check_expected(expect)
-        plan = make_plan(
-            chosen, subject.config, settings or (), strategy, depth, steps,
-            seed=seed, wanted=expect, each=each,
-        )  # fmt: skip
-        keep = max(max_violations, EACH_MAX) if each else max_violations
-        job = HuntJob(subject, plan, runs, seconds, keep, workers, inline=True, minimize=minimize)
-        ended = drain_events(hunt(job, shrink), tell)
-    if ended.failure is not None:
-        failures.append(ended.failure)
-    if failures and not found:
-        raise failures[0]
-    result = ended.result
-    reason = str(result.refused[0].error) if result.refused else ""
+    prepared = prepare_hunt(
+        project,
+        loaded,
+        options,
+        bug=bug,
+        chosen=settings,
+        wanted=ViolationFilter(expect, tuple(invariants), tuple(ignore), each),
+        mode=HuntMode(in_memory=True),
+    )
+    with prepared.subject:
+        finished = run_hunt(prepared, _forward_progress(progress))
+    errors = [*finished.errors, *(found.error for found in finished.findings if found.error)]
+    violations, advisories = (
+        tuple(
+            _found(prepared.loaded.target, found.original, found.trace if found.report else None)
+            for found in group
+        )
+        for group in (
+            [found for found in finished.findings if not found.error],
+            finished.advisories,
+        )
+    )
+    if errors and not violations:
+        raise errors[0]
+    result = finished.result
     return Hunt(
-        result.runs, result.steps, tuple(found), result.others, (result.lost, reason),
-        result.interrupted, result.timed_out, result.ends, result.activity,
-        tuple(dict.fromkeys(map(str, failures))), result.blind.why if result.blind else "",
-    )  # fmt: skip
+        result.runs,
+        result.steps,
+        violations,
+        result.others,
+        (result.lost, str(result.refused[0].error) if result.refused else ""),
+        result.interrupted,
+        result.timed_out,
+        result.ends,
+        result.activity,
+        tuple(dict.fromkeys(map(str, errors))),
+        result.blind.why if result.blind else "",
+        advisories,
+    )
 
 
 def explore(
@@ -156,21 +165,36 @@ def explore(
     minimize: bool = True,
     progress: Report | None = None,
 ) -> Exploration:
-    """Run every order in which the inputs, and all that follows from them, may happen, within bounds.
+    """Run every order in which the inputs, and all that follows from them, can happen within bounds.
 
-    inputs: the externals, or how many to draw from the target's profile with `seed`.
-    bounds: by name (steps, timers, crashes, drops, duplicates, delays, ...), as `--bound` takes them.
-    max_executions, max_time (seconds): 0 for no limit.  all_states: for invariants that compare several
-    nodes at one moment.  invariants, ignore: as for `fuzz`.
-    Raises UsageError and TargetError for what cannot be explored, DivergenceError for
-    a target that does not repeat.
+    Args:
+        target: The target, its builder, or its name.
+        inputs: The inputs and faults, or how many to generate from the target's profile.
+        bug: The name of a known bug of the target to switch on.
+        settings: Settings of the target.
+        seed: The seed from which inputs are generated.
+        algorithm: The name of the algorithm, as for `--algorithm`.
+        bounds: Limits by name, such as steps, timers, crashes or delays, as for `--bound`.
+        max_executions: The largest number of executions, or 0 for no limit.
+        max_time: The time limit, such as 90 or "90s", or 0 for none.
+        max_violations: The number of different violations after which the exploration ends.
+        invariants: Check only the invariants with these names.
+        ignore: Do not check the invariants with these names.
+        all_states: Cover invariants that compare several nodes at one moment.
+        minimize: Minimize each violation, if the target is deterministic.
+        progress: Called with the current stage and its number of executions or replays.
+
+    Raises:
+        UsageError, TargetError: The target cannot be explored with these arguments.
+        DivergenceError: The target is not deterministic.
     """
     from demi.dpor.bounds import Bounds
-    from demi.dpor.explore import explore as search
-    from demi.fuzzer.plan import with_request
-    from demi.scheduler.execute import record
+    from demi.dpor.tally import SearchProgress
+    from demi.engine import explore as engine
 
-    chosen = _judging(_target(target), bug, settings, invariants, ignore)
+    project, loaded = _load(target)
+    config = project.configure(loaded, bug, settings or {})
+    loaded = ViolationFilter("", tuple(invariants), tuple(ignore)).apply(loaded, config)
     try:
         limits = Bounds(**(bounds or {}))
     except TypeError as error:
@@ -178,32 +202,36 @@ def explore(
         raise UsageError(
             f"unknown bound in {dict(bounds or {})}", remedy=f"known: {known}"
         ) from error
-    prefix: tuple[External, ...] = ()
+    procedure = engine.Procedure(
+        algorithm, 1, max_executions, _seconds(max_time), all_states, keep=max_violations
+    )
+
+    def on_progress(now: SearchProgress | engine.ParallelProgress) -> None:
+        if progress is not None and isinstance(now, SearchProgress):
+            progress("explore", now.executions)
+
     found = []
-    with _subject(chosen, bug, settings) as subject:
+    with _subject(loaded.target, config) as subject:
         if isinstance(inputs, int):
-            profile = replace(
-                chosen.profile(subject.config), items=(inputs, inputs), spacing=(0, 0), postfix=()
-            )
-            drawn = tuple(with_request(subject, profile, seed).externals())
-            first = len(tuple(Program(profile.prefix).externals()))
-            prefix, inputs = drawn[:first], drawn[first:]
-        result = search(
-            subject, Program(tuple(inputs)), algorithm=algorithm, bounds=limits, seed=seed,
-            prefix=prefix, max_executions=max_executions, seconds=_seconds(max_time), keep=max_violations,
-            sound_for="global" if all_states else "local",
-            progress=lambda now: progress("explore", now.executions) if progress else None,
-        )  # fmt: skip
-        for violation, choices in result.violations:
-            run_seed = result.seeds.get(violation.fingerprint, seed)
-            trace = record(subject, choices, run_seed, strategy=f"explore {result.algorithm}")
-            shrunk = minimize and subject.world.capabilities.exact
-            small = _shrink(subject, trace, progress).trace if shrunk else None
-            found.append(_found(subject, trace, small))
+            job = engine.explore_target(loaded, subject, seed, inputs)
+        else:
+            job = engine.ExplorationJob(loaded, subject, Program(tuple(inputs)), (), seed)
+        result = engine.run_exploration(job, procedure, limits, on_progress)
+        for trace in engine.record_violations(job, result):
+            can_minimize = minimize and subject.world.capabilities.exact
+            minimized = _minimize(subject, trace, progress) if can_minimize else None
+            found.append(_found(loaded.target, trace, minimized))
     return Exploration(
-        result.verdict, result.complete, result.limit, result.executions, result.states, tuple(found),
-        result.sound, result.notes, result,
-    )  # fmt: skip
+        result.verdict,
+        result.complete,
+        result.limit,
+        result.executions,
+        result.states,
+        tuple(found),
+        result.sound,
+        result.notes,
+        result,
+    )
 
 
 def replay(
@@ -213,12 +241,18 @@ def replay(
     settings: Mapping[str, Any] | None = None,
     lenient: bool = False,
 ) -> Replay:
-    """Repeat a recorded run, event for event; or leniently, where what is absent is skipped.
+    """Repeat a recorded run, event for event.
 
-    target: by default that of the run, or the installed one that the trace names.  settings: instead of
-    the recorded ones.  A lenient replay warns when it shows no violation and less than half of the events
-    could happen: then the code has changed too much for this order of events to say anything.
-    Raises TraceError for what is no trace, TargetError for an unknown target.
+    Args:
+        run: A `Run`, a trace, the path of a trace file, or its lines.
+        target: By default the run's own target, or the installed one that the trace names.
+        settings: Settings of the target that replace all recorded ones.
+        lenient: Skip events that cannot happen. If no violation appears and fewer than half of the
+            events could happen, a `NothingTested` warning says that the replay proves nothing.
+
+    Raises:
+        TraceError: `run` is not a trace.
+        TargetError: The target is unknown.
     """
     from demi.scheduler.execute import record
     from demi.scheduler.replay import follow
@@ -246,7 +280,7 @@ def replay(
 
 
 def tests_nothing(trace: Trace, again: Replay) -> bool:
-    """Did a lenient replay miss the violation, and most of the events as well?"""
+    """Tell whether a lenient replay missed the violation and also most of the events."""
     return again.violation is None and len(trace) - len(again.absent) < FEW * len(trace)
 
 
@@ -259,117 +293,150 @@ def minimize(
     max_time: Seconds = 0.0,
     progress: Report | None = None,
 ) -> Found:
-    """The smallest run that shows the same violation, replayed strictly before it is returned.
+    """Return the smallest run that shows the same violation, verified by a strict replay.
 
-    max_replays, max_time (seconds): the budget, 0 for none; the best run so far is returned when it is spent.
-    Raises UsageError for a run without a violation, DivergenceError for one that does not replay.
+    Args:
+        run: A `Run`, a trace, the path of a trace file, or its lines.
+        target: By default the run's own target, or the installed one that the trace names.
+        pipeline: The name of the sequence of passes, as for `--pipeline`.
+        max_replays: The largest number of replays, or 0 for no limit.
+        max_time: The time limit, or 0 for none. When a limit is reached, the best run so far counts.
+        progress: Called with the name of the current pass and the number of replays.
+
+    Raises:
+        UsageError: The run has no violation.
+        DivergenceError: The run does not replay.
     """
-    from demi.minimizer.model import Budget
-
     trace, chosen = _trace(run, target)
-    budget = Budget(max_replays, _seconds(max_time))
     with _recorded_subject(chosen, trace) as subject:
-        report = _shrink(subject, trace, progress, pipeline, budget)
-        return _found(subject, trace, report.trace)
+        minimized = _minimize(subject, trace, progress, pipeline, max_replays, _seconds(max_time))
+    return _found(chosen, trace, minimized)
 
 
 def load(path: str | Path, target: Targets | None = None) -> Run:
-    """A trace file as a run.  No code of a target runs.
+    """Read a trace file as a `Run`, without replaying it.
 
-    target: by default the installed one that the trace names.  Raises TraceError for a file that is no
-    trace, naming the line, and TargetError for an unknown target.
+    Args:
+        path: The file.
+        target: By default the installed target that the trace names.
+
+    Raises:
+        TraceError: The file is not a trace. The error names the line.
+        TargetError: The target is unknown.
     """
     return Run(*_trace(path, target))
 
 
+class _UnknownName(UnknownTargetError, UsageError):
+    """An unknown target name, which callers of these functions may catch as either kind of error."""
+
+
+@contextmanager
+def _unknown_names() -> Iterator[None]:
+    try:
+        yield
+    except (UnknownTargetError, TargetRequiredError) as error:
+        raise _UnknownName(error.what, where=error.where, remedy=error.remedy) from None
+
+
 def _seconds(given: Seconds) -> float:
-    if not isinstance(given, str):
-        return given
-    from demi.engine.settings import parse
-
-    return float(parse("max_time", given, "max_time"))
+    return float(parse("max_time", given, "max_time")) if isinstance(given, str) else given
 
 
-def _target(given: Targets) -> Target:
-    if isinstance(given, str | Path):
-        from demi.engine.loader import is_code, load_code
-
-        spec = str(given)
-        if is_code(spec):
-            return load_code(spec, Path.cwd(), spec, spec).target
-        given = find({}, GROUP, spec, "target")
-    found = as_target(given)
-    if found is None:
-        raise TargetError(
-            f"{type(given).__name__} is no target",
-            remedy="pass what demi.actors, demi.services or demi.programs returned, a demi.Target, or a name",
-        )
-    return found
+def _configured_targets() -> Configuration:
+    """Return the targets that pyproject.toml defines, without its settings for searches."""
+    try:
+        whole = read_configuration(Path.cwd())
+    except UsageError:  # a mistake in the file must not break a call that does not need it
+        return Configuration()
+    sets = {name: whole.sets[name] for name in whole.paths}
+    return Configuration(whole.folder, paths=whole.paths, sets=sets)
 
 
-def _judging(
-    target: Target, bug: str, settings: Mapping[str, Any] | None, only: Sequence[str],
-    ignored: Sequence[str],
-) -> Target:  # fmt: skip
-    """The target with the invariants that were asked for."""
-    return judging(target, configure(target, bug, settings or {}), only, ignored)
+@_unknown_names()
+def _load(target: Targets) -> tuple[Project, LoadedTarget]:
+    is_name = isinstance(target, str | Path)
+    project = Project(configuration=_configured_targets() if is_name else Configuration())
+    return project, project.load(target)
 
 
-def _subject(target: Target, bug: str, settings: Mapping[str, Any] | None) -> Subject:
-    return _under(target, configure(target, bug, settings or {}))
-
-
-def _recorded_subject(
-    target: Target, trace: Trace, settings: Mapping[str, Any] | None = None
-) -> Subject:
-    """The subject of a trace.  settings: instead of all recorded ones."""
-    if settings is None:
-        return _under(target, configure_recorded(target, trace.header.config))
-    before = {k: v for k, v in target.since.items() if k not in trace.header.config}
-    return _under(target, configure(target, "none", {**before, **settings}))
-
-
-def _under(target: Target, config: dict[str, Any]) -> Subject:
-    from demi.interpose.python.process_setup import require
+def _subject(target: Target, config: dict[str, Any]) -> Subject:
     from demi.scheduler.execute import Subject
 
     require(target.hash_seed)
     return Subject(target, config)
 
 
+def _recorded_subject(
+    target: Target, trace: Trace, settings: Mapping[str, Any] | None = None
+) -> Subject:
+    """Build the world of a trace. If `settings` are given, they replace all recorded ones."""
+    if settings is None:
+        return _subject(target, configure_recorded(target, trace.header.config))
+    newer = {key: value for key, value in target.since.items() if key not in trace.header.config}
+    return _subject(target, configure(target, "none", {**newer, **settings}))
+
+
+@_unknown_names()
 def _trace(run: Recorded, target: Targets | None) -> tuple[Trace, Target]:
-    """A trace and its target, which judges as the run did."""
+    """Return a trace, and its target with the invariants that it was recorded with."""
     from demi.scheduler.execute import as_recorded
     from demi.trace.codec import load as read
     from demi.trace.codec import loads
 
-    found = run.target if isinstance(run, Run) and target is None else target
     if isinstance(run, Run):
-        run = run.trace
-    elif not isinstance(run, Trace):
-        file = isinstance(run, str | Path)
-        run = read(Path(run)) if file else loads("".join(f"{line}\n" for line in run).encode())
-    return run, as_recorded(_target(found or run.header.target), run.header)
+        trace, target = run.trace, target or run.target
+    elif isinstance(run, Trace):
+        trace = run
+    elif isinstance(run, str | Path):
+        trace = read(Path(run))
+    else:
+        trace = loads("".join(f"{line}\n" for line in run).encode())
+    name = trace.header.target
+    if target:
+        is_name = isinstance(target, str | Path)
+        configuration = _configured_targets() if is_name else Configuration()
+        # Reading a trace needs no particular hash seed; building its world checks it.
+        loaded = Project("", lambda seed: None, configuration).load(target)
+    elif is_code(name):  # a web application's trace is named `module:attribute`
+        loaded = load_code(name, Path.cwd(), name, name)
+    else:  # never `load_target`, which would run a name that looks like a command
+        loaded = load_recorded(name, "", _configured_targets())
+    return trace, as_recorded(loaded.target, trace.header)
 
 
-def _found(subject: Subject, trace: Trace, small: Trace | None) -> Found:
-    """A violation.  small: its minimized run, if there is one."""
+def _found(target: Target, trace: Trace, minimized: Trace | None) -> Found:
     from demi.minimizer.certificate import minimality
 
-    run, seed = Run(trace, subject.target), trace.header.seed
-    if small is None:
+    run, seed = Run(trace, target), trace.header.seed
+    if minimized is None:
         return Found(run, None, seed)
-    return Found(run, Run(small, subject.target), seed, minimality(small))
+    return Found(run, Run(minimized, target), seed, minimality(minimized))
 
 
-def _shrink(
-    subject: Subject, trace: Trace, progress: Report | None, pipeline: str = "default",
-    budget: Budget | None = None,
-) -> Shrinking:  # fmt: skip
-    from demi.minimizer.driver import minimize as shrink
+def _minimize(
+    subject: Subject,
+    trace: Trace,
+    progress: Report | None,
+    pipeline: str = "default",
+    max_replays: int = 0,
+    seconds: float = 0.0,
+) -> Trace:
+    from demi.engine.minimize import minimize_trace
+    from demi.minimizer.model import Budget
 
-    def tell(stage: str, size: int, replays: int) -> None:
-        if progress:
-            progress(stage, replays)
+    budget, listener = Budget(max_replays, seconds), _forward_progress(progress)
+    return minimize_trace(subject, trace, None, budget, listener, pipeline=pipeline).report.trace
 
-    return shrink(subject, trace, pipeline=pipeline, budget=budget, progress=tell)
+
+def _forward_progress(progress: Report | None) -> Listener:
+    """Return a listener that passes the engine's progress to the caller's function."""
+    from demi.fuzzer.results import HuntProgress
+
+    def listen(event: HuntEvent) -> None:
+        if progress is not None and isinstance(event, HuntProgress):
+            progress("fuzz", event.runs)
+        elif progress is not None and isinstance(event, MinimizeProgress):
+            progress(event.stage, event.replays)
+
+    return listen

@@ -1,364 +1,179 @@
-"""One hunt, as a stream of events: searching, saving, minimizing, and how it ended.
+"""Run a prepared search from its first notice to its verdict.
 
-The command line, `demi.fuzz` and pytest consume this stream, and add only how they show it; `demi serve`
-starts the command line.  What is found is saved before anything else is done with it, so neither Ctrl-C nor
-a defect in a later stage can lose it, and a finding that does not repeat costs no other one.
-
-Ctrl-C ends a hunt wherever it arrives: what was found is kept, and `Ended` is returned.  Whoever has seen
-enough closes the stream, which ends the processes of the search.  Not here: making runs
-(`demi/fuzzer`), minimizing (`demi/minimizer`), what a user reads (`demi/cli`).
+`run_hunt` is what the command line, `demi.fuzz` and `@demi.test` all call. The dashboard and the MCP
+server start the command line as a process, and read the same events as JSON lines.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Generator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from enum import StrEnum
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING
 
-from demi.core.errors import DemiError
-from demi.core.target import RUNS
+from demi.core.errors import ExitCode
+from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
-from demi.scheduler.execute import Subject, with_config
+from demi.engine.events import (
+    HuntEvent,
+    HuntStarted,
+    KnownFindingSkipped,
+    Listener,
+    Notice,
+    ignore_event,
+)
+from demi.engine.findings import process_violation, save_violation
+from demi.engine.hunt_store import HuntStore
+from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
+from demi.engine.project import load_entry_point
+from demi.engine.search import HuntFinished, hunt
+from demi.engine.settings import RANDOM
+from demi.fuzzer.diagnostics import Inconclusive
+from demi.fuzzer.run import drain_events
+from demi.interpose.notices import take_notices
 
 if TYPE_CHECKING:
     from demi.fuzzer.plan import FuzzPlan
-    from demi.fuzzer.results import Block, FoundRun, HuntProgress, HuntResult
-    from demi.fuzzer.run import RunSpan
-    from demi.minimizer.driver import Report
-    from demi.minimizer.oracles import Rate
-    from demi.scheduler.workers import TaskEngine
-    from demi.store.findings import Finding
-    from demi.trace.model import Trace
-
-EACH_MAX = 100  # different violations that one hunt collects
-KNOWN_MAX = 20  # runs with known findings that are passed over: each has to be minimized
-
-
-@dataclass(frozen=True, slots=True)
-class HuntJob:
-    """What to hunt, and when to stop.
-
-    subject: records what is found; the processes of the search build their own.  seconds: of the search, 0
-    for no limit.  keep: violations to collect.  inline: one worker is this process, which a run can then end.
-    new_only: violations that earlier hunts have found do not count.  engine: makes the runs elsewhere.
-    cover: count classes and states for the progress.  resumable: leaves to the memory how far it came.
-    look: end early where runs cannot show anything.
-    """
-
-    subject: Subject
-    plan: FuzzPlan
-    runs: int
-    seconds: float = 0.0
-    keep: int = 1
-    workers: int = 1
-    inline: bool = False
-    minimize: bool = True
-    new_only: bool = False
-    cover: bool = False
-    resumable: bool = False
-    look: bool = False
-    engine: Callable[[FuzzPlan], TaskEngine[RunSpan, Block]] | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class FindingMatch:
-    """Where a violation belongs.  before: the finding as it was before this sighting, None for a new one."""
-
-    finding: Finding
-    before: Finding | None
-
-    @property
-    def back(self) -> bool:
-        """Was it gone when it was last looked for?"""
-        from demi.store.findings import GONE
-
-        return self.before is not None and self.before.verdict == GONE
-
-    @property
-    def is_new(self) -> bool:
-        return self.before is None or self.back
-
-
-class HuntMemory(Protocol):
-    """What is known of earlier hunts, and kept for later ones."""
-
-    def failing_seeds(self) -> Sequence[tuple[int, Mapping[str, Any]]]:
-        """Seeds that failed, each with what else chose the run."""
-
-    def failing_runs(self) -> Sequence[Trace]:
-        """Minimized runs that failed."""
-
-    def settled(self, state: HuntResult) -> None:
-        """The hunt has come so far, and could go on from here."""
-
-
-@dataclass(frozen=True, slots=True)
-class Searching:
-    """Runs are made from now on; `HuntProgress` says how many."""
-
-    job: HuntJob
-
-
-@dataclass(frozen=True, slots=True)
-class Retried:
-    """What failed in earlier hunts was tried: so many seeds and minimized runs.
-
-    seed: of the first that failed again, None where none did.  minimized: was it a minimized run?
-    """
-
-    seeds: int
-    runs: int
-    seed: int | None = None
-    minimized: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Searched:
-    """No more runs for now."""
-
-    job: HuntJob
-    result: HuntResult
-
-
-@dataclass(frozen=True, slots=True)
-class Unsaved:
-    """A violation that did not show again when it was recorded, or could not be written."""
-
-    job: HuntJob
-    found: FoundRun
-    error: DemiError
-
-
-@dataclass(frozen=True, slots=True)
-class MinimizedViolation:
-    """A violation with the smallest run there is of it.
-
-    original: its first trace and where that is saved, `Path()` for nowhere.  path, trace: the smallest.
-    report, rate: of the minimization, None without one.  failure: what ended it.  place: among the findings.
-    """
-
-    original: tuple[Path, Trace]
-    path: Path
-    trace: Trace
-    interrupted: bool = False
-    report: Report | None = None
-    rate: Rate | None = None
-    failure: DemiError | None = None
-    place: FindingMatch | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class KeptFinding:
-    """A violation that is saved and, if asked for, minimized.  counts: not known, or that does not matter.
-
-    last: the last one of this search.
-    """
-
-    job: HuntJob
-    found: FoundRun
-    small: MinimizedViolation
-    counts: bool
-    last: bool
-
-
-@dataclass(frozen=True, slots=True)
-class HuntFinished:
-    """The hunt is over.  result: of all its runs, with the violations that count.  known: those that do not.
-
-    failure: the first error of a violation that was found and could not be kept, or what ended the search.
-    enough: it stopped because it met so many known ones.
-    """
-
-    job: HuntJob
-    result: HuntResult
-    known: tuple[FindingMatch, ...]
-    seconds: float
-    failure: DemiError | None = None
-    enough: bool = False
-
-    def checked(self) -> HuntFinished:
-        """Itself.  Raises `failure`, as all else is safe by now."""
-        if self.failure is not None:
-            raise self.failure
-        return self
-
-
-HuntEvent = Searching | Retried | Searched | Unsaved | KeptFinding
-Stream = Generator["HuntEvent | HuntProgress", None, HuntFinished]
-"""A hunt; `fuzzer.run.told` goes through it."""
-
-
-def hunt(
-    job: HuntJob,
-    shrink: Callable[[Path, Trace, bool], MinimizedViolation],
-    *,
-    save: Callable[[Trace], Path] = lambda trace: Path(),
-    memory: HuntMemory | None = None,
-    retry: bool = False,
-    before: HuntResult | None = None,
-) -> Stream:
-    """Hunt, and tell what happens.
-
-    shrink: minimizes a saved run, or does not where its last argument is false.  save: writes a run.
-    retry: what failed in earlier hunts comes first.  before: what the first runs gave, not to be made again.
-    Raises the DemiError that ends a search which has found nothing.
-    """
-    began = time.monotonic()
-    first = None
-    if retry and memory is not None:
-        first = yield from _failed_before(job, memory)
-    job, result = first or (job, (yield from _search(job, memory, before)))
-    counted: tuple[FoundRun, ...] = ()
-    known: list[FindingMatch] = []
-    failure = result.error
-    interrupted = result.interrupted
-    while True:
-        interrupted |= yield from _told(Searched(job, result))
-        kept = []
-        for one in result.found[len(counted) :]:
-            try:
-                trace, stopped = _recorded(job, one)
-                kept.append((one, save(trace), trace))
-                interrupted |= stopped
-            except DemiError as error:
-                failure = failure or error
-                interrupted |= yield from _told(Unsaved(job, one, error))
-        for number, (one, path, trace) in enumerate(kept, 1):
-            wanted = job.minimize and not interrupted
-            if driver_for(job.subject.target).minimizes_findings:
-                wanted = False
-            small = shrink(path, trace, wanted)
-            interrupted |= small.interrupted
-            counts = not job.new_only or small.place is None or small.place.is_new
-            if counts:
-                counted += (one,)
-            elif small.place is not None:
-                known.append(small.place)
-            event = KeptFinding(job, one, small, counts, last=number == len(kept))
-            interrupted |= yield from _told(event)
-        result = replace(result, found=counted, interrupted=interrupted)
-        enough = not job.seconds and len(known) >= KNOWN_MAX
-        over = failure or interrupted or result.timed_out or not job.new_only or enough
-        if over or result.runs >= job.runs or len(counted) >= job.keep:
-            break
-        left = job.seconds - (time.monotonic() - began)
-        if job.seconds and left <= 0:  # while known findings were minimized
-            result = replace(result, timed_out=True)
-            if memory is not None and job.resumable:
-                memory.settled(result)
-            break
-        rest = replace(job, seconds=left if job.seconds else 0.0)
-        result = yield from _search(rest, memory, result)
-        failure = result.error
-    seconds = time.monotonic() - began
-    return HuntFinished(job, result, tuple(known), seconds, failure, enough and not counted)
-
-
-def _told(event: HuntEvent) -> Generator[HuntEvent, None, bool]:
-    """Tell something; returns whether Ctrl-C came meanwhile."""
-    try:
-        yield event
-    except KeyboardInterrupt:
-        return True
-    return False
-
-
-def _recorded(job: HuntJob, found: FoundRun) -> tuple[Trace, bool]:
-    """The trace of what was found, and whether Ctrl-C came meanwhile; only a second one gives it up."""
-    from demi.fuzzer.record import record_found
-
-    try:
-        return record_found(job.subject, job.plan, found), False
-    except KeyboardInterrupt:
-        return record_found(job.subject, job.plan, found), True
-
-
-def _search(
-    job: HuntJob, memory: HuntMemory | None, before: HuntResult | None
-) -> Generator[Searching | HuntProgress, None, HuntResult]:
-    from demi.fuzzer.results import NOTHING
-    from demi.fuzzer.run import search
-
-    yield Searching(job)
-    subject = job.subject
-    engine = None if job.engine is None else job.engine(job.plan)
-    if engine is None:
-        engine = driver_for(subject.target).make_workers(
-            subject,
-            job.plan,
-            job.workers,
-            keep=job.keep,
-            single_pass=not job.seconds and job.runs == RUNS,
-        )
-    result: HuntResult = (
-        yield from search(
-            lambda: Subject(subject.target, dict(subject.config)),
-            job.plan,
-            runs=job.runs, seconds=job.seconds, keep=job.keep, workers=job.workers, inline=job.inline,
-            cover=job.cover, look=job.look,
-            engine=engine,
-            before=before or NOTHING,
-            settled=memory.settled if memory is not None and job.resumable else None,
-        )
-    )  # fmt: skip
-    return result
-
-
-def _failed_before(
-    job: HuntJob, memory: HuntMemory
-) -> Generator[HuntEvent | HuntProgress, None, tuple[HuntJob, HuntResult] | None]:
-    """The first run that fails again, of those that failed in earlier hunts; None if none does.
-
-    The runs of their seeds come first, then their minimized runs, as far as these can happen today: where the
-    code has changed, the seed may lead elsewhere.
-    """
     from demi.fuzzer.results import HuntResult
+    from demi.scheduler.execute import Subject
 
-    if job.keep > 1 or job.plan.each or not job.runs:
-        return None  # such a hunt does not end at the first violation
-    if not driver_for(job.subject.target).replays_old_seeds:
-        return None
-    seeds = memory.failing_seeds()
-    for seed, plan in seeds:
-        once = replace(
-            job, runs=1, engine=None, workers=1, plan=replace(job.plan, seed=seed, **plan)
-        )
-        try:
-            result = yield from _search(once, None, None)
-        except DemiError:  # the run is another today, and says nothing
-            continue
-        if result.found:
-            yield Retried(len(seeds), 0, seed)
-        if result.found or result.interrupted:
-            return once, result
-    runs = memory.failing_runs()
-    for trace in runs:
-        found = _still(job, trace)
-        if found is not None:
-            yield Retried(len(seeds), len(runs), trace.header.seed, minimized=True)
-            return job, HuntResult(1, found.steps, (found,), {})
-    if seeds or runs:
-        yield Retried(len(seeds), len(runs))
-    return None
+MAX_DISTINCT_VIOLATIONS = 100
+"""The number of fingerprints that a search with `--each` collects."""
 
 
-def _still(job: HuntJob, trace: Trace) -> FoundRun | None:
-    """What a run of an earlier hunt still breaks, of what this hunt looks for."""
-    from demi.fuzzer.plan import counts
-    from demi.fuzzer.results import FoundRun
-    from demi.fuzzer.run import ends_process
-    from demi.scheduler.replay import follow
+class HuntVerdict(StrEnum):
+    """How a search ended. The values are stored, and are the `verdict` of the JSON output."""
 
-    if ends_process(trace.violation):
+    VIOLATED = "violated"
+    NOT_FOUND = "not found"
+    INTERRUPTED = "interrupted"
+    NOTHING_RAN = "nothing ran"
+    """No run finished, or each ended in a violation other than the one that was looked for."""
+    NOTHING_TESTED = "nothing tested"
+    """Runs were made, but none of them could have shown a violation."""
+    ERRORS = "errors"
+    """Some runs ended because the program did something that demi cannot intercept."""
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """The exit code of `demi fuzz`."""
+        return {
+            HuntVerdict.VIOLATED: ExitCode.VIOLATION,
+            HuntVerdict.NOT_FOUND: ExitCode.OK,
+            HuntVerdict.INTERRUPTED: ExitCode.INTERRUPTED,
+            HuntVerdict.ERRORS: ExitCode.USAGE,
+        }.get(self, ExitCode.NOTHING)
+
+
+def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntFinished:
+    """Search, pass every event to `listener`, and return the result. The caller closes the subject.
+
+    Raise the DemiError that ends a search before it has found anything. Later errors are in the
+    result, so that the findings are not lost.
+    """
+    mode, settings = prepared.mode, prepared.settings
+    store = HuntStore(prepared, "fuzz", listener)
+    before = None
+    if mode.resume:
+        seed, before = store.load_checkpoint(None if settings.seed == RANDOM else settings.seed)
+        prepared = replace(prepared, plan=replace(prepared.plan, seed=seed))
+    listener(HuntStarted(prepared))
+    for text in take_notices(prepared.subject.world):
+        listener(Notice(text))
+    for text in driver_for(prepared.loaded.target).describe_plan(prepared.config):
+        listener(Notice(text))
+    if warning := missing_invariant_warning(prepared.subject, prepared.plan, finished=False):
+        listener(Notice(f"{warning.why}: {warning.remedy}"))
+    if before is not None:
+        text = f"continuing after {plural(before.runs, 'run')}"
+        listener(Notice(text, "resumed", data={"runs": before.runs}))
+    existing_files = set(Path(settings.out).glob("*")) if mode.new_only else set()
+
+    def handle(event: HuntEvent) -> None:
+        listener(event)
+        if isinstance(event, KnownFindingSkipped):  # the store already has a trace of it
+            for file in {event.finding.original_path, event.finding.path} - existing_files:
+                file.unlink(missing_ok=True)
+
+    events = hunt(
+        make_job(prepared),
+        partial(process_violation, prepared, store, listener),
+        save=(lambda trace: Path()) if mode.in_memory else partial(save_violation, settings),
+        memory=store,
+        retry=mode.retry_old_failures,
+        before=before,
+    )
+    finished = drain_events(events, handle)
+    if finished.errors:
+        return finished
+    return replace(finished, is_resumable=store.finish(finished.result, verdict_of(finished)))
+
+
+def make_job(prepared: PreparedHunt) -> HuntJob:
+    """Return the parameters of the search loop for a prepared search."""
+    settings, plan, mode = prepared.settings, prepared.plan, prepared.mode
+    keep = settings.max_violations
+    if plan.each:
+        keep = max(keep, MAX_DISTINCT_VIOLATIONS)
+    cluster = None
+    if settings.on:
+        connect = load_entry_point("demi.engines", "hunt")
+        cluster = partial(connect, settings.on, prepared.loaded, prepared.config, keep=keep)
+    return HuntJob(
+        prepared.subject,
+        plan,
+        settings.runs,
+        settings.max_time,
+        keep,
+        worker_count(settings),
+        inline=mode.in_memory,
+        minimize=settings.minimize,
+        new_only=mode.new_only,
+        counts_coverage=mode.counts_coverage,
+        saves_checkpoints=mode.saves_checkpoints,
+        stop_if_inconclusive=not (settings.max_time or mode.in_memory),
+        cluster=cluster,
+    )
+
+
+def verdict_of(finished: HuntFinished) -> HuntVerdict:
+    """Return the verdict of a finished search."""
+    return classify_result(finished.result, why_inconclusive(finished) is not None)
+
+
+def classify_result(result: HuntResult, is_inconclusive: bool) -> HuntVerdict:
+    """Return the verdict for the runs of a search."""
+    if result.interrupted:
+        return HuntVerdict.INTERRUPTED
+    if result.found:
+        return HuntVerdict.VIOLATED
+    if result.runs and result.refused:
+        return HuntVerdict.ERRORS
+    if not eligible_runs(result):
+        return HuntVerdict.NOTHING_RAN
+    return HuntVerdict.NOTHING_TESTED if is_inconclusive else HuntVerdict.NOT_FOUND
+
+
+def why_inconclusive(finished: HuntFinished) -> Inconclusive | None:
+    """Return why the runs of a search could not have shown a violation, or None if they could."""
+    job = finished.job
+    return missing_invariant_warning(job.subject, job.plan) or finished.result.blind
+
+
+def missing_invariant_warning(
+    subject: Subject, plan: FuzzPlan, *, finished: bool = True
+) -> Inconclusive | None:
+    """Return a warning if the target checks nothing, unless the search looks only for crashes."""
+    if subject.invariants or plan.wanted or subject.world.capabilities.fatal_lines:
         return None
-    try:
-        with with_config(job.subject, trace.header.config) as own:
-            now, _ = follow(own, trace)
-    except DemiError:  # it says nothing of the code of today
-        return None
-    seen, plan = now.violation, job.plan
-    if seen is None or not counts(plan, seen) or len(now) < plan.events_min:
-        return None
-    return FoundRun(0, trace.header.seed, seen, len(now), now)
+    detected = "could have been detected" if finished else "can be detected"
+    return Inconclusive(
+        f"the target has no invariant, so only a crash {detected}",
+        "add an invariant with @target.invariant, or look only for crashes with --expect crash",
+    )
+
+
+def eligible_runs(result: HuntResult) -> int:
+    """Count the runs that did not end early in an error or in a violation that was not wanted."""
+    return result.runs - sum(result.others.values()) - result.lost

@@ -88,6 +88,7 @@ class Hunt:
     ends: why runs ended -> how many.  activity: what happened in a sample of them, and what never did.
     unrepeatable: why further violations are missing here: they did not show again.
     blind: why more runs like these cannot find anything, "" where they may.
+    advisories: possible violations and notes, which count as violations only with `strict`.
     No violation is no proof: see `explore`.
     """
 
@@ -102,6 +103,7 @@ class Hunt:
     activity: RunStats
     unrepeatable: tuple[str, ...] = ()
     blind: str = ""
+    advisories: tuple[Found, ...] = ()
 
     def __bool__(self) -> bool:
         return bool(self.violations)

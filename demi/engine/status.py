@@ -44,7 +44,7 @@ class LiveCampaign:
     figures: ProgressStats
 
 
-class Reporter:
+class StatusFile:
     """Writes the file of this process."""
 
     def __init__(self, folder: Path, title: str) -> None:
@@ -53,19 +53,19 @@ class Reporter:
         self._next = 0.0
 
     @property
-    def watched(self) -> bool:
+    def is_watched(self) -> bool:
         """Does a server want to know?"""
         return self._file.parent.is_dir()
 
-    def tell(self, now: ProgressStats) -> None:
+    def update(self, now: ProgressStats) -> None:
         """Write where the campaign stands, if it is time to.  No campaign ends because that fails."""
-        if now.seconds < self._next or not self.watched:
+        if now.seconds < self._next or not self.is_watched:
             return
         self._next = now.seconds + TELL_SECONDS
         with contextlib.suppress(OSError):
             write(self._file, msgspec.json.encode(LiveCampaign(os.getpid(), self._title, now)))
 
-    def end(self) -> None:
+    def remove(self) -> None:
         """The campaign is over."""
         with contextlib.suppress(OSError):
             self._file.unlink(missing_ok=True)

@@ -17,6 +17,7 @@ from demi.core.errors import StoreError
 FILE = "demi.db"
 
 VERSION = 1
+SQLITE_INTEGER_BITS = 64
 
 UNWRITABLE = "free space, allow writing, or name another folder: DEMI_STORE=FOLDER"
 
@@ -194,6 +195,20 @@ def campaigns(store: Store, most: int) -> list[StoredHunt]:
     keys = ", ".join(StoredHunt.__slots__)
     rows = store.rows(f"SELECT {keys} FROM campaigns ORDER BY id DESC LIMIT ?", most)
     return [StoredHunt(*row) for row in rows]
+
+
+def target_spec(store: Store, target: str, seed: int) -> str:
+    """Return the name under which a target was last searched, or "" if it never was.
+
+    Several files may define targets of one name, so a search that found this seed is preferred.
+    """
+    rows = store.rows(
+        "SELECT spec FROM campaigns LEFT JOIN sightings ON campaigns.id = campaign"
+        " WHERE target = ? ORDER BY sightings.seed IS ? DESC, campaigns.id DESC LIMIT 1",
+        target,
+        seed if seed.bit_length() < SQLITE_INTEGER_BITS else None,
+    )
+    return str(rows[0]["spec"]) if rows else ""
 
 
 SEEDS_MAX = 10  # that failed and are tried first: each costs a run

@@ -23,8 +23,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from demi.core.errors import StoreError, UsageError
+from demi.core.errors import StoreError, TraceError, UsageError
 from demi.core.events import DELAY, INTERRUPT, TIME_PASSES, Kind
+from demi.core.invariant import Severity
 from demi.store.database import SEEDS_MAX, Purpose, Store
 from demi.trace.codec import digest, load, save
 from demi.trace.model import Trace
@@ -79,6 +80,15 @@ class Finding:
     def state(self) -> str:
         """One of `STATES`."""
         return "known" if self.known else "gone" if self.verdict == GONE else "open"
+
+    @property
+    def severity(self) -> Severity:
+        """The severity that the finding's trace records, or FAILURE if that cannot be read."""
+        try:
+            violation = load(self.trace).violation
+        except TraceError:
+            return Severity.FAILURE
+        return violation.severity if violation else Severity.FAILURE
 
 
 def event_classes(trace: Trace) -> str:
@@ -188,7 +198,9 @@ def record(
         else:
             own = row["id"]
             before = finding(store, row["same_as"] or own)
-            if before.verdict == GONE or not before.trace.is_file():  # this run is of today's code
+            # The stored trace is replaced if it is outdated or understates the finding.
+            is_worse = violation.severity.fails() and not before.severity.fails()
+            if before.verdict == GONE or is_worse or not before.trace.is_file():
                 save(minimized, _file(store, name))
                 change.execute(
                     "UPDATE findings SET trace = ?, text = ?, events = ? WHERE id = ?",
@@ -289,6 +301,24 @@ def finding(store: Store, number: int) -> Finding:
         if row["id"] == number:
             return _finding(store, row, _members(rows))
     raise UsageError(f"there is no finding {number}", remedy="demi findings lists all")
+
+
+def latest_finding(store: Store) -> Finding:
+    """Return the finding that was seen last. Raise UsageError if there is none.
+
+    Of one search's findings this is the first failure, since the most severe are stored first.
+    """
+    rows = store.rows(
+        "SELECT COALESCE(same_as, findings.id) FROM sightings JOIN findings ON findings.id = finding"
+        " WHERE campaign = (SELECT campaign FROM sightings ORDER BY id DESC LIMIT 1)"
+        " ORDER BY sightings.id"
+    )
+    if not rows:
+        raise UsageError(
+            "there are no findings", remedy="run demi fuzz TARGET, or name a trace file"
+        )
+    seen = [finding(store, number) for number in dict.fromkeys(int(row[0]) for row in rows)]
+    return next((found for found in seen if found.severity.fails()), seen[0])
 
 
 def _finding(store: Store, row: sqlite3.Row, merged: Mapping[int, tuple[int, ...]]) -> Finding:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from marks import mostly_slow
 
-from demi.console.determinism import Schedule, run_elsewhere, settings
 from demi.core.errors import TargetError
+from demi.engine.determinism import Schedule, run_elsewhere, settings
 
 from .conftest import Demi
 from .test_targets import HEAD

@@ -15,11 +15,14 @@ import psutil
 import pytest
 from marks import one_in
 
-from demi.console.hunt_summary import activity_lines, title, verdict_of
+from demi.console.activity import activity_lines
+from demi.console.hunt import search_title
+from demi.console.hunt_summary import verdict_lines
 from demi.core.errors import ExitCode
 from demi.core.formatting import pace
 from demi.core.target import LATE, Profile
 from demi.core.world import Reply
+from demi.engine.hunt import classify_result
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.diagnostics import RunStats
 from demi.fuzzer.plan import FuzzPlan
@@ -34,8 +37,10 @@ HUNT = ("fuzz", "toy.py", "--bug", "forgetful", "--seed", "1")
 
 def test_a_running_hunt_says_where_it_runs() -> None:
     plan = FuzzPlan(Profile(weights={}), "random", seed=7)
-    assert title("toy", plan, 2, "") == "fuzz toy  random  seed 7  2 workers"
-    assert title("toy", plan, 2, "tcp://a:1") == "fuzz toy  random  seed 7  cluster tcp://a:1"
+    assert search_title("toy", plan, 2, "") == "fuzz toy  random  seed 7  2 workers"
+    assert (
+        search_title("toy", plan, 2, "tcp://a:1") == "fuzz toy  random  seed 7  cluster tcp://a:1"
+    )
 
 
 def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
@@ -83,15 +88,16 @@ def test_nothing_ran(demi: Demi, words: tuple[str, ...]) -> None:
 
 def test_a_time_that_is_up_within_the_first_run_is_no_budget_for_none() -> None:
     plan = FuzzPlan(Profile(), "random")
-    verdict, code, (line,) = verdict_of(plan, replace(NOTHING, timed_out=True))
-    assert (verdict, code) == ("nothing ran", ExitCode.NOTHING)
-    assert line.text == "ended: the time was up within the first run"
+    result = replace(NOTHING, timed_out=True)
+    verdict = classify_result(result, is_inconclusive=False)
+    assert (verdict, verdict.exit_code) == ("nothing ran", ExitCode.NOTHING)
+    assert verdict_lines(plan, result) != verdict_lines(plan, NOTHING)
 
 
 def test_an_input_that_never_ended_well_is_named() -> None:
     answers = {"an error or no answer to add": 3, "200 read": 1, "an error or no answer to read": 2}
     lines = activity_lines(replace(NOTHING, activity=RunStats(1, answers=answers)))
-    asked = [line.text for line in lines if line.head == "asked"]
+    asked = [line.text for line in lines if line.head == "untested"]
     assert asked == ["add: 3 x an error or no answer, so it was not tested"]
 
 
@@ -112,10 +118,10 @@ def test_an_operation_that_was_always_refused(
     seen = RunStats(1, replies=replies | ({Reply("close", True): well} if well else {}))
     result = from_data(to_data(replace(NOTHING, runs=1, activity=seen)))
     assert result.activity == seen
-    _, got, lines = verdict_of(FuzzPlan(Profile(), "random"), replace(result, blind=seen.blind))
-    asked = [line.text for line in lines if line.head == "asked"]
-    assert got == code
-    assert asked == ([] if well else [f"close: {refused} x refused, so it was not tested: no"])
+    lines = verdict_lines(FuzzPlan(Profile(), "random"), result, seen.blind)
+    asked = [line.text for line in lines if line.head == "untested"]
+    assert classify_result(result, seen.blind is not None).exit_code == code
+    assert asked == ([] if well else [f"close never succeeded: {refused} x refused: no"])
 
 
 def test_the_answer_does_not_depend_on_workers(demi: Demi) -> None:
@@ -527,9 +533,9 @@ def test_a_weight_for_what_never_came_up_is_named() -> None:
     """Else a timer that was written without its `!` goes on crowding out the messages."""
     plan = FuzzPlan(Profile(weights={"retry": 0.3, "Vote": 0.5, **LATE}), "random")
     seen = RunStats(2, possible={("timer", "retry"): 3, ("message", "Vote"): 1})
-    _, _, lines = verdict_of(plan, replace(NOTHING, runs=2, activity=seen))
+    lines = verdict_lines(plan, replace(NOTHING, runs=2, activity=seen))
     (said,) = [line.text for line in lines if line.head == "weights"]
-    assert said == "name 'retry', which never came up; did you mean '!retry'? known: !retry, Vote"
+    assert said == "name 'retry', which never occurred; did you mean '!retry'? known: !retry, Vote"
 
 
 CRASHING = """

@@ -15,12 +15,12 @@ from demi import __version__
 from demi.cli.app import general_first
 from demi.cli.commands.demo import _absent
 from demi.cli.main import next_commands
-from demi.console.minimize import minimized_path
 from demi.console.session import plain_session
 from demi.console.writer import Line, columns, layout
 from demi.core.errors import MISSING, TargetError
 from demi.core.formatting import count
 from demi.core.quoting import visible
+from demi.engine.minimize import minimized_path
 from demi.engine.settings import DEFAULTS, seconds
 
 from .conftest import ENVIRONMENT, Demi

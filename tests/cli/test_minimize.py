@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from demi.console import minimize as shrink
+from demi.engine import minimize as shrink
 from demi.trace.codec import load
 
 from .conftest import Demi

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from demi.console.session import make_subject
 from demi.core.target import configure
+from demi.engine.project import make_subject
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run

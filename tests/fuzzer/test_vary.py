@@ -8,11 +8,11 @@ import pytest
 
 import demi
 from demi.authoring.builder import TargetBuilder
-from demi.console.explore import ExplorationJob
 from demi.core.errors import TargetError
 from demi.core.events import Program
 from demi.core.target import configure
 from demi.core.world import World
+from demi.engine.explore import ExplorationJob
 from demi.engine.loader import LoadedTarget
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
@@ -66,8 +66,8 @@ def test_an_exploration_says_which_other_values_a_hunt_tries() -> None:
     loaded = LoadedTarget(writer.target, "writer.py", "writer.py")
     subject = Subject(writer.target, configure(writer.target))
     job = ExplorationJob(loaded, subject, Program(()), (), 0)
-    assert job.notes([]) == ["batch is 100; a hunt also tries 50, 7"]
-    assert job.notes(["batch=100"]) == []
+    assert job.limitations({}) == ["batch is 100; demi fuzz also tries 50, 7"]
+    assert job.limitations({"batch": 100}) == []
 
 
 def test_all_values_are_drawn() -> None:

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from systems import inject, never, program, subject_of
 
-from demi.console.minimize import LEVELS, levels_up_to, search
 from demi.core.errors import UsageError
 from demi.core.events import Wait
+from demi.engine.minimize import ORACLE_LEVELS, oracle_levels, search_around
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.minimizer.driver import first_run, minimize
@@ -92,7 +92,7 @@ def test_what_was_looked_at_in_vain_leaves_no_mark() -> None:
 def test_a_search_goes_on_from_what_the_candidate_could_do() -> None:
     problem = ready()
     plan = named(problem, "go")
-    rung = SearchedAround(search)
+    rung = SearchedAround(search_around)
     before = problem.replays
     run = rung.ask(problem, plan)
     assert run is not None
@@ -104,27 +104,27 @@ def test_a_search_looks_for_shorter_runs_only() -> None:
     problem = ready()
     problem.test(named(problem, "go", "one", "two"))
     assert len(problem.best.plan) == 3
-    assert SearchedAround(search).ask(problem, named(problem, "go")) is None
+    assert SearchedAround(search_around).ask(problem, named(problem, "go")) is None
 
 
 def test_the_executions_of_a_search_are_paid_from_the_budget() -> None:
     subject, original = chain()
     problem = Problem(subject, original, first_run(subject, original), Budget(replays=1))
     with pytest.raises(BudgetSpent):
-        SearchedAround(search).ask(problem, named(problem, "go"))
+        SearchedAround(search_around).ask(problem, named(problem, "go"))
     assert len(problem.best.plan) == 3, "what it found is kept"
 
 
-@pytest.mark.parametrize("name", LEVELS)
+@pytest.mark.parametrize("name", ORACLE_LEVELS)
 def test_the_report_says_what_each_rung_accepted(name: str) -> None:
     subject, original = chain()
-    report = minimize(subject, original, levels=levels_up_to(name))
+    report = minimize(subject, original, levels=oracle_levels(name))
     assert len(check(subject, original, report)) == 3
     assert report.accepted["lenient"] > 0
-    assert set(report.accepted) <= set(LEVELS[: LEVELS.index(name) + 1])
+    assert set(report.accepted) <= set(ORACLE_LEVELS[: ORACLE_LEVELS.index(name) + 1])
 
 
 def test_an_unknown_rung_is_refused() -> None:
     with pytest.raises(UsageError, match="no oracle 'serch'") as caught:
-        levels_up_to("serch")
+        oracle_levels("serch")
     assert "search" in caught.value.remedy

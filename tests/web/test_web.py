@@ -14,7 +14,7 @@ import pytest
 from cli.conftest import Demi, in_folder
 from export.test_formats import enemy
 
-from demi.engine.status import FOLDER, ProgressStats, Reporter, running
+from demi.engine.status import FOLDER, ProgressStats, StatusFile, running
 from demi.store.database import Purpose, begin, open_store
 from demi.store.findings import add_note, judge, mark, record
 from demi.trace.codec import load, save
@@ -209,16 +209,16 @@ def test_only_targets_of_the_project_are_started(web: TestClient, site: Site, ta
 
 
 def test_a_hunt_tells_only_while_somebody_watches(tmp_path: Path) -> None:
-    reporter = Reporter(tmp_path, "fuzz x")
-    reporter.tell(ProgressStats(1.0, {"runs": 5}))
-    assert not reporter.watched and not [*tmp_path.iterdir()]
+    reporter = StatusFile(tmp_path, "fuzz x")
+    reporter.update(ProgressStats(1.0, {"runs": 5}))
+    assert not reporter.is_watched and not [*tmp_path.iterdir()]
     (tmp_path / FOLDER).mkdir()
-    reporter.tell(ProgressStats(2.0, {"runs": 9, "states": 3}))
+    reporter.update(ProgressStats(2.0, {"runs": 9, "states": 3}))
     (told,) = running(tmp_path)
     assert (told.title, told.figures.counts["runs"]) == ("fuzz x", 9)
     (shown,) = Watched(tmp_path).now()
     assert shown["points"] == [(2.0, 9, 3)]
-    reporter.end()
+    reporter.remove()
     assert [*running(tmp_path)] == []
 
 

@@ -17,8 +17,7 @@ import typer
 from demi.cli.commands.replay import ReplayJob, tell_diverged
 from demi.cli.options import Sets, TargetOption, TraceFile
 from demi.console.messages import command
-from demi.console.minimize import target_words
-from demi.console.session import CommandSession, tell_version
+from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
 
 def debug(
     context: typer.Context,
-    trace: TraceFile,
+    trace: TraceFile = None,
     at: Annotated[
         str, typer.Option(help="A step: its number or its event id [the step that violates].")
     ] = "",
@@ -93,10 +92,9 @@ def debug(
     run = session.read(trace)
     visit = visit_of(run, at, node)
     loaded, subject = session.recorded(run, target, list(set_ or []))
-    words = [*target_words(loaded, run), *(word for one in set_ or () for word in ("--set", one))]
-    job = ReplayJob(session, loaded, subject, run, str(trace), tuple(words))
+    job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
-        tell_version(session, run, subject)
+        session.warn_of_other_version(run, subject)
         nodes = inside(subject.world)
         if nodes is None and listen:
             raise UsageError(
@@ -122,11 +120,11 @@ def debug(
         if not break_:
             raise UsageError(
                 f"step {visit.step} does not happen any more", where=run.entries[visit.step - 1].id,
-                remedy=command("replay", trace, "--lenient", *words),
+                remedy=command("replay", *job.arguments, "--lenient"),
             )  # fmt: skip
         raise UsageError(
             f"the run does not reach {break_}",
-            remedy=command("watch", trace, *words, "--line", ":".join(break_.split(":")[:2])),
+            remedy=command("watch", *job.arguments, "--line", ":".join(break_.split(":")[:2])),
         )
     return ended_run(job, ended, said, lenient)
 

@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING
 import typer
 
 from demi.cli.options import Bug, Minimize, Out, Sets, TargetName, own_options
-from demi.console.session import CommandSession, make_subject
-from demi.console.violation import keep
+from demi.console.session import CommandSession
+from demi.console.violation import keep_and_show
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
 from demi.core.target import judging
+from demi.engine.project import make_subject
 
 if TYPE_CHECKING:
     from demi.core.events import Item
@@ -64,7 +65,7 @@ def decide(
     settings = session.settings(target, {"minimize": minimize, "out": out})
     subject = make_subject(whole, config)
     with session.progress() as progress:
-        progress.tell(f"decide {whole.name}")
+        progress.update(f"decide {whole.name}")
         decision = whole.decide(config, subject.world)
     about = [Line(head, text) for head, text in decision.about.items()]
     session.writer.emit(Message("decision", dict(decision.about), tuple(about)))
@@ -76,7 +77,7 @@ def decide(
         if trace is None:
             open_questions.append(proposal)
         else:
-            keep(session, loaded, own, settings, bug, trace, "decide")
+            keep_and_show(session, loaded, own, settings, trace, "decide")
         own.world.close()
     subject.world.close()
     shown = len(decision.proposals) - len(open_questions)
@@ -96,7 +97,7 @@ def decide(
         said += "the others are unknown, which does not mean that all is well"
         style = "warn"
     names = [word for one in open_questions for word in ("--invariant", one.invariant)]
-    again = command("fuzz", loaded.spec, *session.words, *dict.fromkeys(names))
+    again = command("fuzz", loaded.spec, *session.setting_options, *dict.fromkeys(names))
     data = {
         "target": whole.name,
         "confirmed": shown,

@@ -10,19 +10,20 @@ from __future__ import annotations
 import importlib.util
 import re
 import shutil
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.console.session import CommandSession, PreparedHunt, write_file
+from demi.console.session import CommandSession, write_file
 from demi.console.writer import WIDTH, Line
 from demi.core.errors import ExitCode, UsageError, nearest
-from demi.engine.settings import WORKERS_MAX
+from demi.engine.prepare import PreparedHunt, prepare_hunt
+from demi.engine.settings import NOWHERE
 
 if TYPE_CHECKING:
-    from demi.engine.hunt import MinimizedViolation
+    from demi.engine.events import MinimizedViolation
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,11 +81,11 @@ def demo(
       demi demo
       demi demo services --seed 7
     """
-    from demi.console.hunt import HuntReporter, job_of, prepare
-    from demi.console.hunt_summary import conclude
+    from demi.console.hunt import HuntReporter
+    from demi.console.hunt_summary import summarize
     from demi.console.messages import notice, summary
-    from demi.engine.hunt import HuntEvent, KeptFinding, Searched
-    from demi.fuzzer.run import drain_events
+    from demi.engine.events import FindingReported, HuntEvent, HuntStarted, SearchStopped
+    from demi.engine.hunt import run_hunt, verdict_of
 
     session: CommandSession = context.obj
     if system not in SYSTEMS:
@@ -107,30 +108,31 @@ def demo(
     seed = shown.seed if seed is None else seed
     loaded = session.load(shown.target)
     given = {"seed": str(seed), "out": out, "runs": RUNS, "max_time": f"{shown.seconds:g}s"}
-    settings = session.settings(shown.target, given)
-    job = prepare(session, loaded, settings, shown.bug)
+    settings = session.settings(shown.target, {**given, "minimize": True, "store": NOWHERE})
+    job = prepare_hunt(session.project, loaded, settings, bug=shown.bug)
     version = loaded.target.version(job.config)
     words = f"demi fuzz {shown.target} --bug {shown.bug} --seed {seed}"
     session.writer.note(notice("demo", f"{shown.about}{version and f' ({version})'}"))
     session.writer.note(notice("bug", loaded.target.bugs[shown.bug].doc))
     session.writer.note(notice("seed", f"{seed}; the same as: {words}"))
 
-    def instead(event: HuntEvent) -> bool:
-        """Say what comes next; the violation itself is shown with its picture."""
-        if isinstance(event, Searched) and event.result.found:
+    def listen(event: HuntEvent) -> None:
+        """Report as `demi fuzz` does, except for the violation, which is shown with its picture."""
+        if not isinstance(event, HuntStarted | FindingReported):
+            reporter(event)
+        if isinstance(event, SearchStopped) and event.result.found:
             found = event.result.found[0]
             where = f"in run {found.number + 1}, seed {found.seed}, {found.steps} steps"
             session.writer.note(notice("found", f"{where}; minimizing it now"))
-        return isinstance(event, KeptFinding)
 
     with job.subject:
-        asked = job_of(session, job)
-        asked = replace(asked, workers=min(asked.workers, WORKERS_MAX), minimize=True)
-        with HuntReporter(session, job, instead=instead) as tell:
-            ended = drain_events(tell.stream(asked), tell).checked()
-        if not tell.found:
-            return int(conclude(session, job, ended.result, 0.0))
-        return _shown(session, job, tell.found[0], system, following)
+        with HuntReporter(session, job) as reporter:
+            finished = run_hunt(job, listen)
+        finished.raise_error()
+        if not finished.findings:
+            session.writer.emit(summarize(job, finished))
+            return int(verdict_of(finished).exit_code)
+        return _shown(session, job, finished.findings[0], system, following)
 
 
 def _shown(
@@ -143,14 +145,15 @@ def _shown(
     """Show the run here and as a page.  following: the system that comes next in the tour."""
     from demi.cli.commands.view import picture
     from demi.console.messages import command, notice, summary
-    from demi.console.violation import show
+    from demi.console.violation import raise_minimizer_error, write_finding
     from demi.export.registry import FORMATS
     from demi.export.steps import Source
 
-    show(session, job, small, last=False)
+    write_finding(session.writer, job.subject, small, ())
+    raise_minimizer_error(session, job.loaded, small)
     for message in picture(small.trace, WIDTH):
         session.writer.emit(message)
-    path, original = small.original
+    path, original = small.original_path, small.original
     page = Path(job.settings.out) / f"{system}.html"
     source = Source(small.trace, small.path.name, original if small.report else None)
     write_file(page, FORMATS["html"].write(source))

@@ -33,7 +33,6 @@ IN_JSON = ("chrome", "otlp")  # formats that are one JSON value
 
 def export(
     context: typer.Context,
-    trace: TraceFile,
     to: Annotated[
         str,
         typer.Option(
@@ -42,6 +41,7 @@ def export(
             autocompletion=formats,
         ),
     ],
+    trace: TraceFile = None,
     out: Annotated[
         str, typer.Option("--out", "-o", help="The file to write; - means stdout.", metavar="FILE")
     ] = "-",
@@ -75,6 +75,7 @@ def export(
 
     session: CommandSession = context.obj
     form = find_format(to)
+    trace = session.resolve(trace)
     run = session.read(trace)
     beside = original or original_of(trace, run.header.parent)
     first = load(beside) if beside else None
@@ -114,8 +115,13 @@ def check_parent(run: Trace, original: Trace, path: Path) -> None:
 def report(
     context: typer.Context,
     traces: Annotated[
-        list[Path], typer.Argument(help="Trace files, or folders of them.", metavar="TRACE...")
-    ],
+        list[Path] | None,
+        typer.Argument(
+            help="Trace files, directories of them, or numbers of findings [the latest finding].",
+            metavar="[TRACE]...",
+            show_default=False,
+        ),
+    ] = None,
     brief: Annotated[
         bool,
         typer.Option(
@@ -143,7 +149,9 @@ def report(
     from demi.export.steps import Source
 
     session: CommandSession = context.obj
-    files = [file for path in traces for file in _traces_in(path, brief)]
+    paths = [session.resolve(path) for path in traces or ()] or [session.resolve(None)]
+    files = [file for path in paths for file in _traces_in(path, brief)]
+    target = session.stored_target(target) if len(files) == 1 else target
     sources = [Source(session.read(path), str(path)) for path in files]
     text = summary(sources, target) if brief else written(sources, target)
     if out == "-":
@@ -185,7 +193,9 @@ _WORDS = {"-": "removed", "+": "added", " ": "equal", "~": "changed"}
 
 def diff(
     context: typer.Context,
-    first: Annotated[Path, typer.Argument(help="A trace file.", metavar="A")],
+    first: Annotated[
+        Path, typer.Argument(help="A trace file or the number of a finding.", metavar="A")
+    ],
     second: Annotated[Path, typer.Argument(help="Another trace of the same target.", metavar="B")],
     whole: Annotated[
         bool, typer.Option("--all", help="Print every row; do not fold long runs of equal marks.")
@@ -212,6 +222,7 @@ def diff(
     from demi.render.differences import align
 
     session: CommandSession = context.obj
+    first, second = session.resolve(first), session.resolve(second)
     left, right = session.read(first), session.read(second)
     if out:
         from demi.export import html

@@ -20,12 +20,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from demi.console.hunt_store import NO_STORE, commit, now, target_option
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, columns
 from demi.core.errors import ExitCode, StoreError, UsageError, nearest
 from demi.core.formatting import plural
+from demi.engine.hunt_store import current_commit, timestamp
 from demi.engine.recheck import ENDS_PROCESS, Reproduction, recheck_finding
+from demi.engine.references import TRACE_LOST, finding_target_options, open_findings
 
 if TYPE_CHECKING:
     from demi.store.database import Store
@@ -35,8 +36,6 @@ if TYPE_CHECKING:
 ACTIONS = ("list", "show", "mark", "merge", "split", "forget")
 
 NONE = "there are no findings"
-
-LOST = "its minimized run is missing; the next hunt that finds the violation saves it again"
 
 Numbers = Annotated[
     list[int] | None, typer.Argument(help="The numbers of findings.", metavar="[N]...", min=1)
@@ -77,26 +76,10 @@ def findings(
     if bool(numbers) == (action == "list"):
         what = "wants the number of a finding" if action != "list" else "takes no numbers"
         raise UsageError(f"{action} {what}", remedy="as in demi findings show 1")
-    with opened(session) as store:
+    with open_findings(session.project.store_folder()) as store:
         if action == "list":
             return int(listed(session, store, target))
         return int(changed(session, store, action, numbers or [], link, not unknown))
-
-
-def opened(session: CommandSession) -> Store:
-    """The database of this project.  Raises UsageError where there is none."""
-    from demi.store.database import exists, open_store
-
-    folder = session.configuration.store_folder(session.settings("", {}))
-    if folder is None:
-        raise UsageError(NO_STORE, remedy="name a folder: DEMI_STORE=.demi")
-    if not exists(folder):
-        raise UsageError(
-            "nothing has been found in this project yet",
-            where=str(folder),
-            remedy="demi fuzz TARGET writes what it finds there",
-        )
-    return open_store(folder)
 
 
 def as_data(one: Finding) -> dict[str, Any]:
@@ -191,7 +174,10 @@ def shown(one: Finding) -> tuple[Line, ...]:
         lines.append(Line("checked", f"{one.verdict}{where}: {one.reason}"))
     if one.members:
         lines.append(Line("merged", f"with {', '.join(map(str, one.members))}"))
-    return (*lines, Line("trace", os.path.relpath(one.trace) if one.trace.is_file() else LOST))
+    return (
+        *lines,
+        Line("trace", os.path.relpath(one.trace) if one.trace.is_file() else TRACE_LOST),
+    )
 
 
 def _when(sighting: Sighting) -> str:
@@ -204,7 +190,10 @@ def _next(store: Store, one: Finding) -> list[str]:
 
     if not one.trace.is_file():
         return ["demi findings"]
-    path, words = os.path.relpath(one.trace), target_option(one, store.folder.parent, Path())
+    path, words = (
+        os.path.relpath(one.trace),
+        finding_target_options(one, store.folder.parent, Path()),
+    )
     file = "".join(words[1:]).partition(":")[0]
     if file.endswith(".py") and not Path(file).is_file():  # the run can still be looked at
         return [command("view", path)]
@@ -229,21 +218,21 @@ def again(context: typer.Context, numbers: Numbers = None) -> int:
     from demi.store import findings as table
 
     session: CommandSession = context.obj
-    place = commit()
+    place = current_commit()
     answers: list[tuple[Finding, Reproduction]] = []
     refused: StoreError | None = None
-    with opened(session) as store:
+    with open_findings(session.project.store_folder()) as store:
         root = store.folder.parent.resolve()
         chosen = [table.finding(store, n) for n in numbers or ()] or table.findings(store)
         for one in chosen:
-            words = target_option(one, root, root)
-            answer = Reproduction(table.UNCLEAR, LOST)
+            words = finding_target_options(one, root, root)
+            answer = Reproduction(table.UNCLEAR, TRACE_LOST)
             if one.trace.is_file():
                 answer = recheck_finding(
                     one.trace.resolve(), one.fingerprint, words, root, os.environ
                 )
             try:
-                table.judge(store, one.id, answer.verdict, answer.reason, place, now())
+                table.judge(store, one.id, answer.verdict, answer.reason, place, timestamp())
             except StoreError as error:
                 refused = error
             answers.append((one, answer))
@@ -271,7 +260,7 @@ def _with_defaults(one: Finding, answer: Reproduction, root: Path) -> str:
     """The command that runs it under today's settings."""
     from demi.console.messages import command
 
-    words = target_option(one, root, Path())
+    words = finding_target_options(one, root, Path())
     return command("replay", os.path.relpath(one.trace), *words, "--lenient", *answer.today)
 
 

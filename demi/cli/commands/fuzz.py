@@ -1,12 +1,8 @@
-"""`demi fuzz TARGET`: many runs from one seed; the first violation is saved, minimized and shown.
-
-Not here: the hunt itself (`demi/engine/hunt.py`), what is said of it meanwhile (`demi/console/hunt.py`).
-"""
+"""`demi fuzz TARGET`: search for a violation, then save, minimize and show it."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import Annotated, Any
 
 import typer
@@ -21,23 +17,14 @@ from demi.cli.options import (
     Out,
     Sets,
     Strategy,
+    Strict,
     TargetName,
-    own_options,  # fmt: skip
+    own_options,
 )
-from demi.console.hunt import HuntReporter, as_run, job_of, prepare
-from demi.console.hunt_store import NO_STORE, HuntStore
-from demi.console.hunt_summary import conclude, described, missing_invariant_warning, tell_notices
-from demi.console.session import (
-    CommandSession,
-    PreparedHunt,
-    ViolationFilter,
-    worker_count,
-)
-from demi.core.errors import ExitCode, UsageError
-from demi.core.formatting import plural
-from demi.engine.drivers import driver_for
-from demi.engine.settings import DEFAULTS, NOWHERE, RANDOM
-from demi.interpose.notices import take_notices
+from demi.console.session import CommandSession
+from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
+from demi.engine.project import parse_sets
+from demi.engine.settings import DEFAULTS, RANDOM
 
 
 def fuzz(
@@ -100,6 +87,7 @@ def fuzz(
             "--resume", help="Go on where a hunt with these options was killed or interrupted."
         ),
     ] = False,
+    strict: Strict = None,
     ui: FullScreen = False,
 ) -> int:
     """Run a target many times in random orders; save and minimize the first violation.
@@ -115,80 +103,61 @@ def fuzz(
       demi fuzz sdn --app learning --topology line:3
 
     """
+    from demi.console.hunt import HuntReporter
+    from demi.console.hunt_summary import summarize
+    from demi.engine.hunt import run_hunt, verdict_of
+
+    session: CommandSession = context.obj
     given = {
-        "runs": runs, "max_time": max_time, "strategy": strategy, "depth": depth, "seed": seed,
-        "workers": workers, "max_violations": max_violations, "minimize": minimize, "steps": steps,
-        "min_events": min_events, "out": out, "on": on,
-    }  # fmt: skip
-    looked_for = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
-    job = ordered(context, target, given, bug, set_ or (), looked_for)
-    if new_only and not job.settings.minimize:
-        raise UsageError(
-            "--new-only compares minimized runs",
-            where="--no-minimize",
-            remedy="leave one of them out",
-        )
-    if (new_only or resume) and job.settings.store == NOWHERE:
-        raise UsageError(
-            NO_STORE,
-            where="--new-only" if new_only else "--resume",
-            remedy="name a folder: DEMI_STORE=.demi",
-        )
-    return int(_hunt(context.obj, replace(job, ui=ui, new_only=new_only), resume))
+        "runs": runs,
+        "max_time": max_time,
+        "strategy": strategy,
+        "depth": depth,
+        "seed": seed,
+        "workers": workers,
+        "max_violations": max_violations,
+        "minimize": minimize,
+        "steps": steps,
+        "min_events": min_events,
+        "out": out,
+        "on": on,
+        "strict": strict,
+    }
+    # A given seed means its runs and no others.
+    seed_is_open = session.settings(target, given).seed == RANDOM
+    mode = HuntMode(
+        new_only=new_only,
+        resume=resume,
+        retry_old_failures=seed_is_open and not (resume or new_only),
+        saves_checkpoints=True,
+        counts_coverage=ui or session.is_watched,
+    )
+    wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
+    prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)
+    with prepared.subject:
+        with HuntReporter(session, prepared, ui) as reporter:
+            finished = run_hunt(prepared, reporter)
+        finished.raise_error()
+        session.writer.emit(summarize(prepared, finished))
+        return int(verdict_of(finished).exit_code)
 
 
-def _hunt(session: CommandSession, order: PreparedHunt, resume: bool) -> ExitCode:
-    """Run a hunt to its end and tell.  resume: go on where one like it was killed or interrupted.
-
-    With a given seed, the runs are those of that seed.  Without one, what failed before comes first.
-    """
-    from demi.console.messages import notice, started
-    from demi.fuzzer.run import drain_events
-
-    with order.subject:
-        settings, target = order.settings, order.loaded.target
-        memory = HuntStore(session, order, "fuzz")
-        seed = None if settings.seed == RANDOM else settings.seed
-        before = None
-        if resume:
-            seed, before = memory.unfinished(seed)
-            order = replace(order, plan=replace(order.plan, seed=seed))
-        session.writer.note(
-            started(
-                target.name, target.version(order.config), described(order.plan), order.plan.seed,
-                settings.runs, worker_count(settings), order.bug, settings.on,
-            )
-        )  # fmt: skip
-        tell_notices(session, take_notices(order.subject.world))  # before anything runs
-        tell_notices(session, driver_for(target).describe_plan(order.config))
-        blind = missing_invariant_warning(order, finished=False)
-        if blind is not None:
-            tell_notices(session, [f"{blind.why}: {blind.remedy}"])
-        if before is not None:
-            session.writer.note(
-                notice("resumed", f"after {plural(before.runs, 'run')}", runs=before.runs)
-            )
-        retry = seed is None and not order.new_only
-        with HuntReporter(session, order, memory) as tell:
-            hunt = tell.stream(job_of(session, order), retry=retry, before=before)
-            ended = drain_events(hunt, tell).checked()
-        return conclude(
-            session, as_run(order, ended.job), ended.result, ended.seconds, memory, ended.known,
-            ended.enough,
-        )  # fmt: skip
-
-
-def ordered(
+def prepare_from_options(
     context: typer.Context,
     name: str,
     given: Mapping[str, Any],
     bug: str,
     sets: Sequence[str],
-    looked_for: ViolationFilter,
+    wanted: ViolationFilter,
+    mode: HuntMode | None = None,
 ) -> PreparedHunt:
-    """`prepare` for the target and the options of a command line."""
+    """Call `prepare_hunt` for the target and the options of a command line."""
     session: CommandSession = context.obj
     loaded = session.load(name)
     sets = [*sets, *own_options(context, loaded.target)]
     settings = session.settings(loaded.spec, given)
-    return prepare(session, loaded, settings, bug, sets, looked_for)
+    session.config(loaded, bug, sets)  # on a mistake, this suggests the list of settings
+    chosen = parse_sets(loaded.target, sets)
+    return prepare_hunt(
+        session.project, loaded, settings, bug=bug, chosen=chosen, wanted=wanted, mode=mode
+    )

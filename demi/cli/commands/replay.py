@@ -8,20 +8,23 @@ break it?"; the second is the one to ask of another release.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli.options import Sets, TargetOption, TraceFile, own_options
-from demi.console.minimize import rated, target_words
-from demi.console.session import CommandSession, not_default, shows, tell_version
+from demi.cli.options import Sets, Strict, TargetOption, TraceFile, own_options
+from demi.console.messages import rated
+from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
 from demi.debugger.expressions import Watching
 from demi.engine.drivers import driver_for
-from demi.engine.loader import LoadedTarget, load_recorded
+from demi.engine.loader import LoadedTarget
+from demi.engine.prepare import matches_expected
+from demi.engine.project import changed_settings, setting_options
 from demi.fuzzer.driver import RECHECK_MAX_STEPS, is_same_violation
 
 if TYPE_CHECKING:
@@ -37,19 +40,27 @@ NAMES_MAX = 8  # absent events that are named without -v
 
 @dataclass(frozen=True, slots=True)
 class ReplayJob:
-    """What is replayed.  words: `--target` and `--set`, for the commands to paste next."""
+    """A trace with the world that replays it."""
 
     session: CommandSession
     loaded: LoadedTarget
     subject: Subject
     trace: Trace
-    path: str
-    words: tuple[str, ...]
+    sets: Sequence[str] = ()
+    """The `KEY=VALUE` of each `--set`."""
+
+    @property
+    def arguments(self) -> list[str]:
+        """The arguments by which another command replays the same trace with the same settings."""
+        return [
+            *self.session.trace_arguments(self.loaded, self.trace),
+            *setting_options("", self.sets),
+        ]
 
 
 def replay(
     context: typer.Context,
-    trace: TraceFile,
+    trace: TraceFile = None,
     times: Annotated[int, typer.Option(help="Replay so many times.", min=1, max=1_000_000)] = 1,
     until: Annotated[
         str | None, typer.Option(help="Stop after this step: its number from 1, or its event id.")
@@ -83,6 +94,7 @@ def replay(
     ] = "",
     set_: Sets = None,
     target: TargetOption = "",
+    strict: Strict = None,
 ) -> int:
     """Run a recorded trace again and compare every step with the record.
 
@@ -98,28 +110,32 @@ def replay(
     from demi.console.messages import notice
 
     session: CommandSession = context.obj
+    if trace is not None and str(trace).startswith(
+        "--"
+    ):  # an option of the latest finding's target
+        context.args, trace = [str(trace), *context.args], None
     run = session.read(trace)
     sets = list(set_ or [])
     if context.args:
-        named = load_recorded(run.header.target, target, session.configuration)
+        named = session.project.load_recorded(run.header, session.stored_target(target))
         sets += own_options(context, named.target)
     loaded, subject = session.recorded(run, target, sets)
     subject.check_expected(expect)
-    words = [*target_words(loaded, run), *(w for s in sets for w in ("--set", s))]
-    job = ReplayJob(session, loaded, subject, run, str(trace), tuple(words))
+    job = ReplayJob(session, loaded, subject, run, sets)
+    is_strict = session.settings(loaded.spec, {"strict": strict}).strict
     stop = step_number(run, until)
     watching = Watching(run, watch, "--watch") if watch else None
     if watching and lenient:
         raise UsageError("--watch needs a strict replay", remedy="leave out --lenient")
     if orders and not lenient:
         raise UsageError("--orders needs a lenient replay", remedy="add --lenient")
-    tell_version(job.session, job.trace, job.subject)
-    recorded, today = not_default(loaded.target, subject.config)
+    session.warn_of_other_version(run, subject)
+    recorded, today = changed_settings(loaded.target, subject.config)
     if recorded:
         text = f"{recorded}; today's defaults: {' '.join(today)}"
         session.writer.detail(notice("settings", text, recorded=recorded, today=today))
     if orders and driver_for(loaded.target).recheck_replaces_replay:
-        return int(concluded(job, *_recheck(job, len(run), orders), expect))
+        return int(concluded(job, *_recheck(job, len(run), orders), expect, is_strict))
     code, seen = (
         _lenient(job, stop, times, expect) if lenient else _strict(job, stop, times, watching)
     )
@@ -127,7 +143,7 @@ def replay(
     if orders and (whole or seen is None):
         code, seen = _recheck(job, stop, orders)
     subject.world.close()
-    return int(concluded(job, code, seen, expect))
+    return int(concluded(job, code, seen, expect, is_strict))
 
 
 def step_number(trace: Trace, until: str | None) -> int:
@@ -200,7 +216,7 @@ def tell_diverged(
     from demi.console.messages import command, diverged
 
     cause = known_cause(job)
-    commands = [command(again, job.path, "--lenient", *job.words)]
+    commands = [command(again, *job.arguments, "--lenient")]
     commands += [] if cause else [command("check", job.loaded.spec)]
     job.session.writer.emit(diverged(found, times, commands, cause))
 
@@ -218,7 +234,7 @@ def _strict(
                 result = watching.run(job.subject, python_nodes(job), stop)
             else:
                 result = replay_strictly(job.subject, job.trace, until=stop)
-            progress.tell(f"replay {number} of {times}")
+            progress.update(f"replay {number} of {times}")
             if result.divergence is not None:
                 break
             seen = result.outcome.violation
@@ -284,7 +300,7 @@ def _lenient(
     }  # fmt: skip
     job.session.writer.emit(Message("replay", data, tuple(lines)))
     _rate(job, hits, times)
-    met = [one for one in found if expect and shows(expect, one.fingerprint)]
+    met = [one for one in found if expect and matches_expected(expect, one.fingerprint)]
     if expect and times > 1:
         said = f"{count(len(met))} of {plural(times, 'run')} showed {expect}"
         job.session.writer.emit(notice("expected", said, showed=len(met), times=times))
@@ -320,25 +336,38 @@ def _recheck(job: ReplayJob, stop: int, orders: int) -> tuple[ExitCode, Violatio
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 
-def concluded(job: ReplayJob, code: ExitCode, seen: Violation | None, expect: str) -> ExitCode:
+def concluded(
+    job: ReplayJob, code: ExitCode, seen: Violation | None, expect: str, strict: bool
+) -> ExitCode:
     """The verdict and the exit code; with `--expect` only that fingerprint counts."""
-    from demi.console.messages import after, command, stop_in, summary, violated
+    from demi.console.messages import command, command_lines, debug_command, summary, violated
 
-    commands = [command("view", job.path, *target_words(job.loaded, job.trace))]
+    commands = [command("view", *job.session.trace_arguments(job.loaded, job.trace))]
     diverged = code is ExitCode.DIVERGED
+    fails = seen is not None and seen.severity.fails(strict)
+    if code is ExitCode.VIOLATION and not fails:
+        code = ExitCode.OK
     lines = []
     if expect:
-        met = seen is not None and not diverged and shows(expect, seen.fingerprint)
+        met = seen is not None and not diverged and matches_expected(expect, seen.fingerprint)
         code = ExitCode.OK if met else ExitCode.VIOLATION
         text = f"{expect} was {'reproduced' if met else 'not reproduced'}"
         lines.append(Line("expected", text, "good" if met else "bad"))
     if seen is None and not diverged:
         lines.append(Line("result", "no violation appeared. This is not a proof.", "good"))
-        lines.extend(after(commands))
-    verdict = "diverged" if diverged else "violated" if seen else "not found"
+        lines.extend(command_lines(commands))
+    verdict = "diverged" if diverged else "violated" if fails else "not found"
     fingerprint = seen.fingerprint if seen else None
-    job.session.writer.emit(summary(verdict, code, lines, fingerprint=fingerprint))
+    job.session.writer.emit(
+        summary(
+            verdict,
+            code,
+            lines,
+            fingerprint=fingerprint,
+            severity=seen.severity.value if seen else None,
+        )
+    )
     if seen is not None and not diverged:
-        commands += stop_in(job.subject.world, job.path, *job.words)
-        job.session.writer.emit(violated(job.trace, seen, next_commands=commands))
+        commands += debug_command(job.subject.world, *job.arguments)
+        job.session.writer.emit(violated(job.trace, seen, next_commands=commands, fails=fails))
     return code

@@ -11,7 +11,7 @@ from typing import Annotated
 
 import typer
 
-from demi.cli.commands.fuzz import ordered
+from demi.cli.commands.fuzz import prepare_from_options
 from demi.cli.options import (
     Bug,
     Depth,
@@ -20,12 +20,14 @@ from demi.cli.options import (
     Out,
     Sets,
     Strategy,
-    TargetName,  # fmt: skip
+    Strict,
+    TargetName,
 )
-from demi.console.minimize import target_words
-from demi.console.session import CommandSession, ViolationFilter, trace_path
+from demi.console.session import CommandSession
 from demi.console.writer import WIDTH, Line
 from demi.core.errors import ExitCode
+from demi.engine.prepare import ViolationFilter
+from demi.engine.project import target_options
 
 
 def run(
@@ -45,6 +47,7 @@ def run(
     invariant: Only = None,
     ignore: Ignored = None,
     out: Out = None,
+    strict: Strict = None,
 ) -> int:
     """Run a target once; save and show the trace.
 
@@ -57,14 +60,22 @@ def run(
     """
     from demi.cli.commands.view import picture
     from demi.console.messages import command, notice, summary
+    from demi.engine.findings import trace_path
     from demi.fuzzer.diagnostics import Inconclusive, unanswered_in
     from demi.fuzzer.record import record_run
     from demi.trace.codec import save
 
     session: CommandSession = context.obj
-    given = {"strategy": strategy, "depth": depth, "seed": seed, "steps": steps, "out": out}
+    given = {
+        "strategy": strategy,
+        "depth": depth,
+        "seed": seed,
+        "steps": steps,
+        "out": out,
+        "strict": strict,
+    }
     judged = ViolationFilter("", tuple(invariant or ()), tuple(ignore or ()))
-    job = ordered(context, target, given, bug, set_ or (), judged)
+    job = prepare_from_options(context, target, given, bug, set_ or (), judged)
     seen: list[Inconclusive | None] = []
     prefix = job.plan.profile.prefix
     trace = record_run(
@@ -79,17 +90,18 @@ def run(
         session.writer.emit(message)
     session.writer.emit(replace(last, type="end"))
     session.writer.note(notice("saved", str(path), saved=str(path)))
-    words = target_words(job.loaded, trace)
+    words = target_options(job.loaded, trace)
     commands = [command(verb, path, *words) for verb in ("view", "replay")]
-    code = ExitCode.VIOLATION if trace.violation else ExitCode.OK
+    fails = trace.violation is not None and trace.violation.severity.fails(job.settings.strict)
+    code = ExitCode.VIOLATION if fails else ExitCode.OK
     found = trace.violation.fingerprint if trace.violation else None
     lines = [] if found else [Line("result", "no violation in this run", "good")]
     if unanswered is not None and not found:
-        said = f"{unanswered.why}. That it shows no violation says nothing"
+        said = f"inconclusive: {unanswered.why}"
         lines = [Line("result", said, "bad"), Line("remedy", unanswered.remedy)]
     session.writer.emit(
         summary(
-            "violated" if found else "not found", code, lines, commands, steps=len(trace),
+            "violated" if fails else "not found", code, lines, commands, steps=len(trace),
             seed=job.plan.seed, fingerprint=found, saved=str(path),
         )
     )  # fmt: skip

@@ -16,7 +16,7 @@ import typer
 
 from demi.cli.options import Sets, TargetOption, TraceFile
 from demi.console.messages import command
-from demi.console.session import CommandSession, tell_version
+from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 def shell(
     context: typer.Context,
-    trace: TraceFile,
+    trace: TraceFile = None,
     at: Annotated[
         str, typer.Option(help="After this step: its number or its event id [the last].")
     ] = "",
@@ -71,7 +71,7 @@ def shell(
     visit = visit_of(run, at or str(len(run)), node)
     _, subject = session.recorded(run, target, list(set_ or []))
     with subject:
-        tell_version(session, run, subject)
+        session.warn_of_other_version(run, subject)
         stopped = StoppedSystem(subject, run, visit.step)
         about = {"step": visit.step, "node": visit.node}
         session.writer.note(

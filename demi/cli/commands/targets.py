@@ -5,7 +5,7 @@ A target that does not repeat makes every later answer worthless, so this is ask
 anything else, and the answer names the first step that differs, what led to it and the likely reason.
 Looking at one target also checks one schedule of it.
 
-Not here: the processes that are compared (`demi/console/determinism.py`).
+Not here: the processes that are compared (`demi/engine/determinism.py`).
 """
 
 from __future__ import annotations
@@ -16,7 +16,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from demi.cli.options import Bug, Sets, TargetName, own_options
-from demi.console.determinism import (
+from demi.console.session import CommandSession
+from demi.console.writer import Line, Message, columns
+from demi.core.errors import ExitCode
+from demi.core.formatting import plural
+from demi.core.target import Target
+from demi.engine.determinism import (
     ORDER,
     SEED,
     Mismatch,
@@ -25,13 +30,9 @@ from demi.console.determinism import (
     compare,
     settings,
 )
-from demi.console.session import CommandSession, make_subject
-from demi.console.writer import Line, Message, columns
-from demi.core.errors import ExitCode
-from demi.core.formatting import plural
-from demi.core.target import Target
 from demi.engine.importing import missing_packages
 from demi.engine.loader import LoadedTarget, known_targets, target_names
+from demi.engine.project import make_subject
 from demi.engine.settings import AUTO, DEFAULTS, ENV, RANDOM
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ def check(
     processes = settings(hash_seeds, loaded.target.hash_seed)
     events = 0
     for number in range(runs):
-        schedule = Schedule(target, bug, tuple(sets), seed, steps)
+        schedule = Schedule(target, bug, tuple(sets), seed, steps, session.profile)
         found = one_schedule(session, schedule, processes, number, runs)
         if isinstance(found, Mismatch):
             return int(not_repeatable(session, loaded.target, schedule, found))
@@ -93,7 +94,7 @@ def one_schedule(
     with session.progress() as progress:
 
         def tell(process: int) -> None:
-            progress.tell(
+            progress.update(
                 f"check  schedule {number + 1} of {runs}  process {process + 1} of {len(processes)}"
             )
 
@@ -135,8 +136,8 @@ def not_repeatable(
     session: CommandSession, target: Target, schedule: Schedule, found: Mismatch
 ) -> ExitCode:
     """The first step that differs, what led to it, and why that may be."""
-    from demi.console.determinism import suspects
     from demi.console.messages import command, diverged, summary
+    from demi.engine.determinism import suspects
     from demi.scheduler.replay import parents
 
     where = f" ({found.setting.text})" if found.setting else " (run twice in one process)"

@@ -41,7 +41,7 @@ AROUND = 10  # steps before and behind `--at` that are printed
 
 def view(
     context: typer.Context,
-    trace: TraceFile,
+    trace: TraceFile = None,
     other: Annotated[
         Path | None,
         typer.Argument(help="A second trace of the same target, to compare.", metavar="OTHER"),
@@ -96,6 +96,8 @@ def view(
     encoding = getattr(sys.stdout, "encoding", "") or ""
     ascii_only = ascii_only or "utf" not in encoding.lower()
     columns = width or shutil.get_terminal_size((WIDTH, 24)).columns
+    trace = session.resolve(trace)
+    other = session.resolve(other) if other is not None else None
     if trace.is_dir():
         for message in listing(trace):
             session.writer.emit(message)
@@ -106,10 +108,12 @@ def view(
         return int(ExitCode.OK)
     printed = plain or not (width is None and first is None and last is None)
     if not printed and isinstance(session.writer, HumanWriter) and has_screen():
-        session.trace = str(trace)
-        session.pin(read_trace_header(trace).hash_seed)
-        session.pins = False  # from here on there is a screen, and the target runs in a child
-        words = ("--target", target) if target else ()
+        session.ensure_hash_seed(read_trace_header(trace).hash_seed)
+        session.may_restart = (
+            False  # from here on there is a screen, and the target runs in a child
+        )
+        spec = session.stored_target(target)
+        words = ("--target", spec) if spec else ()
         wish = ViewRequest(other, at, filter_, ascii_only, theme, words)
         colour = wants_color(session.color, sys.stdout)
         return show(trace, wish, colour, lambda path: subject_of(session, path, target))

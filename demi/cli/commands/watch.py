@@ -10,10 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from demi.cli.commands.replay import ReplayJob, check_innocent, python_nodes, tell_diverged
-from demi.cli.options import Sets, TargetOption, TraceFile
+from demi.cli.options import Sets, TargetOption, TraceFile, names_trace
 from demi.console.messages import command, new_value
-from demi.console.minimize import target_words
-from demi.console.session import CommandSession, tell_version
+from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
 
 def watch(
     context: typer.Context,
-    trace: TraceFile,
+    trace: TraceFile = None,
     words: Annotated[
         list[str] | None,
         typer.Argument(
@@ -65,6 +64,8 @@ def watch(
     from demi.debugger.visits import visit_of
 
     session: CommandSession = context.obj
+    if trace is not None and not names_trace(trace):  # an expression about the latest finding
+        words, trace = [str(trace), *(words or ())], None
     run = session.read(trace)
     if not words and not line:
         raise UsageError("nothing to watch", remedy="name an expression, as in n1.role, or --line")
@@ -75,10 +76,9 @@ def watch(
             session.writer.emit(new_value(value))
         return ExitCode.OK
     loaded, subject = session.recorded(run, target, list(set_ or []))
-    options = [*target_words(loaded, run), *(word for one in set_ or () for word in ("--set", one))]
-    job = ReplayJob(session, loaded, subject, run, str(trace), tuple(options))
+    job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
-        tell_version(session, run, subject)
+        session.warn_of_other_version(run, subject)
         if node and not line:
             return _writes(job, node, words or [])
         return _line(job, line, words or []) if watching is None else _values(job, watching)
@@ -99,7 +99,7 @@ def _writes(job: ReplayJob, node: str, variables: list[str]) -> int:
     from demi.interpose.python.inspection import inside
 
     if inside(job.subject.world) is not None:
-        remedy = command("watch", job.path, f"{node}.{variables[0]}", *job.words)
+        remedy = command("watch", *job.arguments, f"{node}.{variables[0]}")
         raise UsageError(f"{node} is Python, where expressions name their nodes", remedy=remedy)
     for variable in variables:
         for one in writes(job.subject, job.trace, node, variable):

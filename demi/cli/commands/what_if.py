@@ -11,9 +11,9 @@ from typing import Annotated
 
 import typer
 
-from demi.cli.options import Sets, TargetOption, TraceFile
+from demi.cli.options import Sets, TargetOption, TraceFile, names_trace
 from demi.console.messages import command, summary
-from demi.console.session import CommandSession, tell_version, write_file
+from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
@@ -21,7 +21,7 @@ from demi.core.formatting import plural
 
 def what_if(
     context: typer.Context,
-    trace: TraceFile,
+    trace: TraceFile = None,
     event: Annotated[
         str, typer.Argument(help="The id of an event; without one, list those that could happen.")
     ] = "",
@@ -48,6 +48,9 @@ def what_if(
     from demi.viewer.target_process import ReplayServer
 
     session: CommandSession = context.obj
+    if trace is not None and not event and not names_trace(trace):  # an event of the latest finding
+        event, trace = str(trace), None
+    trace = session.resolve(trace)
     run = session.read(trace)
     step = visit_of(run, at).step
     recorded = run.entries[step - 1].id
@@ -56,7 +59,7 @@ def what_if(
         event += f"#{len(before) + 1}"
     _, subject = session.recorded(run, target, list(set_ or []))
     with subject, tempfile.TemporaryDirectory() as folder:
-        tell_version(session, run, subject)
+        session.warn_of_other_version(run, subject)
         server = ReplayServer(lambda _: subject, folder, lambda: False)
         if not event:
             known = server.known(trace, step)
@@ -82,7 +85,7 @@ def what_if(
     session.writer.emit(
         summary(
             "violated" if seen else "not found", code, [Line("what if", told)],
-            [command("view", trace, out)] if out else (),
+            [command("view", session.trace, out)] if out else (),
             step=step, event=event, fingerprint=seen.fingerprint if seen else None,
             at=seen.step + 1 if seen else None, steps=len(other), absent=found.absent,
         )

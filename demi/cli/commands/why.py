@@ -11,7 +11,6 @@ import typer
 
 from demi.cli.options import Sets, TargetOption, Times, TraceFile
 from demi.console.messages import command, notice, summary
-from demi.console.minimize import target_words
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
@@ -26,7 +25,7 @@ SECONDS = 60.0
 
 def why(
     context: typer.Context,
-    trace: TraceFile,
+    trace: TraceFile = None,
     max_time: Times = None,
     set_: Sets = None,
     target: TargetOption = "",
@@ -44,6 +43,7 @@ def why(
     from demi.trace.codec import save
 
     session: CommandSession = context.obj
+    trace = session.resolve(trace)
     run = session.read(trace)
     if run.violation is None or not len(run):
         raise UsageError("the trace has no violation that a step decided", where=str(trace))
@@ -51,7 +51,7 @@ def why(
     loaded, subject = session.recorded(run, target, list(set_ or []))
     with subject, session.progress() as progress:
         found = explain(
-            subject, run, limit, lambda now: progress.tell(f"{count(now.runs)} random orders")
+            subject, run, limit, lambda now: progress.update(f"{count(now.runs)} random orders")
         )
     turns = deciding(run, found)
     tell = session.writer.emit if turns else session.writer.detail
@@ -73,8 +73,9 @@ def why(
         session.writer.note(notice("marked", told))
     else:
         session.writer.emit(notice("decided", _undecided(found)))
-    words = target_words(loaded, run)
-    session.writer.emit(summary("done", ExitCode.OK, (), [command("view", trace, *words)]))
+    session.writer.emit(
+        summary("done", ExitCode.OK, (), [command("view", *session.trace_arguments(loaded, run))])
+    )
     return ExitCode.OK
 
 

@@ -86,7 +86,7 @@ def resilience(
     rules = Groups(graph) if kind == GROUPS else Tables(graph)
     synthesis = Synthesis(graph, rules)
     with session.progress() as progress:
-        progress.tell(f"resilience {topology}  {plural(len(list(graph.failures(most))), 'case')}")
+        progress.update(f"resilience {topology}  {plural(len(list(graph.failures(most))), 'case')}")
         found = synthesis.decide(list(graph.failures(most)))
         if found.possible:
             return _possible(session, asked, rules, found, out)

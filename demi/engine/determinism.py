@@ -24,7 +24,6 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from demi.console.session import make_subject, plain_session, settings_words
 from demi.core.errors import (
     DemiError,
     DivergenceError,
@@ -35,10 +34,10 @@ from demi.core.errors import (
 )
 from demi.core.events import Kind, Program
 from demi.core.target import Profile, Target, as_target
+from demi.engine.project import Project, make_subject, parse_sets, setting_options
 from demi.interpose.python.sandbox import allow, allowed
 
 if TYPE_CHECKING:
-    from demi.console.session import CommandSession
     from demi.core.world import World
     from demi.scheduler.replay import Divergence
     from demi.trace.model import Trace
@@ -195,11 +194,12 @@ class Schedule:
     sets: tuple[str, ...]
     seed: int
     steps: int
+    profile: str = ""
 
     @property
     def words(self) -> list[str]:
         """The target and its settings on a command line."""
-        return [self.spec, *settings_words(self.bug, self.sets)]
+        return [self.spec, *setting_options(self.bug, self.sets)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,7 +279,7 @@ def run_elsewhere(
             **asdict(schedule), "threshold": setting.threshold, "folder": folder, "escapes": allowed()
         }  # fmt: skip
         process = subprocess.Popen(
-            [sys.executable, "-m", "demi.console.determinism"], env=environment, text=True,
+            [sys.executable, "-m", "demi.engine.determinism"], env=environment, text=True,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
         )  # fmt: skip
         with process:
@@ -366,10 +366,11 @@ def perform(order: dict[str, Any]) -> dict[str, Any]:
 
     gc.set_threshold(order["threshold"])
     allow(order["escapes"])
-    session: CommandSession = plain_session()
+    project = Project(order["profile"], ensure_hash_seed=lambda seed: None)  # the parent chose it
     try:
-        loaded = session.load(order["spec"])
-        target, config = loaded.target, session.config(loaded, order["bug"], order["sets"])
+        loaded = project.load(order["spec"])
+        target = loaded.target
+        config = project.configure(loaded, order["bug"], parse_sets(target, order["sets"]))
         subject = make_subject(target, config)
         profile = target.profile(config)
         seed, program = first_program(profile, subject.world.names, order["seed"])

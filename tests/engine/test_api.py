@@ -10,7 +10,7 @@ import pytest
 import demi
 from demi.trace.codec import digest
 
-EXAMPLES = Path(__file__).parent.parent / "examples"
+EXAMPLES = Path(__file__).parents[2] / "examples"
 sys.path.append(str(EXAMPLES))
 
 from two_phase_commit import commit  # noqa: E402 - an example is no package
@@ -86,7 +86,7 @@ def test_progress_is_reported() -> None:
 @pytest.mark.parametrize(
     ("call", "error", "words"),
     [
-        (lambda: demi.fuzz(3), demi.TargetError, "int is no target"),
+        (lambda: demi.fuzz(3), demi.TargetError, "int is not a target"),
         (lambda: demi.fuzz("rafd"), demi.UsageError, "unknown target 'rafd'"),
         (lambda: demi.fuzz(commit, strategy="pkt"), demi.UsageError, "unknown strategy 'pkt'"),
         (lambda: demi.fuzz(commit, settings={"x": 1}), demi.TargetError, "has no setting 'x'"),

@@ -13,16 +13,15 @@ from systems import lock
 
 import demi
 from demi.core.errors import DivergenceError
-from demi.engine.hunt import (
-    HuntFinished,
-    HuntJob,
-    KeptFinding,
+from demi.engine.events import (
+    FindingReported,
     MinimizedViolation,
-    Retried,
-    Searched,
-    Searching,
-    hunt,
+    OldFailuresRetried,
+    SearchStarted,
+    SearchStopped,
 )
+from demi.engine.prepare import HuntJob
+from demi.engine.search import HuntFinished, hunt
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntProgress
 from demi.fuzzer.run import drain_events
@@ -36,7 +35,7 @@ def job(**options: Any) -> HuntJob:
 
 
 def as_found(path: Path, trace: Trace, wanted: bool) -> MinimizedViolation:
-    return MinimizedViolation((path, trace), path, trace)
+    return MinimizedViolation(path, trace, path, trace)
 
 
 def happened(job: HuntJob, stop_at: type | None = None) -> tuple[list[type], HuntFinished]:
@@ -54,16 +53,20 @@ def happened(job: HuntJob, stop_at: type | None = None) -> tuple[list[type], Hun
 
 def test_a_hunt_tells_what_happens_in_order() -> None:
     seen, ended = happened(job(keep=2))
-    assert seen == [Searching, HuntProgress, Searched, KeptFinding]
+    assert seen == [SearchStarted, HuntProgress, SearchStopped, FindingReported]
     assert len(ended.result.found) == 2 and not ended.result.interrupted
 
 
-@pytest.mark.parametrize("stop_at", [HuntProgress, Searched, KeptFinding])
+@pytest.mark.parametrize("stop_at", [HuntProgress, SearchStopped, FindingReported])
 def test_ctrl_c_ends_a_hunt_in_one_way_wherever_it_comes(stop_at: type) -> None:
     """The runs of a block are made before they are told, so what it found is there each time."""
     seen, ended = happened(job(), stop_at)
     assert ended.result.interrupted
-    assert [kind for kind in seen if kind is not HuntProgress] == [Searching, Searched, KeptFinding]
+    assert [kind for kind in seen if kind is not HuntProgress] == [
+        SearchStarted,
+        SearchStopped,
+        FindingReported,
+    ]
     assert len(ended.result.found) == 1
 
 
@@ -86,10 +89,10 @@ class Forgotten:
     def failing_seeds(self) -> list[tuple[int, dict[str, Any]]]:
         return [(seed, {}) for seed in self._seeds]
 
-    def failing_runs(self) -> list[Trace]:
+    def failing_traces(self) -> list[Trace]:
         return self._runs
 
-    def settled(self, state: object) -> None:
+    def save_checkpoint(self, state: object) -> None:
         """Is not asked for."""
 
 
@@ -103,15 +106,15 @@ def test_what_failed_before_comes_first() -> None:
 
     drain_events(hunt(job(), keep), bool)
     good = next(seed for seed in range(found.seed))  # the first seeds do not fail
-    cases: list[tuple[Forgotten, Retried, int]] = [
-        (Forgotten([good, found.seed], []), Retried(2, 0, found.seed), 1),
-        (Forgotten([good], kept), Retried(1, 1, found.seed, minimized=True), 1),
-        (Forgotten([good], []), Retried(1, 0), found.number + 1),
+    cases: list[tuple[Forgotten, OldFailuresRetried, int]] = [
+        (Forgotten([good, found.seed], []), OldFailuresRetried(2, 0, found.seed), 1),
+        (Forgotten([good], kept), OldFailuresRetried(1, 1, found.seed, was_trace=True), 1),
+        (Forgotten([good], []), OldFailuresRetried(1, 0), found.number + 1),
     ]
     for memory, expected, runs in cases:
         seen: list[object] = []
         ended = drain_events(hunt(job(), as_found, memory=memory, retry=True), seen.append)
-        assert [one for one in seen if isinstance(one, Retried)] == [expected]
+        assert [one for one in seen if isinstance(one, OldFailuresRetried)] == [expected]
         assert (ended.result.runs, len(ended.result.found)) == (runs, 1)
 
 

@@ -1,0 +1,169 @@
+"""Describe what happened in the runs of a search that found nothing, and what never did."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+
+from demi.console.writer import Line
+from demi.core.calls import status_of
+from demi.core.errors import nearest
+from demi.core.formatting import count, plural
+from demi.core.target import LATE
+from demi.fuzzer.diagnostics import BAD_STATUS, RECENT, TIMER, UNKNOWN, RunStats
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.results import HuntResult
+from demi.scheduler.outcome import ExitReason
+
+NEVER_QUIESCENT = (
+    "an invariant that waits for quiescence needs more --steps, or must be checked after every step"
+)
+MAX_NAMES = 8
+MAX_LOG_LINES = 3
+MAX_LOG_LINE_WIDTH = 100
+
+_TRACEBACK_FRAME = re.compile(r"(stderr: )?(\s|==|--|Traceback \(|$)")
+_ROUTINE_LOG = re.compile(r"(stderr: )?(INFO|DEBUG)\b")
+_COMPLAINT = re.compile(r"error|exception|warn|critical|fail|refuse|timed out|timeout|raised", re.I)
+_ENDINGS = {
+    ExitReason.QUIESCENCE.value: "ended when nothing was left to happen",
+    ExitReason.TIME.value: "reached their time limit (life)",
+    ExitReason.STEPS.value: "reached their step limit",
+    ExitReason.VIOLATION.value: "ended in a violation that does not count",
+    ExitReason.STRATEGY.value: "ran to the end of their schedule",
+}
+
+
+def was_cut_off(result: HuntResult) -> bool:
+    """Tell whether every run ended at its step limit."""
+    return [*result.ends] == [ExitReason.STEPS.value]
+
+
+def activity_lines(result: HuntResult) -> list[Line]:
+    """Return the lines that follow "not found"."""
+    stats = result.activity
+    if not stats.runs:
+        return []
+    endings = [f"{count(runs)} {_ENDINGS.get(end, end)}" for end, runs in result.ends.items()]
+    style = "head" if stats.inputs else "warn"
+    lines = [Line("runs", "; ".join([_describe_inputs(result), *endings]), style)]
+    if stats.states:
+        lines.append(Line("states", _describe_states(stats, result.runs)))
+    for name, runs in sorted(stats.owed.items()):
+        sample = plural(stats.runs, "run" if stats.runs == result.runs else "sampled run")
+        text = f"{name} was still unmet at the end of {count(runs)} of {sample}"
+        lines.append(Line("open", text, "warn"))
+    lines += [Line("untested", text, "warn") for text in _untested_operations(stats)]
+    where = f" in {_describe_sample(result)}"
+    lines += [Line("never", text, "warn") for text in _never_seen(stats, where)]
+    if stats.never_applied and was_cut_off(result):
+        lines.append(Line("never", f"became quiescent{where}: {NEVER_QUIESCENT}", "warn"))
+    logged = _notable_log_lines(stats)
+    lines += [Line("logged", text) for text in logged[:MAX_LOG_LINES]]
+    if len(logged) > MAX_LOG_LINES:
+        lines.append(Line("", f"and {plural(len(logged) - MAX_LOG_LINES, 'other line')}"))
+    return lines
+
+
+def activity_in_one_line(result: HuntResult) -> str:
+    """Return the essence of `activity_lines`, for the summary of a test run."""
+    stats = result.activity
+    return "; ".join(
+        [
+            *([f"tests nothing: {result.blind.why}"] if result.blind else []),
+            f"{plural(result.runs, 'run')}, {_describe_inputs(result)}",
+            *(f"never {text}" for text in _never_seen(stats)),
+            *(f"logged {text}" for text in _notable_log_lines(stats)[:1]),
+        ]
+    )
+
+
+def unused_weight_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
+    """Warn of weights for events that never occurred: often a typo, or a timer without its `!`."""
+    names = {f"!{name}" if kind == TIMER else name for kind, name in result.activity.possible}
+    return [
+        Line("weights", f"name {name!r}, which never occurred; {nearest(name, names)}", "warn")
+        for name in plan.profile.weights
+        if names and name not in names and name not in LATE  # demi adds those weights itself
+    ]
+
+
+def _describe_inputs(result: HuntResult) -> str:
+    stats = result.activity
+    totals = {"inputs": stats.requests(), "faults": stats.faults()}
+    means = [f"{total / stats.runs:.1f} {name}" for name, total in totals.items() if total > 0]
+    if not means:
+        return f"no input happened in {_describe_sample(result)}"
+    return f"{'' if stats.runs == result.runs else 'about '}{' and '.join(means)} per run"
+
+
+def _describe_sample(result: HuntResult) -> str:
+    sampled = result.activity.runs
+    return "any run" if sampled == result.runs else f"the {plural(sampled, 'sampled run')}"
+
+
+def _describe_states(stats: RunStats, runs: int) -> str:
+    """Say how many abstract states were seen, and whether more runs are likely to add any."""
+    sampled, with_new_state = stats.fresh(runs)
+    sample = plural(sampled, "run" if sampled == runs else "sampled run")
+    text = f"{plural(len(stats.states), 'distinct state')} in {sample}"
+    if sampled <= RECENT:
+        return text
+    how_many = {0: "none", RECENT: "each"}.get(with_new_state, with_new_state)
+    return f"{text}; {how_many} of the last {RECENT} reached a new one"
+
+
+def _untested_operations(stats: RunStats) -> list[str]:
+    """List the operations that never succeeded, as in `POST /items: 58 x 500`."""
+    statuses: dict[str, Counter[int]] = {}
+    for response, times in stats.answers.items():
+        statuses.setdefault(response.partition(" ")[2], Counter())[status_of(response)] += times
+    texts = [
+        f"{operation} never succeeded: "
+        + ", ".join(f"{times} x {status}" for status, times in sorted(seen.items()))
+        for operation, seen in sorted(statuses.items())
+        if operation and min(seen) >= BAD_STATUS
+    ]
+    answered = {response.partition(" ")[2] for response in stats.answers if status_of(response)}
+    texts += [
+        f"{response.removeprefix(UNKNOWN)} never succeeded: {times} x an error or no response"
+        for response, times in sorted(stats.answers.items())
+        if response.startswith(UNKNOWN) and response.removeprefix(UNKNOWN) not in answered
+    ]
+    texts += [
+        f"{operation} never succeeded: {times} x refused: {refusal.why}"
+        for operation, (times, refusal) in stats.refusals.items()
+    ]
+    hidden = len(texts) - MAX_NAMES
+    return texts if hidden <= 0 else [*texts[:MAX_NAMES], f"and {plural(hidden, 'more operation')}"]
+
+
+def _never_seen(stats: RunStats, where: str = "") -> list[str]:
+    """List the events that never happened, and the invariants that never had anything to check."""
+    events = list(stats.never)
+    if len(events) > MAX_NAMES:
+        events[MAX_NAMES:] = [f"{len(events) - MAX_NAMES} more"]
+    groups = {
+        "happened": events,
+        "had anything to check": stats.never_applied,
+        "returned or set host.state": [
+            f"{node}, so invariants could not see its state" for node in stats.never_shown
+        ],
+    }
+    return [f"{verb}{where}: {', '.join(names)}" for verb, names in groups.items() if names]
+
+
+def _notable_log_lines(stats: RunStats) -> list[str]:
+    """List the program's log lines, complaints first: if every request fails, little is tested."""
+    notable = [
+        (line, times)
+        for line, times in stats.logged.items()
+        if not (_TRACEBACK_FRAME.match(line) or _ROUTINE_LOG.match(line))
+    ]
+    notable.sort(key=lambda item: (not _COMPLAINT.search(item[0]), -item[1], item[0]))
+    runs = plural(stats.runs, "run")
+    return [f"{plural(times, 'time')} in {runs}: {_shorten(line)}" for line, times in notable]
+
+
+def _shorten(line: str) -> str:
+    return line if len(line) <= MAX_LOG_LINE_WIDTH else line[: MAX_LOG_LINE_WIDTH - 1] + "…"

@@ -1,0 +1,343 @@
+"""Prepare and run an exhaustive exploration, and save what an unfinished one has left.
+
+A target and a trace come down to the same job: some choices are taken first, and the remaining
+inputs may then happen in any order. The algorithms are in `demi/dpor`.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from demi.core.atomic_write import write
+from demi.core.errors import DivergenceError, UsageError, nearest
+from demi.core.events import INPUT_RAISED_PREFIX, External, Program
+from demi.core.formatting import plural
+from demi.core.target import Profile, varied
+from demi.engine.loader import LoadedTarget
+from demi.engine.project import load_entry_point, make_subject
+
+if TYPE_CHECKING:
+    from demi.dpor.bounds import Bounds
+    from demi.dpor.parallel import Part
+    from demi.dpor.result import Result
+    from demi.dpor.tally import SearchProgress
+    from demi.scheduler.execute import Subject
+    from demi.scheduler.record import Taken
+    from demi.trace.model import Trace
+
+DEFAULT_SECONDS = 120.0
+"""The time limit if the user sets none: long enough for most targets, short enough to wait for."""
+
+MIN_CLUSTER_WORKERS = 8
+"""An exploration on a cluster is split for at least this many workers."""
+
+MIN_INPUTS, MAX_INPUTS = 2, 4
+"""The default number of inputs. One alone races with nothing, and each multiplies the orders."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExplorationJob:
+    """What to explore: `prefix` is executed first, and then every order of `program`."""
+
+    loaded: LoadedTarget
+    subject: Subject
+    program: Program
+    prefix: tuple[Taken, ...]
+    seed: int
+    missing_inputs: int = 0
+    """How many more inputs the shortest run of the target has."""
+
+    def limitations(self, chosen: Mapping[str, Any]) -> list[str]:
+        """Describe what the exploration leaves out, given the settings that the user chose."""
+        notes = []
+        for name, values in varied(self.loaded.target, self.subject.config, chosen).items():
+            current = self.subject.config[name]
+            if others := [str(value) for value in values if value != current]:
+                notes.append(f"{name} is {current}; demi fuzz also tries {', '.join(others)}")
+        if self.prefix:
+            events = plural(len(self.prefix), "event")
+            notes.append(f"the run begins with {events} in a fixed order")
+        if self.missing_inputs:
+            notes.append(
+                f"every run of this target has at least {plural(self.missing_inputs, 'more input')};"
+                " bugs that need them are not covered, unless you raise --items"
+            )
+        return notes
+
+
+def default_input_count(profile: Profile) -> int:
+    """Return how many inputs to explore by default: as many as the target's shortest run has."""
+    return 0 if profile.prefix else min(max(MIN_INPUTS, profile.items[0]), MAX_INPUTS)
+
+
+def explore_target(
+    loaded: LoadedTarget, subject: Subject, seed: int, count: int | None, any_order: bool = False
+) -> ExplorationJob:
+    """Make a job from generated inputs.
+
+    Args:
+        loaded: The target.
+        subject: Its world.
+        seed: The seed from which the inputs are generated.
+        count: The number of inputs after the target's fixed first ones, or None for the default.
+        any_order: Explore the orders of the fixed first inputs, too.
+    """
+    from demi.fuzzer.plan import with_request
+
+    profile = loaded.target.profile(subject.config)
+    count = default_input_count(profile) if count is None else count
+    missing = 0 if profile.prefix else max(0, profile.items[0] - count)
+    profile = replace(profile, items=(count, count), spacing=(0, 0), postfix=())
+    program = with_request(subject, profile, seed)
+    if any_order:
+        return ExplorationJob(loaded, subject, program, (), seed, missing)
+    inputs = tuple(program.externals())
+    fixed = len(tuple(Program(profile.prefix).externals()))
+    return ExplorationJob(loaded, subject, Program(inputs[fixed:]), inputs[:fixed], seed, missing)
+
+
+def explore_trace(
+    loaded: LoadedTarget, subject: Subject, trace: Trace, kept_steps: int, location: str
+) -> ExplorationJob:
+    """Make a job that keeps the first steps of a trace and reorders its remaining inputs."""
+    from demi.scheduler.replay import replay
+
+    prefix: tuple[Taken, ...] = ()
+    if kept_steps and len(trace):
+        replayed = replay(subject, trace, until=min(kept_steps, len(trace)))
+        if replayed.divergence is not None:
+            raise DivergenceError(replayed.divergence.brief(), where=location)
+        prefix = replayed.choices
+    taken = {choice.id for choice in prefix if isinstance(choice, External)}
+    rest = [entry.external() for entry in trace if entry.is_external and entry.id not in taken]
+    return ExplorationJob(loaded, subject, Program(tuple(rest)), prefix, trace.header.seed)
+
+
+@dataclass(frozen=True, slots=True)
+class Deepening:
+    """A bound that grows from `low` to `high`, with one exploration for each value."""
+
+    name: str
+    low: int
+    high: int
+
+
+def parse_bounds(arguments: Sequence[str]) -> tuple[Bounds, Deepening | None]:
+    """Parse arguments such as `steps=40` and `timers=1..3`. Raise UsageError."""
+    from demi.dpor.bounds import Bounds
+
+    known = tuple(Bounds.__dataclass_fields__)
+    chosen: dict[str, int] = {}
+    deepening = None
+    for argument in arguments:
+        name, _, value = argument.partition("=")
+        if name not in known:
+            raise UsageError(
+                f"unknown bound {name!r}", where="--bound", remedy=nearest(name, known)
+            )
+        match = re.fullmatch(r"([0-9]{1,9})(?:\.\.([0-9]{1,9}))?", value)
+        if match is None:
+            raise UsageError(
+                f"--bound {name} needs a number",
+                remedy=f"for example --bound {name}=3, or {name}=1..3 to raise it step by step",
+            )
+        chosen[name] = low = int(match[1])
+        if match[2] is None:
+            continue
+        if deepening is not None or low > int(match[2]):
+            raise UsageError(
+                f"--bound {argument}: only one bound may be a range, and it must go from low to high",
+                remedy=f"for example --bound {name}=1..3",
+            )
+        deepening = Deepening(name, low, int(match[2]))
+    return Bounds(**chosen), deepening
+
+
+@dataclass(frozen=True, slots=True)
+class Procedure:
+    """How to explore."""
+
+    algorithm: str = "auto"
+    workers: int = 1
+    max_executions: int = 0
+    seconds: float = 0.0
+    """The time limit of all rounds together, or 0 for none."""
+    all_states: bool = False
+    """Cover invariants that compare several nodes at one moment."""
+    checkpoint: dict[str, Any] | None = None
+    """What an earlier exploration left unexplored."""
+    keep: int = 1
+    """The number of different violations that end the exploration, or 0 to find all."""
+    cluster: str = ""
+    """The address of a cluster's scheduler, or "" for this machine."""
+
+    @property
+    def is_parallel(self) -> bool:
+        """Whether several processes explore, or left the checkpoint."""
+        was_parallel = self.checkpoint is not None and "tasks" in self.checkpoint
+        return self.workers > 1 or self.cluster != "" or was_parallel
+
+    def check(self, deepening: Deepening | None, resume: Path | None) -> None:
+        """Raise UsageError for options that cannot be combined."""
+        option = "--on" if self.cluster else "-j"
+        if self.is_parallel and self.algorithm not in ("auto", "source"):
+            raise UsageError(
+                f"{option} works only with the algorithm source",
+                where=f"--algorithm {self.algorithm}",
+                remedy=f"leave out {option} or --algorithm",
+            )
+        if self.is_parallel and self.max_executions:
+            raise UsageError(
+                "only a search in one process can count its executions",
+                where="--max-executions",
+                remedy=f"leave out {option}, or use --max-time",
+            )
+        if deepening is not None and (resume is not None or self.max_executions):
+            raise UsageError(
+                "a bound that grows cannot be combined with --resume or --max-executions",
+                where=f"--bound {deepening.name}={deepening.low}..{deepening.high}",
+                remedy=f"give one value, such as --bound {deepening.name}={deepening.high}",
+            )
+
+
+@dataclass(frozen=True, slots=True)
+class ParallelProgress:
+    """The progress of an exploration whose subtrees are spread over several processes."""
+
+    total: Part
+    finished_subtrees: int
+    subtrees: int
+
+
+OnProgress = Callable[["SearchProgress | ParallelProgress"], None]
+
+
+def run_exploration(
+    job: ExplorationJob, procedure: Procedure, bounds: Bounds, on_progress: OnProgress
+) -> Result:
+    """Explore a job within bounds."""
+    from demi.dpor.explore import explore, explore_processes
+
+    common: dict[str, Any] = {
+        "bounds": bounds,
+        "seconds": procedure.seconds,
+        "prefix": job.prefix,
+        "seed": job.seed,
+        "sound_for": "global" if procedure.all_states else "local",
+        "resume": procedure.checkpoint,
+        "keep": procedure.keep,
+    }
+    if not procedure.is_parallel:
+        return explore(
+            job.subject,
+            job.program,
+            algorithm=procedure.algorithm,
+            max_executions=procedure.max_executions,
+            progress=on_progress,
+            **common,
+        )
+    target, config = job.loaded.target, job.subject.config
+    workers, cluster = procedure.workers, None
+    if procedure.cluster:
+        connect = load_entry_point("demi.engines", "explore")
+        cluster = partial(connect, procedure.cluster, job.loaded, config)
+        workers = max(workers, MIN_CLUSTER_WORKERS)
+    return explore_processes(
+        lambda: make_subject(target, dict(config)),
+        job.program,
+        workers=workers,
+        progress=lambda total, done, tasks: on_progress(ParallelProgress(total, done, tasks)),
+        elsewhere=cluster,
+        **common,
+    )
+
+
+def run_deepening(
+    job: ExplorationJob,
+    procedure: Procedure,
+    bounds: Bounds,
+    deepening: Deepening,
+    on_progress: OnProgress,
+) -> Iterator[tuple[Bounds, Result]]:
+    """Explore once for each value of a growing bound. The rounds share the time limit."""
+    from demi.dpor.explore import deepen
+
+    started = time.monotonic()
+
+    def explore_round(bounds: Bounds) -> Result:
+        left = max(0.001, procedure.seconds - (time.monotonic() - started))
+        limited = replace(procedure, seconds=left if procedure.seconds else 0.0)
+        return run_exploration(job, limited, bounds, on_progress)
+
+    return deepen(explore_round, bounds, deepening.name, deepening.low, deepening.high)
+
+
+def record_violations(job: ExplorationJob, result: Result) -> Iterator[Trace]:
+    """Execute each violating schedule of a result again, and yield its trace."""
+    from demi.scheduler.execute import record
+
+    for violation, choices in result.violations:
+        seed = result.seeds.get(violation.fingerprint, job.seed)
+        yield record(job.subject, choices, seed, strategy=f"explore {result.algorithm}")
+
+
+def check_default_run(job: ExplorationJob) -> tuple[list[str], str]:
+    """Run the inputs once in the default schedule, to see whether exploring them tests anything.
+
+    Returns:
+        The log lines of inputs that raised an exception, and the reason why nothing was tested,
+        which is "" if something was.
+    """
+    from demi.fuzzer.fault_injection import ordinary
+
+    first = [choice for choice in job.prefix if isinstance(choice, External)]
+    stats = ordinary(job.subject, Program((*first, *job.program.items)), job.seed)
+    raised = [line for line in stats.logged if line.startswith(INPUT_RAISED_PREFIX)]
+    return raised, stats.mistaken or stats.unanswered
+
+
+def load_checkpoint(path: Path | None) -> dict[str, Any] | None:
+    """Read what an earlier exploration left, if the file exists. Raise UsageError if it is none."""
+    import msgspec
+
+    if path is None or not path.exists():
+        return None
+    remedy = "name another file, or delete this one to start over"
+    try:
+        saved = msgspec.json.decode(path.read_bytes())
+    except (OSError, msgspec.DecodeError) as error:
+        what = f"this is not a saved exploration: {error}"
+        raise UsageError(what, where=str(path), remedy=remedy) from None
+    if not isinstance(saved, dict) or saved.get("demi") != "explore":
+        raise UsageError("this is not a saved exploration", where=str(path), remedy=remedy)
+    return saved
+
+
+def save_checkpoint(
+    path: Path | None, result: Result, default_path: Path, user_set_budget: bool
+) -> Path | None:
+    """Save what an exploration has left unexplored, and return the file if one was written.
+
+    Without a `path`, it goes to `default_path`, unless the user's own budget ended the exploration.
+    A finished exploration deletes its checkpoint.
+    """
+    import msgspec
+
+    from demi.dpor.tally import SearchEnd
+
+    if result.resume is None:
+        if path is not None:
+            path.unlink(missing_ok=True)
+        return None
+    if path is None:
+        if user_set_budget and result.ended not in (SearchEnd.INTERRUPTED, SearchEnd.GONE):
+            return None
+        path = default_path
+    write(path, msgspec.json.encode(dict(result.resume)))
+    return path

@@ -1,0 +1,198 @@
+"""Process one violating run: save it, minimize it, store it, and collect what explains it."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from demi.core.errors import DemiError
+from demi.core.invariant import CRASH
+from demi.engine.drivers import driver_for
+from demi.engine.events import Listener, MinimizedViolation, Notice, ignore_event
+from demi.engine.hunt_store import HuntStore
+from demi.engine.loader import LoadedTarget
+from demi.engine.prepare import PreparedHunt
+from demi.engine.project import Project
+from demi.engine.settings import Settings
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import ends_process
+from demi.scheduler.execute import Subject, record, with_config
+from demi.trace.codec import beside, digest, save
+
+if TYPE_CHECKING:
+    from demi.trace.model import Trace
+
+FREE_TIMERS = "free"
+"""The timer policy under which any timer may fire before any message arrives."""
+
+
+def trace_path(settings: Settings, name: str) -> Path:
+    """Return the path of a trace in the output directory. Unsafe characters become `_`."""
+    return Path(settings.out) / (re.sub(r"[^\w.-]", "_", name) + ".jsonl")
+
+
+def save_violation(settings: Settings, trace: Trace) -> Path:
+    """Write a violating trace under the name of its target and invariant, and return the path."""
+    assert trace.violation is not None
+    name = f"{trace.header.target}-{trace.violation.invariant}-{digest(trace)[:8]}"
+    path = trace_path(settings, name)
+    save(trace, path)
+    return path
+
+
+def keep_violation(
+    project: Project,
+    loaded: LoadedTarget,
+    subject: Subject,
+    settings: Settings,
+    trace: Trace,
+    command: str,
+    listener: Listener = ignore_event,
+) -> MinimizedViolation:
+    """Save, minimize and store a violation that was not found by `run_hunt`.
+
+    Args:
+        project: The project whose store receives the finding.
+        loaded: The target, with the name under which later commands will load it.
+        subject: The target's world, in which the minimizer replays.
+        settings: Says where to save, whether to minimize, and with which budget.
+        trace: The violating run.
+        command: The name of the command that found it, such as "explore".
+        listener: Receives the minimizer's progress and notices.
+    """
+    plan = FuzzPlan(loaded.target.profile(subject.config), trace.header.strategy)
+    prepared = PreparedHunt(project, loaded, settings, subject, plan)
+    store = HuntStore(prepared, command, listener)
+    path = save_violation(settings, trace)
+    minimize = settings.minimize and not driver_for(loaded.target).minimizes_findings
+    return process_violation(prepared, store, listener, path, trace, minimize)
+
+
+def process_violation(
+    prepared: PreparedHunt,
+    store: HuntStore,
+    listener: Listener,
+    path: Path,
+    trace: Trace,
+    minimize: bool,
+) -> MinimizedViolation:
+    """Minimize a saved trace if asked to, match it with the stored findings, and explain it.
+
+    An error of the minimizer is returned in the result, so that the original is still reported.
+    """
+    finding = MinimizedViolation(path, trace, path, trace)
+    already_minimal = driver_for(prepared.loaded.target).minimizes_findings
+    is_deadly = ends_process(trace.violation)  # replaying it would end this process, too
+    in_memory = prepared.mode.in_memory
+    if minimize and not is_deadly and (prepared.subject.world.capabilities.exact or not in_memory):
+        with store.pending(path):
+            finding = _minimize(prepared, listener, finding)
+        is_final = finding.report is not None and not finding.interrupted
+    else:
+        is_final = minimize or already_minimal
+    if is_final:
+        # A seed is stored in order to be retried first, which is pointless if its run cannot fail.
+        retry = not already_minimal and finding.violation.severity.fails()
+        match = store.record(finding.trace, trace.header.seed if retry else None)
+        finding = replace(finding, match=match)
+    if in_memory or is_deadly or finding.error is not None:
+        return finding
+    try:
+        return replace(
+            finding,
+            timer_assumption=_timer_assumption(prepared.subject, finding.trace),
+            stack=_crash_stack(prepared.subject, finding.trace),
+            confirmation=_confirm_with_real_services(prepared.subject, finding),
+        )
+    except KeyboardInterrupt:
+        return replace(finding, interrupted=True)
+
+
+def _minimize(
+    prepared: PreparedHunt, listener: Listener, finding: MinimizedViolation
+) -> MinimizedViolation:
+    from demi.engine.minimize import OutOfTime, minimize_trace
+    from demi.minimizer.model import Budget
+
+    settings, in_memory = prepared.settings, prepared.mode.in_memory
+    budget = Budget(settings.max_replays, 0.0 if in_memory else settings.max_time)
+    destination = None if in_memory else beside(finding.original_path, "min")
+    try:
+        with with_config(prepared.subject, finding.original.header.config) as subject:
+            done = minimize_trace(subject, finding.original, destination, budget, listener)
+    except OutOfTime:
+        return finding
+    except DemiError as error:
+        return replace(finding, error=error)
+    except KeyboardInterrupt:
+        return replace(finding, interrupted=True)
+    return replace(
+        finding,
+        path=done.path,
+        trace=done.report.trace,
+        interrupted=done.report.interrupted,
+        report=done.report,
+        rate=done.rate,
+    )
+
+
+def _timer_assumption(subject: Subject, trace: Trace) -> str:
+    """Describe the timer that fires earlier in a trace than the target's default policy allows."""
+    target, config = subject.target, dict(trace.header.config)
+    default = target.defaults.get("timers", "")
+    if trace.header.timers != FREE_TIMERS or config.get("timers", default) == default:
+        return ""
+    from demi.scheduler.early_timers import describe_timer_assumption
+
+    if default:
+        config["timers"] = default
+    else:
+        del config["timers"]
+    with Subject(target, config) as usual, with_config(subject, trace.header.config) as recorded:
+        if usual.world.capabilities.timers == FREE_TIMERS:
+            return ""
+        return describe_timer_assumption(recorded, trace, usual)
+
+
+def _crash_stack(subject: Subject, trace: Trace) -> tuple[str, ...]:
+    """Return the native stack of a process that has crashed, with the innermost function first."""
+    violation = trace.violation
+    if violation is None or violation.invariant != CRASH:
+        return ()
+    if not violation.detail.nodes or not len(trace):
+        return ()
+    from demi.interpose.processes.world import processes  # slow to import
+
+    if processes(subject.world) is None:
+        return ()
+    from demi.debugger.native import last_stack
+
+    try:
+        with with_config(subject, trace.header.config) as recorded:
+            return last_stack(recorded, trace, violation.detail.nodes[0])
+    except DemiError:  # the finding holds without a stack
+        return ()
+
+
+def _confirm_with_real_services(subject: Subject, finding: MinimizedViolation) -> Notice | None:
+    """If models replace some services, check whether the violation occurs with the real ones."""
+    header = finding.trace.header
+    config = subject.target.real(header.config)
+    if config is None:
+        return None
+    from demi.scheduler.confirm import UNDECIDED, confirm
+
+    with Subject(subject.target, dict(config)) as real:
+        try:
+            with with_config(subject, header.config) as modeled:
+                result = confirm(modeled, finding.trace, real)
+            if not result.choices:
+                return Notice(result.text, result.verdict, data={"verdict": result.verdict})
+            path = beside(finding.original_path, "real")
+            save(record(real, result.choices, header.seed, strategy="confirmed"), path)
+        except DemiError as error:
+            return Notice(f"the run with the real services failed: {error.what}", UNDECIDED)
+    data = {"verdict": result.verdict, "saved": str(path)}
+    return Notice(f"{result.text}: {path}", result.verdict, data=data)

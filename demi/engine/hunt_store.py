@@ -1,0 +1,274 @@
+"""Connect a search to the findings store: old failures, new findings and checkpoints.
+
+The store serves the search and is never a condition of it. If the database cannot be used, the user
+is told once and the search continues. A search that finds nothing within a few seconds writes nothing.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from demi.core.atomic_write import write
+from demi.core.errors import DemiError, UsageError
+from demi.engine.events import FindingMatch, Listener, Notice
+from demi.engine.references import rebase_target_path
+
+if TYPE_CHECKING:
+    from demi.engine.prepare import PreparedHunt
+    from demi.fuzzer.results import HuntResult
+    from demi.store.database import Purpose, Store
+    from demi.trace.model import Trace
+
+GIT_TIMEOUT_SECONDS = 5.0
+PENDING_FOLDER = "pending"
+"""Holds a small file for each trace that is being minimized, in case the process is killed."""
+
+_RUN_SELECTORS = ("strategy", "depth", "steps")
+"""The fields of a plan that, together with a seed, select a run."""
+
+Result = TypeVar("Result")
+
+
+def current_commit() -> str:
+    """Return the checked-out commit, with `-dirty` if files differ from it, or "" outside Git."""
+    import subprocess
+
+    command = ["git", "describe", "--always", "--dirty", "--exclude=*"]
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, timeout=GIT_TIMEOUT_SECONDS, check=False
+        )
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return done.stdout.strip() if done.returncode == 0 else ""
+
+
+def timestamp() -> int:
+    """Return the current time in whole seconds since 1970, as the store records it."""
+    return int(time.time())
+
+
+class PendingTrace(NamedTuple):
+    """A saved violation whose minimization did not finish, so it is not a finding yet."""
+
+    path: Path
+    target: str
+
+
+def pending_traces(folder: Path | None) -> list[PendingTrace]:
+    """List the saved violations of searches that were killed, or still run, while minimizing."""
+    if folder is None:
+        return []
+    found = []
+    for marker in sorted((folder / PENDING_FOLDER).glob("*.json")):
+        with suppress(OSError, ValueError, TypeError, KeyError):
+            data = json.loads(marker.read_bytes())
+            path = Path(os.path.relpath(folder.parent / data["trace"]))
+            if path.is_file():
+                target = rebase_target_path(str(data["target"]), folder.parent, Path())
+                found.append(PendingTrace(path, target))
+    return found
+
+
+class HuntStore:
+    """The store as one search sees it.
+
+    Args:
+        prepared: The search.
+        command: The name of the command that searches, such as "fuzz" or "explore".
+        listener: Receives a warning if the store cannot be used.
+    """
+
+    def __init__(self, prepared: PreparedHunt, command: str, listener: Listener) -> None:
+        self._prepared = prepared
+        self._command = command
+        self._listener = listener
+        self._folder = prepared.project.configuration.store_folder(prepared.settings)
+        self._hunt_id = 0
+        self._is_resumed = False
+
+    @cached_property
+    def _purpose(self) -> Purpose:
+        from demi.store.database import Purpose
+
+        plan = self._prepared.plan
+        fields = {
+            key: getattr(plan, key) for key in (*_RUN_SELECTORS, "wanted", "events_min", "each")
+        }
+        if plan.strict:  # left out otherwise, so that the checkpoints of earlier releases match
+            fields["strict"] = True
+        name = self._prepared.loaded.target.name
+        return Purpose(self._command, name, self._prepared.config, fields)
+
+    def _use(self, action: Callable[[Store], Result]) -> Result | None:
+        """Run an action on the database. If it fails, warn and stop using the database."""
+        if self._folder is None:
+            return None
+        try:
+            from demi.store.database import open_store
+
+            with open_store(self._folder) as store:
+                return action(store)
+        except (DemiError, ImportError, ValueError, TypeError, KeyError) as error:
+            reason = str(error)
+            if not isinstance(error, DemiError | ImportError):
+                reason = (
+                    f"{self._folder}: the database holds invalid data ({error!r}); move it away"
+                )
+            self._folder = None
+            self._listener(Notice(f"findings are not stored: {reason}", is_warning=True))
+            return None
+
+    def _read(self, action: Callable[[Store], Result]) -> Result | None:
+        """Like `_use`, but do not create a database that does not exist yet."""
+        from demi.store.database import exists
+
+        return self._use(action) if self._folder is not None and exists(self._folder) else None
+
+    def _ensure_hunt(self, store: Store) -> int:
+        """Return the id of this search, whose row is written only when it is first needed."""
+        from demi.scheduler.sources import code_of
+        from demi.store.database import begin
+
+        if not self._hunt_id:
+            loaded = self._prepared.loaded
+            purpose = replace(
+                self._purpose,
+                spec=rebase_target_path(loaded.spec, Path(), store.folder.parent),
+                code=code_of(loaded.target, loaded.file),
+                place=current_commit(),
+            )
+            self._hunt_id = begin(store, purpose, self._prepared.plan.seed, timestamp())
+        return self._hunt_id
+
+    @contextmanager
+    def pending(self, path: Path) -> Iterator[None]:
+        """Mark a saved trace as being minimized, so that `demi findings` lists it after a kill."""
+        marker = None
+        if self._folder is not None:
+            from demi.store.database import make_folder
+
+            root = self._folder.parent
+            data = {
+                "trace": os.path.relpath(path, root),
+                "target": rebase_target_path(self._prepared.loaded.spec, Path(), root),
+            }
+            with suppress(OSError, DemiError):  # `record` will say what is wrong with the store
+                marker = make_folder(self._folder) / PENDING_FOLDER / f"{path.stem}.json"
+                write(marker, json.dumps(data))
+        try:
+            yield
+        finally:
+            if marker is not None:
+                with suppress(OSError):
+                    marker.unlink()
+
+    def record(self, minimized: Trace, seed: int | None) -> FindingMatch | None:
+        """Add a minimized trace to the finding that it matches, or to a new one.
+
+        Args:
+            minimized: The trace.
+            seed: The seed that later searches should try first, or None for none.
+        """
+        if self._folder is None:
+            return None
+        from demi.store.findings import record, recorded
+
+        programs = self._prepared.loaded.target.programs
+
+        def add(store: Store) -> FindingMatch:
+            hunt_id = self._ensure_hunt(store)
+            # A resumed search may have stored this run just before it was killed.
+            stored = (
+                recorded(store, hunt_id, seed) if self._is_resumed and seed is not None else None
+            )
+            return FindingMatch(
+                *(stored or record(store, minimized, hunt_id, seed, timestamp(), programs))
+            )
+
+        return self._use(add)
+
+    def failing_seeds(self) -> list[tuple[int, Mapping[str, Any]]]:
+        """Return the seeds that failed with this target and configuration, with their plans."""
+        from demi.store.database import failing_seeds
+
+        def read(store: Store) -> list[tuple[int, Mapping[str, Any]]]:
+            found = failing_seeds(store, self._purpose)
+            return [(seed, {key: plan[key] for key in _RUN_SELECTORS}) for seed, plan in found]
+
+        return self._read(read) or []
+
+    def failing_traces(self) -> list[Trace]:
+        """Return the readable minimized traces of this target and configuration."""
+        from demi.store.findings import failing_runs
+        from demi.trace.codec import load
+
+        traces = []
+        for path in self._read(lambda store: failing_runs(store, self._purpose)) or []:
+            with suppress(DemiError):
+                traces.append(load(path))
+        return traces
+
+    def save_checkpoint(self, state: HuntResult) -> None:
+        """Store a result from which the search could be resumed."""
+        import msgspec
+
+        from demi.fuzzer.checkpoint import to_data
+        from demi.scheduler.sources import versions_of
+        from demi.store.database import update
+
+        data = {**to_data(state), "versions": versions_of(self._prepared.loaded.target)}
+        text = msgspec.json.encode(data).decode()
+        self._use(lambda store: update(store, self._ensure_hunt(store), state.runs, "", text))
+
+    def load_checkpoint(self, seed: int | None) -> tuple[int, HuntResult]:
+        """Return the seed and the progress of the last unfinished search with these options.
+
+        Raise UsageError if there is none, or if the code has changed since.
+        """
+        import msgspec
+
+        from demi.fuzzer.checkpoint import from_data
+        from demi.scheduler.sources import code_of, differences, versions_of
+        from demi.store.database import unfinished
+
+        found = self._read(lambda store: unfinished(store, self._purpose, seed))
+        if found is None:
+            raise UsageError(
+                "no search with this target and these options was interrupted or killed",
+                where="--resume",
+                remedy="give the same options as that search, or leave out --resume",
+            )
+        loaded = self._prepared.loaded
+        data = msgspec.json.decode(found.rest)
+        if found.code != code_of(loaded.target, loaded.file):
+            changed = differences(data.get("versions", {}), versions_of(loaded.target))
+            reason = "the target's code, Python or a library has changed since that search"
+            if changed:
+                reason = f"that search ran with {changed}"
+            elif "versions" in data:
+                reason = "the target's code has changed since that search"
+            raise UsageError(
+                f"{reason}, so its runs no longer count",
+                where="--resume",
+                remedy="leave out --resume",
+            )
+        self._hunt_id, self._is_resumed = found.campaign, True
+        return found.seed, from_data(data)
+
+    def finish(self, result: HuntResult, verdict: str) -> bool:
+        """Store the verdict of the search, and return whether the search can be resumed."""
+        ended_early = result.interrupted or result.timed_out
+        if self._hunt_id and not ended_early:
+            from demi.store.database import update
+
+            self._use(lambda store: update(store, self._hunt_id, result.runs, str(verdict)))
+        return ended_early and self._hunt_id > 0 and self._folder is not None

@@ -1,0 +1,292 @@
+"""Minimize a trace within a budget, and keep the best result in a file while doing so.
+
+Each smaller trace is written as soon as it is known, so a killed process leaves the best one. A file
+from an earlier minimization is replaced only by a smaller trace; until then, results go to
+`NAME.partial.jsonl`. The oracle levels are assembled here because one of them calls the explorer,
+which the minimizer may not import.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from demi.core.errors import DemiError, TraceError, UsageError, nearest
+from demi.core.formatting import plural
+from demi.core.invariant import same_bug
+from demi.engine.events import Listener, MinimizeProgress, Notice, ignore_event
+from demi.engine.loader import ATTRIBUTE, LoadedTarget, is_installed
+from demi.engine.settings import Configuration
+from demi.trace.codec import beside, load, save, stem
+
+if TYPE_CHECKING:
+    from demi.minimizer.driver import Report
+    from demi.minimizer.model import Budget, OracleLevel
+    from demi.minimizer.oracles import Around, Rate
+    from demi.minimizer.problem import Problem
+    from demi.scheduler.execute import Subject
+    from demi.scheduler.record import Taken
+    from demi.trace.model import Trace
+
+GRACE_SECONDS = 1.0
+"""The time in which the minimizer can notice its budget by itself, before it is interrupted."""
+
+ORACLE_LEVELS = ("lenient", "unexpected", "search")
+
+
+class OutOfTime(UsageError):
+    """The time limit passed before the trace had been replayed once."""
+
+
+@dataclass
+class Deadline:
+    """A running time limit."""
+
+    has_passed: bool = False
+    timer: threading.Timer | None = None
+
+    def cancel(self) -> None:
+        """Remove the limit, so that the result can be recorded and verified."""
+        if self.timer is not None:
+            self.timer.cancel()
+
+
+@contextmanager
+def deadline(seconds: float) -> Iterator[Deadline]:
+    """Interrupt the main thread as Ctrl-C does, shortly after `seconds`; 0 means never.
+
+    This also ends a step of the target that does not return. Raise OutOfTime if nothing inside the
+    block handles the interruption.
+    """
+    limit = Deadline()
+    if not seconds or threading.current_thread() is not threading.main_thread():
+        yield limit
+        return
+
+    def interrupt() -> None:
+        limit.has_passed = True
+        signal.pthread_kill(main_thread, signal.SIGINT)
+
+    main_thread = threading.get_ident()
+    previous_handler = signal.getsignal(signal.SIGINT)
+    if previous_handler is signal.SIG_IGN:  # as in a process that a script has started with `&`
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    timer = limit.timer = threading.Timer(seconds + GRACE_SECONDS, interrupt)
+    timer.daemon = True
+    timer.start()
+    try:
+        yield limit
+    except KeyboardInterrupt:
+        if not limit.has_passed:
+            raise
+        raise OutOfTime(
+            f"one replay takes longer than {seconds:g} s",
+            where="--max-time",
+            remedy="raise the limit",
+        ) from None
+    finally:
+        timer.cancel()
+        if previous_handler is signal.SIG_IGN:
+            signal.signal(signal.SIGINT, previous_handler)
+
+
+class ResultFile:
+    """The file that receives the traces of one minimization."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._partial = beside(path, "partial")
+        self._was_absent = not path.exists()
+        self.previous = _load_previous(path)
+
+    def save_improvement(self, trace: Trace) -> None:
+        """Write the smallest trace so far."""
+        beats_previous = self._has_same_origin(trace) and not self._previous_is_as_small(trace)
+        save(trace, self.path if self._was_absent or beats_previous else self._partial)
+
+    def finish(self, trace: Trace, is_complete: bool) -> Path:
+        """Write the result and return its path. An incomplete one never replaces a smaller one."""
+        keeps_previous = (
+            not is_complete and self._has_same_origin(trace) and self._previous_is_as_small(trace)
+        )
+        path = self._partial if keeps_previous else self.path
+        save(trace, path)
+        if not keeps_previous:
+            self._partial.unlink(missing_ok=True)
+        return path
+
+    def _has_same_origin(self, trace: Trace) -> bool:
+        """Tell whether the file holds a trace of the same original and the same violation."""
+        previous = self.previous
+        if previous is None or previous.violation is None or trace.violation is None:
+            return False
+        same = same_bug(previous.violation.fingerprint, trace.violation.fingerprint)
+        return same and previous.header.parent == trace.header.parent
+
+    def _previous_is_as_small(self, trace: Trace) -> bool:
+        previous = self.previous
+        if previous is None:
+            return False
+        return (previous.externals, len(previous)) <= (trace.externals, len(trace))
+
+
+def _load_previous(path: Path) -> Trace | None:
+    if path.is_dir():
+        raise TraceError(
+            "cannot write: this is a directory", where=str(path), remedy="name a file with -o"
+        )
+    try:
+        return load(path) if path.exists() else None
+    except TraceError:  # some other file, which stays until there is a final result
+        return None
+
+
+def oracle_levels(name: str) -> Sequence[OracleLevel[Problem]]:
+    """Return the oracle levels above lenient replay, up to the named one. Raise UsageError."""
+    from demi.minimizer.oracles import SearchedAround, Unexpected
+
+    if name not in ORACLE_LEVELS:
+        remedy = nearest(name, list(ORACLE_LEVELS))
+        raise UsageError(f"there is no oracle {name!r}", where="--oracle", remedy=remedy)
+    levels: tuple[OracleLevel[Problem], ...] = (Unexpected(), SearchedAround(search_around))
+    return levels[: ORACLE_LEVELS.index(name)]
+
+
+def search_around(around: Around) -> tuple[Sequence[Taken] | None, int]:
+    """Run source-DPOR after a prefix. Return the first violating run and the number of runs made."""
+    from demi.dpor.bounds import Bounds
+    from demi.dpor.explore import explore
+    from demi.minimizer.model import rejects
+
+    try:
+        result = explore(
+            around.subject,
+            around.program,
+            algorithm="source",
+            prefix=around.prefix,
+            bounds=Bounds(steps=around.steps),
+            max_executions=around.executions,
+            seed=around.seed,
+            verify=False,
+        )
+    except Exception as error:  # a candidate that cannot be searched counts as passing
+        if not isinstance(error, DemiError) and not rejects(error):
+            raise
+        return None, 0
+    runs = [run for _, run in result.violations]
+    spent = result.executions + result.blocked + result.cut + len(runs)
+    return (runs[0] if runs else None), spent
+
+
+@dataclass(frozen=True, slots=True)
+class Minimization:
+    """The result of `minimize_trace`."""
+
+    report: Report
+    path: Path
+    """Where the result was written, or `Path()` if no file was requested."""
+    rate: Rate | None
+    """How often the result fails, if each candidate was run several times."""
+
+
+def minimize_trace(
+    subject: Subject,
+    trace: Trace,
+    path: Path | None,
+    budget: Budget,
+    listener: Listener = ignore_event,
+    *,
+    repeats: int = 0,
+    pipeline: str = "default",
+    prove: int = 0,
+    levels: Sequence[OracleLevel[Problem]] = (),
+    workers: int = 1,
+) -> Minimization:
+    """Minimize a trace within a budget, and write the result to `path` unless that is None.
+
+    If the target is not deterministic, or `repeats` is given, each candidate is run several times
+    and the majority decides. The other keyword arguments are those of `minimizer.driver.minimize`.
+    """
+    from demi.minimizer.driver import VERIFYING, minimize
+    from demi.minimizer.oracles import REPEATS, minimize_repeated
+
+    file, rate = ResultFile(path) if path else None, None
+    keep = file.save_improvement if file else lambda trace: None
+    # A library call, which has no file, must not send signals to its caller's process.
+    with deadline(budget.seconds if file else 0.0) as limit:
+
+        def progress(stage: str, size: int, replays: int) -> None:
+            if stage == VERIFYING:
+                limit.cancel()
+            listener(MinimizeProgress(stage, len(trace), size, replays))
+
+        if repeats or (file and not subject.world.capabilities.exact):
+            report, rate = minimize_repeated(
+                subject, trace, repeats or REPEATS, budget=budget, progress=progress, keep=keep
+            )
+        else:
+            report = minimize(
+                subject,
+                trace,
+                budget=budget,
+                progress=progress,
+                pipeline=pipeline,
+                prove=prove,
+                keep=keep,
+                levels=levels,
+                workers=workers,
+            )
+    if limit.has_passed and report.interrupted:  # by the timer, not by the user
+        report = replace(report, interrupted=False, exhausted=True)
+    if file is None:
+        return Minimization(report, Path(), rate)
+    written = file.finish(report.trace, not (report.interrupted or report.exhausted))
+    if written != file.path and file.previous is not None:
+        text = (
+            f"{file.path} already holds a trace of this run with"
+            f" {plural(len(file.previous), 'event')}, and was not changed"
+        )
+        listener(Notice(text, "kept", data={"kept": str(file.path)}))
+    return Minimization(report, written, rate)
+
+
+def save_other_violations(report: Report, path: Path) -> dict[str, Path]:
+    """Write the other violations that the minimizer met beside `path`, and return their files."""
+    written = {}
+    for number, (fingerprint, trace) in enumerate(report.others.items(), 1):
+        written[fingerprint] = beside(path, f"other{number}")
+        save(trace, written[fingerprint])
+    return written
+
+
+def regression_test_source(
+    configuration: Configuration, loaded: LoadedTarget, trace: Trace, folder: Path
+) -> str:
+    """Return a pytest module for a minimized trace, which imports its target from `folder`."""
+    from demi.export.regression import Import, regression_test
+
+    code = loaded.source
+    module, _, attribute = code.rpartition(":") if ":" in code else (code, "", ATTRIBUTE)
+    if is_installed(loaded.spec, configuration):
+        return regression_test(trace, Import(module, attribute))
+    base = Path(configuration.folder) if loaded.spec in configuration.paths else Path.cwd()
+    if module.endswith(".py"):
+        file = base / module
+        base, module = file.parent, file.stem
+    relative = os.path.relpath(base.resolve(), folder.resolve()) or "."
+    return regression_test(trace, Import(module, attribute, relative))
+
+
+def minimized_path(path: Path) -> Path:
+    """Return `a.min.jsonl` for `a.jsonl`, and `a.min2.jsonl` for that: never the input file."""
+    match = re.fullmatch(r"(.*)\.min(\d*)", stem(path))
+    if match is None:
+        return beside(path, "min")
+    return path.with_name(f"{match[1]}.min{int(match[2] or 1) + 1}.jsonl")
