@@ -68,9 +68,14 @@ class TargetBuilder:
     """
 
     def __init__(
-        self, name: str, adapter: Adapter, options: TargetOptions,
+        self,
+        name: str,
+        adapter: Adapter,
+        options: TargetOptions,
         models: Mapping[str, ServiceModel] = NOTHING,
-    ) -> None:  # fmt: skip
+        *,
+        race_timers: bool = False,
+    ) -> None:
         if not isinstance(name, str) or not name.isprintable() or not name:
             raise TargetError(
                 f"the name of a target is a text, not {name!r}"[:200],
@@ -83,6 +88,7 @@ class TargetBuilder:
         self._options = checked(options)
         self._settings = dict(self._options.get("settings", {}))
         self._models = models
+        self._race_timers = race_timers
         if models:
             self._settings[MODELED] = ""
         frame = user_frame()
@@ -447,6 +453,7 @@ class TargetBuilder:
             steps=options.get("steps", 300),
             weights=options.get("weights", NOTHING),
             strategy=options.get("strategy", "mixed"),
+            race_timers=self._race_timers and "timers" not in config,
         )
 
     def _known(self, nodes: Sequence[Any]) -> tuple[str, ...]:

@@ -39,12 +39,22 @@ Main = str | Program | Callable[..., str | Program]
 Modules = Mapping[str, Any]
 
 
+class _Unchosen(str):
+    """A default value that can be told from the same string given by the user."""
+
+    __slots__ = ()
+
+
+DEFAULT_TIMERS: str = _Unchosen("ordered")
+"""The timer policy of a target that names none. A search also tries timeouts that it rules out."""
+
+
 def programs(
     name: str,
     nodes: Mapping[str, Main],
     *,
     framing: Mapping[int, MakeDecoder] | None = None,
-    timers: str = "ordered",
+    timers: str = DEFAULT_TIMERS,
     show: Callable[[bytes], Any] | None = None,
     wall: float = WALL_SECONDS,
     **options: Unpack[TargetOptions],
@@ -62,9 +72,10 @@ def programs(
     """
     frame = user_frame()
     folder = Path(frame.f_code.co_filename).parent if frame is not None else Path()
-    world = {"timers": timers, "show": show, "wall": wall}
+    world = {"timers": str(timers), "show": show, "wall": wall}
     check_formats(framing)
-    return TargetBuilder(name, _Programs(nodes, folder, framing or {}, world), options)
+    adapter = _Programs(nodes, folder, framing or {}, world)
+    return TargetBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
 
 
 class _Programs:
@@ -200,7 +211,7 @@ def processes(
     nodes: Mapping[str, Command],
     *,
     framing: Mapping[int, MakeDecoder] | None = None,
-    timers: str = "ordered",
+    timers: str = DEFAULT_TIMERS,
     black_box: bool = False,
     one_machine: bool = False,
     **options: Unpack[TargetOptions],
@@ -216,6 +227,7 @@ def processes(
     inputs.
     framing: port -> how its bytes are cut into messages, as in {700: demi.Lines()}; HTTP/1.1 is recognized.
     timers: `ordered`: messages first, then the earliest timeout; `bounded(SECONDS)`: timeouts may be early.
+    If none is given, a search lets timeouts race in some runs, and reports what needs that as possible.
     one_machine: what a node sends to `localhost` reaches whichever node listens at that port there.
     An input is a function that takes its drawn arguments and settings by name.  It returns a command for a
     client; for a program that runs, a line for its standard input, or a dict, which it is given as a line of
@@ -244,8 +256,8 @@ def processes_in(
     """The same, with the files of commands in `folder`."""
     options.setdefault("strategy", "deviate")
     check_formats(framing)
-    adapter = _Processes(nodes, folder, framing or {}, timers, black_box, one_machine)
-    return TargetBuilder(name, adapter, options)
+    adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine)
+    return TargetBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
 
 
 _BRACES = "braces that the program is to see are doubled"

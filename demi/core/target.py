@@ -104,7 +104,7 @@ class Profile:
 
     items: how many choices are drawn (inclusive range).  spacing: each choice is followed by a wait of a
     drawn number of steps in this inclusive range; (0, 0) offers all together.  steps: the longest run.
-    interruptions: the most that are drawn for one run where nodes have turns (asyncio services), 0 for none.
+    interruptions: the most interruptions of event loops, or places of preemption, in one run.
     interrupted: the only node that has them; "": one that each run draws.
     pauses: the same for pauses of nodes that have a clock each (services and programs with `free` timers).
     weights: relative chance of an event to be picked, by class: the label of a message or input, `!name`
@@ -115,6 +115,8 @@ class Profile:
     than the moments at which they came, as requests that are answered before others are sent.
     refused: says after such a run which input the system does not take any more, though it did when the
     violation was recorded; "" for none.
+    race_timers: nobody chose the `ordered` timers of these threads or processes, so some runs let timeouts
+    overtake messages all the same; what needs that is reported as possible.
     """
 
     prefix: tuple[Item, ...] = ()
@@ -132,6 +134,7 @@ class Profile:
     again: Callable[[Sequence[External], int], Program] | None = None
     refused: Callable[[View, Violation], str] = _never_refused
     interrupted: str = ""
+    race_timers: bool = False
 
     def __post_init__(self) -> None:
         """Raises TargetError naming the line that made it, where a range is none."""

@@ -6,7 +6,7 @@ named `Supports...`, and the functions at the end of this module read them with 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol, TypeGuard, TypeVar, cast, runtime_checkable
@@ -16,7 +16,7 @@ import msgspec
 from demi.core.calls import CallTree
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, valid_node_name
-from demi.core.invariant import Failure, View
+from demi.core.invariant import Failure, View, Violation
 
 LOOP, STATEMENTS, CALLS = "turns of the event loop", "statements", "system calls"
 """The values of `Capabilities.turns`. Traces store them."""
@@ -93,6 +93,8 @@ class Step(msgspec.Struct, eq=False):
     """The step read or changed other nodes in a way that the fields above do not show."""
     stopped: bool = False
     """The node was preempted and has more to do."""
+    preempted: Events = ()
+    """Those of `armed` that resume a thread which the step has preempted."""
     hurried: bool = False
     """The node ran until it was quiescent, because its preemptions were used up."""
 
@@ -225,6 +227,59 @@ class SupportsTurns(Protocol):
         """Make each turn an event, until a node has been preempted as often as its entry allows."""
 
 
+AT_PLACE, VISIT, TURNS, SECONDS = "at", "visit", "turns", "seconds"
+"""The arguments of the input `interrupt`.
+
+`at` and `visit` set a breakpoint. `seconds` lets the timers that are due within that time overtake
+messages and ready threads. With `turns` in addition, a process loses that time before that turn of
+its event loop. `turns` alone preempts the node's next step after a count.
+"""
+
+POLL_PLACE = "poll"
+"""The place at which an event loop begins a turn. A process can lose time there."""
+
+
+RUNNING_PLACE = "running"
+"""No place in the code: its visit only says that a thread has run."""
+
+
+class PlaceVisit(NamedTuple):
+    """A thread has reached a place at which it could be preempted."""
+
+    node: int
+    place: str
+    thread: int
+    reads: Collection[Hashable] = ()
+    """What the thread is about to read that other threads may share: names, locks or files."""
+    writes: Collection[Hashable] = ()
+    only_reads: bool = False
+    """A preemption here cannot matter unless some thread writes what is read."""
+
+
+@runtime_checkable
+class SupportsPlaces(Protocol):
+    """A world whose threads can be preempted at named places; see `AT_PLACE`."""
+
+    def record_places(self, visits: list[PlaceVisit]) -> None:
+        """Append each visit of a place to a list, for the rest of the run."""
+
+
+@runtime_checkable
+class SupportsConditions(Protocol):
+    """A world that can be made to depart from the assumptions of its target."""
+
+    def qualify(self, violation: Violation) -> Violation:
+        """Return a violation together with the departures that this run has made."""
+
+
+@runtime_checkable
+class SupportsNodeTime(Protocol):
+    """A world whose nodes have virtual clocks."""
+
+    def node_time(self, node: int) -> float:
+        """Return the virtual time of a node in seconds."""
+
+
 @runtime_checkable
 class SupportsCalls(Protocol):
     """A world that recognizes requests and responses, so that calls can be made to fail."""
@@ -352,6 +407,11 @@ def has_workers(world: World) -> bool:
 def due_of(world: World, event: Event) -> float:
     """Return when an armed timer is due in virtual seconds, or 0 if timers have no deadlines."""
     return world.due(event) if supports(world, SupportsDueTimes) else 0.0
+
+
+def node_time_of(world: World, node: int) -> float:
+    """Return the virtual time of a node in seconds, or 0 if it has no clock."""
+    return world.node_time(node) if supports(world, SupportsNodeTime) else 0.0
 
 
 def now_of(world: World) -> float:

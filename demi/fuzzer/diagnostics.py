@@ -23,6 +23,7 @@ from demi.core.events import (
     FIRST_EXTERNAL,
     INPUT_RAISED_PREFIX,
     INTERRUPT,
+    THREAD_STOPPED_PREFIX,
     TIME_PASSES,
     Event,
     External,
@@ -445,7 +446,8 @@ class ActivityWatch:
             if not is_continuation(event):
                 self._armed[label] = self._armed.get(label, 0) + 1
         for line in step.log:
-            self._said.add(line)
+            if not line.startswith(THREAD_STOPPED_PREFIX):
+                self._said.add(line)
             self.activity.failed += line.startswith(INPUT_RAISED_PREFIX)
         if self._kinds is not None:
             self._kinds.look()

@@ -22,6 +22,7 @@ from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_lin
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
 from demi.scheduler.strategies.base import Draws, make_strategy
+from demi.scheduler.strategies.shape import RunShape
 
 PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
 
@@ -96,6 +97,8 @@ class FuzzPlan:
     only: tuple[str, ...] = ()
     vary: Mapping[str, Sequence[Any]] = field(default_factory=dict)
     links: dict[str, frozenset[Link]] = field(default_factory=dict, compare=False, repr=False)
+    shapes: dict[str, RunShape] = field(default_factory=dict, compare=False, repr=False)
+    """What ordinary runs look like, for each combination of settings that has been surveyed."""
     strict: bool = False
     reported: frozenset[str] = frozenset()
 

@@ -24,7 +24,7 @@ from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.replay import replay, unrepeatable
-from demi.scheduler.strategies.swarm import weights_in
+from demi.scheduler.strategies.mixed import weights_in
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
 

@@ -23,7 +23,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
-from demi.core.events import Event, External, Item, Program, Wait
+from demi.core.events import Event, Program
 from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.world import Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
@@ -38,10 +38,11 @@ from demi.fuzzer.results import (
     HuntProgress,
     HuntResult,
 )
+from demi.fuzzer.survey import shape_of
+from demi.fuzzer.tactics import strategy_for_run
 from demi.interpose.notices import take_notices
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
-from demi.scheduler.strategies.base import Beginning, make_strategy, with_interruptions, with_pauses
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 
 BLOCK_RUNS = 50  # of the first blocks; later ones are as long as the engine wants its tasks
@@ -296,6 +297,7 @@ def _one(
 ) -> bool:  # fmt: skip
     """Run one and note what became of it; False: the program made it impossible."""
     program = program_of(subject, plan, number)
+    shape_of(subject, plan, deadline)  # Its runs must respect the deadline, too.
     watch = ActivityWatch(subject, program, number) if in_sample(number) else None
     if coverage is not None:
         coverage.world = subject.world
@@ -335,22 +337,8 @@ def one_run(
     """Run `number` of a hunt.  program: that of the run, where it has been drawn already."""
     seed = plan.seed + number
     program = program or program_of(subject, plan, number)
-    strategy = make_strategy(plan.strategy, plan.profile, plan.depth)
-    first = _before_waits(plan.profile.prefix)
-    if first and plan.profile.choices:
-        strategy = Beginning(strategy, first)
-    can = subject.world.capabilities
-    if can.clocks:
-        strategy = with_pauses(strategy, plan.profile.pauses, seed, program.externals())
-    if can.turns:
-        strategy = with_interruptions(strategy, can.turns, plan.profile, seed, program.externals())
+    strategy = strategy_for_run(subject.world, plan, seed, program, shape_of(subject, plan))
     return execute(subject, strategy, seed, program=program, steps=plan.steps, observer=observer)
-
-
-def _before_waits(items: Sequence[Item]) -> int:
-    """How many externals come before the last wait: they happen before what is offered behind it."""
-    waits = [at for at, item in enumerate(items) if isinstance(item, Wait)]
-    return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
 
 
 def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:

@@ -35,7 +35,7 @@ from msgspec import ValidationError, convert
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.options import faults_of, places_of
-from demi.authoring.programs import processes_in
+from demi.authoring.programs import DEFAULT_TIMERS, processes_in
 from demi.core.errors import DemiError, TargetError, nearest
 from demi.core.invariant import View
 from demi.core.text_files import read_text
@@ -96,7 +96,12 @@ class TargetFile:
         made: TargetBuilder = self._at(
             (),
             lambda: processes_in(
-                self._path.parent, name, servers, framing, every.get("timers", "ordered"), options
+                self._path.parent,
+                name,
+                servers,
+                framing,
+                every.get("timers", DEFAULT_TIMERS),
+                options,
             ),
         )
         for label in self._table("inputs"):

@@ -157,6 +157,10 @@ class ActorWorld(ActorState, ActorsInside):
         timers = may_fire(self._policy, self._armed, max(self._clocks), middle > 0)
         return events[:middle] + timers + events[middle:] if timers else events
 
+    def node_time(self, node: int) -> float:
+        """Return the virtual time of a node in seconds."""
+        return self.clock(node)
+
     def due(self, event: Event) -> float:
         """When an armed timer is due, in virtual seconds."""
         return self._armed[event[1], event[2]][2]

@@ -14,11 +14,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from math import inf
 from typing import Any
 from zlib import crc32
 
 from demi.core.calls import CallTree
 from demi.core.events import DELAY, Event, Kind
+from demi.core.invariant import Violation
 from demi.core.world import Capabilities, RunDiagnostics, Step
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import shown
@@ -32,6 +34,7 @@ from demi.machine.lanes import LaneNet
 from demi.machine.rules import NEWEST, Rules
 
 DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+_ORDERED = TimerPolicy("ordered")
 
 
 class ConnectedWorld(Lifecycle):
@@ -55,6 +58,10 @@ class ConnectedWorld(Lifecycle):
     net: NodePorts
     _decoder: Callable[[int], MakeDecoder | None]
     _one_machine = False
+    _timers_race_until = -inf
+    """The virtual time until which timers may overtake other events despite the policy."""
+    _condition = ""
+    """How this run has departed from the timer policy, or "" if it has not."""
     seed = 0
     _log: list[str]
     _show: Callable[[bytes], Any] = staticmethod(shown)
@@ -81,6 +88,7 @@ class ConnectedWorld(Lifecycle):
         """A run begins, with nothing on its way and every link whole."""
         self.calls = CallTree(self.names, self._said, self._working)
         self.events, self.paused = [], set()
+        self._timers_race_until, self._condition = -inf, ""
         aged = self._policy.word == "bounded" and not self.rules.endless
         free = self._policy.word == "free"
         self.links = LaneNet(
@@ -105,7 +113,41 @@ class ConnectedWorld(Lifecycle):
     def _may_fire(self, armed: Armed, deliveries: bool) -> list[Event]:
         """The timers that may go off now.  deliveries: something else can happen."""
         now, since = self._seconds(), self.links.waiting_since(self.paused)
+        if deliveries and now <= self._timers_race_until:
+            racing = {
+                key: timer for key, timer in armed.items() if timer[2] <= self._timers_race_until
+            }
+            return may_fire(_ORDERED, racing, now, False)
         return may_fire(self._policy, armed, now if since is None else since, deliveries)
+
+    def _let_timers_race(self, seconds: float) -> None:
+        """Let timers overtake messages and ready threads for a while, although they are `ordered`."""
+        if self._policy.word == "ordered":
+            self._timers_race_until = self._seconds() + seconds
+
+    def _note_overtaking(self, timer: Event) -> None:
+        """Note the condition of this run if a timer fires that `ordered` would have held back."""
+        waiting = [
+            event for event in self.events if event[0] <= TIMER and event[1] not in self.paused
+        ]
+        if not waiting:
+            return
+        event = next((event for event in waiting if event[1] == timer[1]), waiting[0])
+        node = self.names[event[1]]
+        if event[0] == DELIVER:
+            overtaken = f"{self.names[event[2]]} > {node} {self.label(event)} arrives"
+        else:
+            overtaken = f"a ready thread of {node} runs"
+        self._condition = f"a timer of {self.names[timer[1]]} expires before {overtaken}"
+
+    def qualify(self, violation: Violation) -> Violation:
+        """See `SupportsConditions`."""
+        known = [text for text in (violation.detail.condition, self._condition) if text]
+        return violation.with_condition(", and ".join(known)) if self._condition else violation
+
+    def label(self, event: Event) -> str:
+        """Return the message type, timer name or input label of an event."""
+        raise NotImplementedError
 
     @property
     def held(self) -> set[tuple[int, int]]:

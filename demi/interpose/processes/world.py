@@ -11,7 +11,7 @@ from typing import Any
 
 from demi.core.errors import TargetError
 from demi.core.events import NEXT_TURN, Event, Kind
-from demi.core.world import CALLS, Capabilities, RunDiagnostics, Step, World, node_names
+from demi.core.world import CALLS, Capabilities, PlaceVisit, RunDiagnostics, Step, World, node_names
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.network.faults import awake, turns_of
 from demi.interpose.network.model import DELIVERY_SECONDS, TURN, parse_policy, timer_slot
@@ -22,7 +22,7 @@ from demi.interpose.processes.accepting import workers_of
 from demi.interpose.processes.go_monitor import time_monitors
 from demi.interpose.processes.launch import require_support
 from demi.interpose.processes.lifecycle import Observe, ProcessLifecycle, ProcessView
-from demi.interpose.processes.node import NAP, ProcessNode
+from demi.interpose.processes.node import NAP, ProcessNode, Stall
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import NodeOutput, Server, Workspace
 from demi.interpose.processes.supervisor import Supervisor
@@ -209,13 +209,14 @@ class ProcessWorld(ProcessLifecycle):
             return events
         middle, ordered = bisect_left(events, _TIMERS), self._policy.word == "ordered"
         if middle:
-            if ordered:
+            if ordered and self.now > self._timers_race_until:
                 return events
+            ordered = False  # `_may_fire` knows which timers may overtake the messages.
         elif self.kernel.clock.now - self._active > REST:
             return events
         timers = self._first_timers() if ordered else self._early_timers(middle > 0)
         if self._aside:
-            until = self._held_until()
+            until = max(self._held_until(), self._timers_race_until)
             return sorted([*events, *(one for one in timers if self._due[one[1]] <= until)])
         return events[:middle] + timers + events[middle:] if timers else events
 
@@ -249,6 +250,15 @@ class ProcessWorld(ProcessLifecycle):
 
     def _seconds(self) -> float:
         return self.kernel.clock.now / 1e9
+
+    def node_time(self, node: int) -> float:
+        """Return the virtual time of a node in seconds."""
+        return self.now
+
+    def record_places(self, visits: list[PlaceVisit]) -> None:
+        """See `SupportsPlaces`."""
+        for host in self.kernel.hosts:
+            host.visits = visits
 
     def _working(self, node: int) -> list[tuple[str, int]] | None:
         """See `CallTree`."""
@@ -316,6 +326,7 @@ class ProcessWorld(ProcessLifecycle):
         if aimed is not None and self.overlaps(event):
             self._aimed.remove(aimed)
             host.stops.append(turns_of(aimed))
+        stall = host.stall
         if kind == DELIVER:
             self._deliver(event, host)
         elif event in self._aside:
@@ -325,14 +336,12 @@ class ProcessWorld(ProcessLifecycle):
             host.ready(thread)
             self.settle(node)
         elif kind == TIMER:
-            host.work.begin()
-            host.past.append(event[3])
-            self._rung[node] += 1
-            del self._clocks[node]
-            self._time_passes(node)
+            self._fire_timer(event, host)
         else:
             host.work.begin()
             self._outside.take(event)
+        if stall is not None:
+            self._end_stall(host, stall)
         self._needs_monitor(node)
         if aimed is not None or self._outside.watching:
             self._outside.refresh()
@@ -346,6 +355,32 @@ class ProcessWorld(ProcessLifecycle):
             self._view.update(node)
         return step
 
+    def _fire_timer(self, event: Event, host: ProcessNode) -> None:
+        node = event[1]
+        if self._timers_race_until >= 0 and self._is_overtaking(node):
+            self._note_overtaking(event)
+        host.work.begin()
+        host.past.append(event[3])
+        self._rung[node] += 1
+        del self._clocks[node]
+        self._time_passes(node)
+
+    def _is_overtaking(self, node: int) -> bool:
+        """Return whether the timer of a node may fire only because timers were allowed to race."""
+        has_message = any(event[0] == DELIVER for event in awake(self.events, self.paused))
+        return has_message or self._due[node] > self._held_until()
+
+    def _end_stall(self, host: ProcessNode, stall: Stall) -> None:
+        """Forget the stall of a step, and report it if the step has come that far."""
+        host.stall = None
+        if stall.turns_left > 0:
+            return
+        seconds = stall.nanoseconds / 1e9
+        text = f"{host.name} loses {seconds:.3g} s between two turns of its event loop"
+        self._log.append(text)
+        if seconds > self._policy.horizon:
+            self._condition = text
+
     def _deliver(self, event: Event, host: ProcessNode) -> None:
         """A message arrives at a node."""
         node = event[1]
@@ -357,6 +392,8 @@ class ProcessWorld(ProcessLifecycle):
         host.past.append((event[2], packet.label, packet.data))
         self._arrived.add((node, event[2], packet.label in _NO_ANSWER))
         self.kernel.clock.now += _DELIVERY
+        if self.capabilities.exact:
+            host.begin_loop_turn()  # The turn that reads this message is the first.
         host.serving = ""
         self.net.arrive(lane, packet)
         if host.up:

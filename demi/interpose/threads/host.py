@@ -19,10 +19,14 @@ from operator import attrgetter
 from typing import Any, Protocol
 
 from demi.core.errors import ContractError
+from demi.core.world import PlaceVisit
+from demi.interpose.breakpoints import Breakpoints
 from demi.interpose.network.model import timer_slot
 from demi.interpose.python import filesystem as files
 from demi.interpose.python.call_sites import call_site
+from demi.interpose.python.sandbox import collecting
 from demi.interpose.random_stream import Stream, stream_seed
+from demi.interpose.threads.places import Place, lock_place
 from demi.machine.disk import Disk
 
 
@@ -92,6 +96,8 @@ class ThreadHost:
         self.machine: Any = None  # its addresses and ports, since it was switched on
         self.signs: Sequence[Sequence[Any]] = ()  # not empty: something happened that is to be told
         self.switches: Sequence[str] = ()  # modules between whose statements threads may be stopped
+        self.free_threaded = False  # may they be stopped inside an augmented assignment, too?
+        self.visits: list[PlaceVisit] | None = None  # of places, while somebody records them
         self.reset(0)
 
     def reset(self, seed: int) -> None:
@@ -114,6 +120,9 @@ class ThreadHost:
         self.socket_timeout: float | None = None  # of new sockets
         self.signal = 0  # that a thread has waited for
         self.ended = ""  # how it ended its own process: `signal 15`, `code 3`
+        self.breakpoints = Breakpoints()
+        self.preempted: list[Task] = []  # in this step
+        self.stopped_at: list[Place] = []  # the breakpoints that were hit in this step
         self.stops: list[int] = []  # before which statement each of the next steps stops
         # Of this step; where no module counts them, locks taken.  stop: before which, or STOPPED
         self.statements = self.stop = 0
@@ -131,6 +140,7 @@ class ThreadHost:
         self.epoch, self._history = 0, blake2b(digest_size=12)
         self.durable.clear()
         self.past.clear()
+        self.visits = None
         self.reset(seed)
 
     def next_stop(self) -> None:
@@ -144,10 +154,28 @@ class ThreadHost:
         if self.statements == self.stop:
             self.stop_now()
 
+    def reach(self, place: Place | None) -> None:
+        """Record that the running thread is at a place, and preempt it if a breakpoint is there."""
+        task = CURRENT.task
+        if place is None or task is None or CURRENT.dying or collecting:
+            return
+        if self.visits is not None:
+            visit = PlaceVisit(self.index, place.name, task.ident, place.reads, place.writes)
+            self.visits.append(visit)
+        if self.breakpoints.is_hit(place.name):
+            self.stopped_at.append(place)
+            self.stop_now()
+
+    def reach_lock(self, lock: object, operation: str) -> None:
+        """The running thread is about to acquire a lock, or has just released one."""
+        self.reach(lock_place(lock, operation))
+
     def stop_now(self) -> None:
         """The running thread steps back, so that something else may come before the rest of its step."""
         if CURRENT.kernel is not None:
             self.stop = STOPPED
+            if CURRENT.task is not None:
+                self.preempted.append(CURRENT.task)
             CURRENT.kernel.pause()
 
     def __repr__(self) -> str:
@@ -188,13 +216,25 @@ class Current:
     now: the host's clock, which stands still while its code runs.  inside: the same host, but None where
     somebody only looks at it, who imports and prints as everybody else.  stopping: the same host in a step
     that is to be stopped in front of a lock.  locks: how many were taken so far, by all.
+    watching: the same host while it has breakpoints, or while its visits of places are recorded.
     """
 
-    __slots__ = ("dying", "host", "inside", "kernel", "locks", "now", "stopping", "task")
+    __slots__ = (
+        "dying",
+        "host",
+        "inside",
+        "kernel",
+        "locks",
+        "now",
+        "stopping",
+        "task",
+        "watching",
+    )
 
     def __init__(self) -> None:
         self.inside: ThreadHost | None = None
         self.stopping: ThreadHost | None = None
+        self.watching: ThreadHost | None = None
         self.kernel: Threadlets | None = None
         self.host: ThreadHost | None = None
         self.task: Task | None = None

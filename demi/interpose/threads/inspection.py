@@ -30,6 +30,7 @@ def _sleep() -> Wake:
     looks = LOOKS_MAX + 1 - unread()
     back = current.inside.modules.aside() if current.inside is not None else None
     current.kernel = current.host = current.inside = current.task = current.stopping = None
+    current.watching = None
     current.now = 0.0
 
     def wake() -> None:

@@ -16,8 +16,17 @@ from typing import Any
 
 from demi.core.calls import CallTree
 from demi.core.errors import DemiError, TargetError
-from demi.core.events import INPUT_RAISED_PREFIX, INTERRUPT, Event, External, remove_sorted
+from demi.core.events import (
+    INPUT_RAISED_PREFIX,
+    INTERRUPT,
+    TIME_PASSES,
+    Event,
+    External,
+    remove_sorted,
+)
 from demi.core.invariant import View, is_quiescent
+from demi.core.world import AT_PLACE, SECONDS
+from demi.interpose.breakpoints import check_interrupt, has_argument
 from demi.interpose.canonical import canonical
 from demi.interpose.network.faults import PAUSES, turns_of
 from demi.interpose.network.model import DELIVER, TIMER
@@ -213,9 +222,10 @@ class ThreadLifecycle(ConnectedWorld):
             self._outside.refresh()
             return
         if external.label == INTERRUPT:
-            host = self.kernel.hosts[node]
-            host.stops.append(turns_of(external))
-            host.past.append((INTERRUPT, host.stops[-1]))
+            self._interrupt(self.kernel.hosts[node], external)
+            return
+        if external.label == TIME_PASSES and TIME_PASSES not in self._inputs:
+            self.pass_time(node, _seconds_of(external))
             return
         func, image = self.input(external), self._images[node]
         host, modules = self.kernel.hosts[node], image.modules
@@ -230,11 +240,27 @@ class ThreadLifecycle(ConnectedWorld):
 
         self._run(host, lambda: self.kernel.spawn(host, ask, name=external.label))
 
+    def _interrupt(self, host: ThreadHost, interrupt: External) -> None:
+        """Set a breakpoint, let timers race, or preempt the next step after a count."""
+        if has_argument(interrupt, AT_PLACE):
+            host.breakpoints.add(interrupt)
+        elif has_argument(interrupt, SECONDS):
+            self._let_timers_race(interrupt.args[SECONDS])
+        else:
+            host.stops.append(turns_of(interrupt))
+            host.past.append((INTERRUPT, host.stops[-1]))
+            return
+        host.past.append((INTERRUPT, canonical(interrupt.args)))
+
+    def pass_time(self, node: int, seconds: float) -> None:
+        """Fire the timers that are due within some seconds, as one event."""
+        raise NotImplementedError
+
     def input(self, external: External) -> Any:
         """The function behind an input.  Raises TargetError for an unknown one."""
         if external.label == INTERRUPT:
-            turns_of(external)
-        func = self._inputs.get(external.label, external.label in RESERVED)
+            check_interrupt(external)
+        func = self._inputs.get(external.label, external.label in (*RESERVED, TIME_PASSES))
         if func is False:
             raise TargetError(
                 f"the target has no input {external.label!r}",
@@ -268,6 +294,14 @@ class ThreadLifecycle(ConnectedWorld):
         missed = image.missed()
         if missed:
             raise missed[0]
+
+
+def _seconds_of(external: External) -> float:
+    """Return how much time an input lets pass. Raise TargetError if that is no number."""
+    seconds = external.args.get(SECONDS, 1.0) if isinstance(external.args, dict) else 1.0
+    if type(seconds) not in (int, float):
+        raise TargetError(f"{external.label} needs a number of seconds", where=external.id)
+    return float(seconds)
 
 
 def deadlock(host: ThreadHost) -> list[Task]:

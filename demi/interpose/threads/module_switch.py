@@ -210,6 +210,7 @@ class ModuleSwitch:
         current, host, step = CURRENT, self.host, len(self.host.past)
         before = current.locks, current.stopping, host.statements, host.stop
         current.stopping, host.stop, self._loading = None, 0, True
+        watching, current.watching = current.watching, None
         known = set(sys.modules)  # with those that are being loaded
         try:
             yield
@@ -221,6 +222,7 @@ class ModuleSwitch:
                 self.loaded(new)
             if len(host.past) == step:  # else the thread has waited, and others had their turn
                 current.locks, current.stopping, host.statements, host.stop = before
+                current.watching = watching
 
     # ---- in `sys.modules`
 

@@ -7,29 +7,19 @@ substitute; the copy is put in place only while its node runs.
 The standard modules that hold threads, sockets, clocks or randomness are imported again with each copy,
 as they are, above the substitutes.  Not here: putting a copy in place (`module_switch.py`), what the
 program does (the world).
-
-*Stops between two statements*.  A module that is compiled with a call before each statement of its functions
-counts its own steps, so "after 17 statements" means the same in every run and on every Python; tracing, by
-contrast, belongs to the thread of the operating system, of which all these threads are greenlets.
-`ext:interrupt(n1)` with args `{"turns": 17}` stops the thread that the next event of n1 runs, before the
-17th statement; that it goes on is an event (`n1!worker:resume#1`).  Statements at the top of a module do not
-count.  Where no modules are chosen, locks count instead: a thread may be stopped before each that it takes,
-which is enough for programs that share nothing without a lock (Musuvathi, Qadeer, PLDI'07).
+Preemption between statements is in `statements.py`.
 """
 
 from __future__ import annotations
 
-import ast
 import importlib
 import importlib.machinery
 import importlib.util
 import sys
 import types
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import cache
 from pathlib import Path
-from types import CodeType, ModuleType
 from typing import Any
 
 from demi.core.errors import MISSING, DemiError, TargetError
@@ -41,6 +31,7 @@ from demi.interpose.threads.host import CURRENT, ThreadHost
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.module_switch import ABSENT, Modules, ModuleSwitch, stand_ins
 from demi.interpose.threads.program_state import Snapshot
+from demi.interpose.threads.statements import install_finder, instrument
 from demi.interpose.threads.stdlib.os import (
     OutputLine,
     atexit_module,
@@ -75,7 +66,8 @@ class Program:
     imports: modules to import, in order, before the one of `main`: those it imports only when it runs.
     prepare(modules): called once on each fresh copy, to replace what the substitutes do not cover.
     switches: modules and packages in which a thread may be stopped before each statement, and not only where
-    it waits or takes a lock; see above.
+    it waits, takes a lock or releases one.
+    free_threaded: in those modules a thread may also be stopped inside `a.b += c`, as without the GIL.
     late: it may pickle objects of its classes, or look into `sys.modules`, while it runs; without, a step
     is cheaper.
     files: (path, mode) -> may this real file be opened.  Without it, the node has a disk of its own in
@@ -93,8 +85,14 @@ class Program:
     switches: tuple[str, ...] = ()
     late: bool = True
     environment: Mapping[str, str] | None = field(default=None, repr=False)
+    free_threaded: bool = False
 
     def __post_init__(self) -> None:
+        if self.free_threaded and not self.switches:
+            raise TargetError(
+                "free_threaded=True divides the statements of the modules in switches, which is empty",
+                remedy='name them, as in demi.Program(..., switches=("shop",), free_threaded=True)',
+            )
         if self.environment is not None:
             object.__setattr__(self, "environ", {**self.environ, **self.environment})
             object.__setattr__(self, "environment", None)
@@ -114,8 +112,8 @@ class Image:
         self.roots = (*program.packages,) if program.packages else (self._module.partition(".")[0],)
         self.roots = (*self.roots, *program.switches, self._module)
         if program.switches:
-            host.switches = program.switches
-            install()
+            host.switches, host.free_threaded = program.switches, program.free_threaded
+            install_finder()
         self.modules: Modules = {
             "_thread": thread_module(), "_socket": socket_module(), "select": select_module(),
             "time": time_module(), "os": os_module(program.environ), "signal": signal_module(),
@@ -231,7 +229,7 @@ class Image:
     def _import_main(self) -> types.ModuleType:
         if self._file is None:
             return importlib.import_module(self._module)
-        spec = stopping(importlib.util.spec_from_file_location(self._module, self._file))
+        spec = instrument(importlib.util.spec_from_file_location(self._module, self._file))
         if spec is None or spec.loader is None or not self._file.exists():
             raise TargetError(f"no program {self._file}", remedy="check the path")
         module = importlib.util.module_from_spec(spec)
@@ -260,92 +258,3 @@ def early(func: Callable[..., Any]) -> None:
     found = real_names(sys.modules, things, [name]) if name else []
     if found:
         raise too_early(name, found)
-
-
-# ---- stops between two statements
-
-_CALL = "__demi_statement__"
-_FUNCTIONS = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
-
-
-def _statement() -> None:
-    """A statement of a chosen module begins."""
-    task = CURRENT.task
-    if task is not None:
-        task.host.may_stop()
-
-
-class _Stops(ast.NodeTransformer):
-    """Puts the call before each statement of each function."""
-
-    def __init__(self) -> None:
-        self._inside = False
-
-    def generic_visit(self, node: ast.AST) -> ast.AST:
-        outside, self._inside = self._inside, self._inside or isinstance(node, _FUNCTIONS)
-        if isinstance(node, ast.ClassDef):
-            self._inside = False
-        super().generic_visit(node)
-        if self._inside:
-            for name in ("body", "orelse", "finalbody"):
-                block = getattr(node, name, None)
-                if isinstance(block, list):
-                    setattr(node, name, [one for each in block for one in _stopping(each)])
-        self._inside = outside
-        return node
-
-
-def _stopping(statement: ast.stmt) -> list[ast.stmt]:
-    if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
-        return [statement]  # it may be the docstring
-    call = ast.Expr(ast.Call(ast.Name(_CALL, ast.Load()), [], []))
-    for node in ast.walk(call):
-        ast.copy_location(node, statement)
-    return [call, statement]
-
-
-@cache
-def _compiled(source: bytes, path: str) -> CodeType:
-    code: CodeType = compile(
-        _Stops().visit(ast.parse(source, path)), path, "exec", dont_inherit=True
-    )
-    return code
-
-
-class _Loader(importlib.machinery.SourceFileLoader):
-    """Compiles each time, past the files of compiled modules."""
-
-    def get_code(self, fullname: str) -> CodeType:
-        path = self.get_filename(fullname)
-        return _compiled(self.get_data(path), path)
-
-    def exec_module(self, module: ModuleType) -> None:
-        vars(module)[_CALL] = _statement
-        super().exec_module(module)
-
-
-def stopping(spec: Any) -> Any:
-    """The spec of a module, which is then compiled with the calls if its node asks for that."""
-    names = () if CURRENT.host is None else CURRENT.host.switches
-    loader = None if spec is None else spec.loader
-    if isinstance(loader, importlib.machinery.SourceFileLoader) and under(spec.name, names):
-        spec.loader = _Loader(loader.name, loader.path)
-    return spec
-
-
-class _Finder:
-    """Finds modules for nodes that ask for it, and nothing for anybody else."""
-
-    def find_spec(self, name: str, path: Sequence[str] | None, target: Any = None) -> Any:
-        if CURRENT.host is None or not under(name, CURRENT.host.switches):
-            return None
-        return stopping(importlib.machinery.PathFinder.find_spec(name, path, target))
-
-
-_FINDER = _Finder()
-
-
-def install() -> None:
-    """From now on, nodes get the modules that they ask for."""
-    if _FINDER not in sys.meta_path:
-        sys.meta_path.insert(0, _FINDER)

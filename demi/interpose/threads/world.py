@@ -5,12 +5,15 @@ from __future__ import annotations
 import weakref
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import Any
 
 from demi.core.errors import TargetError
-from demi.core.events import Event, Kind, remove_sorted
-from demi.core.world import STATEMENTS, Capabilities, Step, node_names
+from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
+from demi.core.invariant import Violation
+from demi.core.world import STATEMENTS, Capabilities, PlaceVisit, Step, node_names
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import shown
 from demi.interpose.network.connection_faults import ConnectionFaults
@@ -49,6 +52,8 @@ DELIVER = int(Kind.DELIVER)
 BOOT: Event = (int(Kind.START), -1, -1, 0)
 
 DOUBLINGS = 6  # a step is taken to have 2, 4, 8 ... 64 statements
+
+MAX_FOLDED_EVENTS = 100_000  # in one `time_passes`; threads can wake each other for ever
 
 _TURN = "its turn to resume"
 
@@ -133,6 +138,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         process_setup.seed_numpy(seed, entropy)
         self._no_messages()
         self._durations: set[float] = set()
+        self._divided_at = ""  # where a thread was preempted inside an augmented assignment
         self._resumed: dict[tuple[int, int], int] = {}
         self._labels: dict[int, str] = {}
         self._last: tuple[Event, WirePacket] | None = None
@@ -234,16 +240,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             else:
                 self.net.arrive(lane, packet)
         elif kind == TIMER:
-            task = self._resumes.pop(event, None) if self._resumes else None
-            if task is not None or self._free:
-                events = self.events
-                del events[bisect_left(events, event)]
-            task = task or kernel.fire(node, peer)
-            host = task.host
-            host.past.append(peer)
-            host.serving = task.serving
-            self._run(host, None, task)
-            host.lengths[peer] = host.statements
+            self._wake(event)
         else:
             self._outside.take(event)
         if self._outside.watching:
@@ -254,13 +251,71 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         if len(step.sent) > 1:  # the program's sets may have decided the order among channels
             step.sent.sort()
         view = self._view
-        if view is not None:
+        if view is not None and step.involved:
+            for index in (node, *step.involved):
+                view.update(index, self.look(index))
+            view.touched = sorted({node, *step.involved})
+        elif view is not None:
             now = self.look(node)
             if now is view.fixed[node]:
                 view.touched = view.unchanged[node]
             else:
                 view.update(node, now)
         return step
+
+    def _wake(self, event: Event) -> None:
+        """Run the thread whose turn it is to resume, or whose timeout has expired."""
+        _, node, slot, _ = event
+        task = self._resumes.pop(event, None) if self._resumes else None
+        if task is not None or self._free:
+            events = self.events
+            del events[bisect_left(events, event)]
+        elif self._timers_race_until >= 0:
+            self._note_overtaking(event)
+        task = task or self.kernel.fire(node, slot)
+        host = task.host
+        host.past.append(slot)
+        host.serving = task.serving
+        self._run(host, None, task)
+        host.lengths[slot] = host.statements
+
+    def node_time(self, node: int) -> float:
+        """Return the virtual time of a node in seconds."""
+        return self.kernel.now(self.kernel.hosts[node])
+
+    def pass_time(self, node: int, seconds: float) -> None:
+        """Fire the timers that are due within some seconds, in order, as one event.
+
+        With a shared clock these are the timers of all nodes. Threads that they wake run, too. It
+        ends early where the timer policy demands that something else happen first, or at a failure.
+        """
+        step, until = self.current, self.node_time(node) + seconds + DELIVERY_SECONDS
+        step.wide = True
+        for _ in range(MAX_FOLDED_EVENTS):
+            timers = [
+                (deadline, (TIMER, index, slot, count))
+                for (index, slot), (count, _, deadline) in self.kernel.armed().items()
+                if index == node or not self._free
+            ]
+            woken = [(0.0, event) for event in step.armed if event in self._resumes]
+            deadline, event = min(woken or timers, default=(inf, BOOT))
+            if step.failure or step.stopped or deadline > until or not self.allowed(event):
+                return
+            self._forget_timer(event)
+            if event[1] != node:
+                step.involved = sorted({*step.involved, event[1]})
+            self._wake(event)
+
+    def record_places(self, visits: list[PlaceVisit]) -> None:
+        """See `SupportsPlaces`."""
+        for host in self.kernel.hosts:
+            host.visits = visits
+
+    def qualify(self, violation: Violation) -> Violation:
+        if self._divided_at:
+            text = f"{violation.detail.text} (without the GIL: {self._divided_at})"
+            violation = replace(violation, detail=replace(violation.detail, text=text))
+        return super().qualify(violation)
 
     def observe(self) -> ThreadsView:
         if self._view is None:  # until somebody asks, nodes are not read
@@ -296,6 +351,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         host.statements = 0
         if host.stops or host.stop:
             host.next_stop()
+        CURRENT.watching = host if host.visits is not None or host.breakpoints else None
         modules.enter()
         budget.begin()
         locks = CURRENT.locks
@@ -314,7 +370,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         finally:
             budget.end()
             modules.leave()
-            CURRENT.stopping = None
+            CURRENT.stopping = CURRENT.watching = None
         interrupt_now()
         if not host.switches:
             host.statements = CURRENT.locks - locks
@@ -342,11 +398,24 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         for woken in host.runnable:
             if woken.waits is not _TURN:
                 self._resume(woken)
+        if host.preempted:
+            self._report_preemptions(host)
         if not host.runnable:
             self.net.flush()
         if not self._free and self.kernel.looked:  # all have one time, and now it is in this node
             self.kernel.looked = False
             host.past.append(self.kernel.clocks[0])
+
+    def _report_preemptions(self, host: ThreadHost) -> None:
+        """Tell the strategy which events resume preempted threads, and the reader where they stand."""
+        resumes = [event for event, task in self._resumes.items() if task in host.preempted]
+        self.current.preempted = sorted(resumes)
+        for place in host.stopped_at:
+            self._log.append(THREAD_STOPPED_PREFIX + place.description)
+            if place.needs_free_threading:
+                self._divided_at = f"a thread is preempted before {place.description}"
+        host.preempted.clear()
+        host.stopped_at.clear()
 
     def _resume(self, task: Task) -> None:
         """A thread that another one woke becomes an event."""
@@ -382,6 +451,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         event = (TIMER, node, slot, n)
         if self._free:
             remove_sorted(self.events, event)
+        self._forget_timer(event)
+
+    def _forget_timer(self, event: Event) -> None:
+        """Note in the current step that a timer will not become an event."""
         step = self.current
         if step.armed and event in step.armed:  # armed and cancelled in one step: it never was
             step.armed = [other for other in step.armed if other != event]

@@ -275,7 +275,7 @@ class Deviate:
         self._order = OrdinaryOrder(world, boot)
         self._held: dict[tuple[int, int], int] = {}  # (receiver, sender) -> until this step
         self._outside: dict[int, int] = {}  # number of what is offered -> when it happens
-        count = 1 + self._draws.below(self._most)
+        count = 1 + self._draws.below(self._most) if self._most else 0
         points = [self._draws.below(self._length) for _ in range(count)]
         self._points = sorted(points, reverse=True)
         return True

@@ -1,10 +1,9 @@
-"""Swarm search (Groce et al., ISSTA'12, for features of test cases), and runs of it mixed with others.
+"""Swarm search (Groce et al., ISSTA'12, for features of test cases).
 
 In each run other classes of events are rare, since many bugs need one kind of event to be
 slow while another is quick, and nobody knows which.  A class keeps its weight with probability 1/2, and is
 else up to 300 times rarer; the weight follows from the seed and the name of the class.  The sampler is exact,
 by one pass over what is enabled: rejection would rarely accept anything where most weights are small.
-`mixed` is swarm in every second run, and the profile's own strategy in the others.
 
 Not here: weights that somebody has chosen (`Weights`).
 """
@@ -12,7 +11,7 @@ Not here: weights that somebody has chosen (`Weights`).
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import accumulate
 from zlib import crc32
 
@@ -22,12 +21,10 @@ from demi.core.world import Step, World
 from demi.scheduler.strategies.base import (
     TIMER,
     Draws,
-    Strategy,
     event_class,
-    make_strategy,
     weight_of,
 )
-from demi.scheduler.strategies.published import FifoOrder, SrcDstFifo
+from demi.scheduler.strategies.published import SrcDstFifo
 
 RAREST = 2.5  # decimal orders of magnitude
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
@@ -37,22 +34,6 @@ def drawn_weight(seed: int, name: str) -> float:
     """By what a run of swarm search multiplies the weight of a class of events."""
     draws = Draws(crc32(f"{seed}:{name}".encode()))
     return float(10 ** (-RAREST * draws.unit())) if draws.below(2) else 1.0
-
-
-def weights_in(
-    profile: Profile, strategy: str, seed: int, classes: Iterable[str]
-) -> dict[str, float]:
-    """The weights of these classes of events in one run; those that are 1 are left out."""
-    if strategy == Mixed.name:
-        strategy = Swarm.name if seed % 2 == 0 else profile.strategy
-    swarm = strategy == Swarm.name
-    if strategy == FifoOrder.name:
-        return {}
-    found = {
-        name: weight_of(profile.weights, name) * (drawn_weight(seed, name) if swarm else 1.0)
-        for name in sorted(classes)
-    }
-    return {name: weight for name, weight in found.items() if weight != 1.0}
 
 
 class _Drawn(dict[Event, float]):
@@ -102,30 +83,5 @@ class Swarm(SrcDstFifo):
         return self._taken
 
 
-class Mixed:
-    """own: of runs with an odd seed; the others are swarm's."""
-
-    name = "mixed"
-    offers = False
-
-    def __init__(self, own: Strategy, swarm: Swarm) -> None:
-        self._both = swarm, own
-
-    def begin(self, world: World, seed: int, boot: Step) -> bool:
-        self._now = self._both[seed % 2]
-        return self._now.begin(world, seed, boot)
-
-    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        return self._now.choose(enabled, last)
-
-    def draw(self, kind: str, bound: int) -> int:
-        return self._now.draw(kind, bound)
-
-
 def make_swarm(profile: Profile, depth: int) -> Swarm:
     return Swarm(profile.weights, profile.strategy == SrcDstFifo.name)
-
-
-def make_mixed(profile: Profile, depth: int) -> Mixed:
-    own = "random" if profile.strategy == Mixed.name else profile.strategy
-    return Mixed(make_strategy(own, profile, depth), make_swarm(profile, depth))

@@ -23,6 +23,7 @@ import greenlet
 from demi.interpose.python.patching import StubModule
 from demi.interpose.threads.host import CURRENT, Task, here
 from demi.interpose.threads.kernel import kernel
+from demi.interpose.threads.places import ACQUIRE, RELEASE
 
 
 class Fields:
@@ -226,6 +227,8 @@ class Lock:
         CURRENT.locks += 1
         if CURRENT.stopping is not None:
             CURRENT.stopping.may_stop()
+        if CURRENT.watching is not None:
+            CURRENT.watching.reach_lock(self, ACQUIRE)
         if self._held and (not blocking or not self._comes_free(timeout)):
             return False
         self._held = True
@@ -257,6 +260,8 @@ class Lock:
         self.owner = None
         if self._watch:
             kernel().notify(self._watch)
+        if CURRENT.watching is not None:
+            CURRENT.watching.reach_lock(self, RELEASE)
 
     def locked(self) -> bool:
         return self._held
@@ -284,10 +289,11 @@ class Lock:
     __enter__ = acquire
 
     def __exit__(self, *error: object) -> None:
-        if self._watch or not self._held:
+        if self._watch or not self._held or CURRENT.watching is not None:
             self.release()
-        self._held = False
-        self.owner = None
+        else:
+            self._held = False
+            self.owner = None
 
 
 class RLock:

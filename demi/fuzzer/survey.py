@@ -1,0 +1,97 @@
+"""Make a few ordinary runs before a search, to learn the shape of the target's runs.
+
+The seeds of these runs are fixed and nothing is checked in them, so the result depends only on the
+target and its settings. Each worker computes it when it first needs it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from demi.core.errors import DemiError
+from demi.core.events import External, Program
+from demi.core.world import CALLS
+from demi.fuzzer.plan import FuzzPlan, generate
+from demi.fuzzer.tactics import is_drawn_fault, needs_shape, strategy_for_run
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.outcome import Observer, Observers
+from demi.scheduler.session import Session
+from demi.scheduler.strategies.base import Strategy
+from demi.scheduler.strategies.deviate import Deviate
+from demi.scheduler.strategies.shape import RunShape, ShapeRecorder
+
+MAX_THREAD_RUNS, MAX_PROCESS_RUNS = 24, 3
+MAX_EVENTS = 2000
+"""No further run begins once the survey has taken so many events."""
+PATIENCE_RUNS = 6
+"""A survey ends after so many runs in a row that have shown nothing new."""
+
+
+def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None) -> RunShape:
+    """Return the shape of the subject's runs, which is empty for a world that needs none.
+
+    Args:
+        observer: Sees the survey's runs, and may end them by raising an exception.
+    """
+    if not needs_shape(subject.world):
+        return RunShape()
+    key = repr(sorted(subject.config.items()))
+    if key not in plan.shapes:
+        plan.shapes[key] = _survey(subject, plan, observer)
+    return plan.shapes[key]
+
+
+def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:
+    world, shape = subject.world, RunShape()
+    in_processes = world.capabilities.turns == CALLS
+    max_runs = MAX_THREAD_RUNS
+    if in_processes:  # Their runs are expensive, and differ only by their inputs.
+        max_runs = MAX_PROCESS_RUNS if _has_inputs(plan, subject) else 1
+    events = last_discovery = 0
+    for seed in range(max_runs):
+        program = _without_faults(generate(plan.profile, world.names, seed))
+        strategy: Strategy = Deviate(0, min(plan.steps, _INPUT_SPREAD_STEPS))
+        if seed and not in_processes:  # Some code runs only after a preemption.
+            strategy = strategy_for_run(
+                world, replace(plan, strategy="random"), seed, program, shape
+            )
+        known = len(shape.kinds) + len(shape.places)
+        recorder = ShapeRecorder(world, shape)
+        try:
+            events += execute(
+                subject,
+                strategy,
+                seed,
+                program=program,
+                steps=plan.steps,
+                observer=Observers(recorder, observer) if observer else recorder,
+                session=Session(world, (), seed),
+            ).steps
+        except DemiError:
+            break  # The search will meet the same error, and report it with its seed.
+        recorder.finish()
+        if len(shape.kinds) + len(shape.places) > known:
+            last_discovery = seed
+        if events >= MAX_EVENTS or seed - last_discovery >= (1 if in_processes else PATIENCE_RUNS):
+            break
+    return shape
+
+
+_INPUT_SPREAD_STEPS = 40  # In an ordinary run an input waits for at most so many steps.
+
+
+def _has_inputs(plan: FuzzPlan, subject: Subject) -> bool:
+    """Return whether runs differ in their inputs, apart from faults."""
+    names = subject.world.names
+    programs = [_without_faults(generate(plan.profile, names, seed)) for seed in range(2)]
+    return [*programs[0].externals()] != [*programs[1].externals()]
+
+
+def _without_faults(program: Program) -> Program:
+    return Program(
+        tuple(
+            item
+            for item in program.items
+            if not (isinstance(item, External) and is_drawn_fault(item))
+        )
+    )

@@ -1,0 +1,237 @@
+"""Choose what each run of a search does beyond its strategy: preemptions, delays, stalls and pauses.
+
+For threads and processes, the runs of a search rotate through a list of tactics, and each tactic
+rotates through the places or kinds of steps of the target's `RunShape`. So consecutive seeds try each
+of them once before any has a second turn. A run depends only on its seed and on that shape, which is
+the same in every worker; therefore one seed gives one result for any number of workers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from enum import Enum, auto
+from random import Random
+from typing import TypeVar
+
+from demi.core.events import INTERRUPT, Event, External, Item, Kind, Program, Wait
+from demi.core.world import CALLS, LOOP, World
+from demi.fuzzer.plan import FuzzPlan, is_request
+from demi.interpose.network.model import parse_policy
+from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
+from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS, Delayer, FaultPlacer, LoopStaller
+from demi.scheduler.strategies.interruptions import LoopInterrupter, Pauser, WorkerSpreader
+from demi.scheduler.strategies.preemption import (
+    Aim,
+    CountingPreempter,
+    PlacePreempter,
+    SystemCallPreempter,
+)
+from demi.scheduler.strategies.shape import PlaceStats, RunShape, StepKind
+from demi.scheduler.strategies.wrappers import Anchor, InputNumbers, PrefixFirst
+
+_Item = TypeVar("_Item")
+
+# Each purpose draws from a random stream of its own.
+_INTERRUPTION_STREAM, _PAUSE_STREAM, _WORKER_STREAM, _FAULT_STREAM = 2, 3, 4, 5
+
+PLAIN_RUN_INTERVAL = 4
+"""One in so many runs of asyncio services has no interruption."""
+LENGTH_MARGIN = 1.25
+"""Deviations are drawn over so many times the length of an ordinary run, since they prolong it."""
+MAX_STALLED_TURN = 8
+
+
+class Tactic(Enum):
+    """What a run of threads or processes aims at."""
+
+    NONE = auto()
+    CONFLICT = auto()
+    """Preempt threads at a place where they conflict."""
+    PLACE = auto()
+    """Preempt threads at any place."""
+    COUNT = auto()
+    """Preempt threads after a drawn count, which also reaches code that ordinary runs do not."""
+    DELAY = auto()
+    """Delay a message until no other is left."""
+    TIMEOUT = auto()
+    """Delay a message or a ready thread until a timer has fired."""
+    STALL = auto()
+    """Let a timer expire between two turns of the event loop of a process."""
+
+
+_THREAD_ROTATION = (
+    *(Tactic.CONFLICT, Tactic.NONE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.PLACE, Tactic.CONFLICT),
+    *(Tactic.NONE, Tactic.CONFLICT, Tactic.COUNT, Tactic.TIMEOUT, Tactic.CONFLICT, Tactic.PLACE),
+    Tactic.DELAY,
+)
+_PROCESS_ROTATION = (
+    *(Tactic.NONE, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.STALL, Tactic.DELAY, Tactic.PLACE),
+    *(Tactic.NONE, Tactic.STALL, Tactic.CONFLICT, Tactic.TIMEOUT, Tactic.COUNT, Tactic.DELAY),
+    Tactic.STALL,
+)
+
+
+def needs_shape(world: World) -> bool:
+    """Return whether the runs of a search in this world are aimed with a `RunShape`."""
+    return world.capabilities.turns not in ("", LOOP)
+
+
+def strategy_for_run(
+    world: World, plan: FuzzPlan, seed: int, program: Program, shape: RunShape
+) -> Strategy:
+    """Return the plan's strategy, wrapped in everything that the run of this seed adds to it."""
+    profile, capabilities = plan.profile, world.capabilities
+    if shape.runs:
+        profile = replace(profile, steps=min(profile.steps, int(LENGTH_MARGIN * shape.length) + 4))
+    strategy = make_strategy(plan.strategy, profile, plan.depth)
+    prefix_length = _externals_before_last_wait(profile.prefix)
+    if prefix_length and profile.choices:
+        strategy = PrefixFirst(strategy, prefix_length)
+    numbers, draws = InputNumbers(program.externals()), Draws(seed, _PAUSE_STREAM)
+    if capabilities.clocks and profile.pauses and draws.below(2):
+        strategy = Pauser(strategy, 1 + draws.below(profile.pauses), draws, numbers)
+    if not capabilities.turns or not profile.interruptions:
+        return strategy
+    if capabilities.turns != LOOP:
+        return _Tactician(world, plan, seed, shape, numbers).wrap(strategy)
+    draws = Draws(seed, _INTERRUPTION_STREAM)
+    if not draws.below(PLAIN_RUN_INTERVAL):
+        return strategy
+    budget = 1 + draws.below(profile.interruptions)
+    return LoopInterrupter(strategy, budget, draws, numbers, profile.interrupted)
+
+
+def _externals_before_last_wait(items: Sequence[Item]) -> int:
+    """Return how many external events of a prefix must happen before anything that is drawn."""
+    waits = [index for index, item in enumerate(items) if isinstance(item, Wait)]
+    return sum(isinstance(item, External) for item in items[: waits[-1]]) if waits else 0
+
+
+def is_drawn_fault(external: External) -> bool:
+    """Return whether an external event is a fault, or the end of one, that the search has drawn."""
+    return external.optional and not is_request(external)
+
+
+class _Tactician:
+    """Wraps the strategy of one run of threads or processes."""
+
+    def __init__(
+        self, world: World, plan: FuzzPlan, seed: int, shape: RunShape, numbers: InputNumbers
+    ) -> None:
+        self._world, self._seed, self._shape, self._numbers = world, seed, shape, numbers
+        self._max_places = plan.profile.interruptions
+        self._draws = Draws(seed, _INTERRUPTION_STREAM)
+        self._in_processes = world.capabilities.turns == CALLS
+        policy = parse_policy(world.capabilities.timers)
+        self._overrides_policy = policy.word == "ordered" and plan.profile.race_timers
+        self._max_delay = MAX_DELAY_SECONDS if self._overrides_policy else policy.horizon
+        self._places = [place for place in shape.places.values() if place.matters]
+        self._conflicts = [place for place in self._places if place.conflicts] or self._places
+
+    def wrap(self, strategy: Strategy) -> Strategy:
+        """Return the strategy with the tactic whose turn it is."""
+        if self._in_processes:
+            strategy = self._place_faults(strategy)
+        tactics = _PROCESS_ROTATION if self._in_processes else _THREAD_ROTATION
+        usable = {tactic for tactic in Tactic if self._has_targets(tactic)}
+        rotation = [tactic for tactic in tactics if tactic in usable]
+        rounds, position = divmod(self._seed, len(rotation))
+        tactic = rotation[position]
+        self._turn = rounds * rotation.count(tactic) + rotation[:position].count(tactic)
+        if tactic is Tactic.NONE:
+            return strategy
+        strategy = self._apply(tactic, strategy)
+        if not self._in_processes:
+            return strategy
+        draws = Draws(self._seed, _WORKER_STREAM)
+        return WorkerSpreader(strategy, self._max_places, draws, self._numbers)
+
+    def _has_targets(self, tactic: Tactic) -> bool:
+        if tactic in (Tactic.CONFLICT, Tactic.PLACE):
+            return bool(self._conflicts if tactic is Tactic.CONFLICT else self._places)
+        return tactic in (Tactic.NONE, Tactic.COUNT) or bool(self._kinds_for(tactic))
+
+    def _kinds_for(self, tactic: Tactic) -> list[StepKind]:
+        """Return the kinds of steps that can be delayed, raced against a timer, or stalled."""
+        kinds = self._shape.kinds.items()
+        if tactic is Tactic.DELAY:
+            return [kind for kind, _ in kinds if kind[0] == Kind.DELIVER]
+        racing = [(kind, stats) for kind, stats in kinds if stats.races_timer and self._max_delay]
+        if tactic is Tactic.TIMEOUT:
+            return [kind for kind, stats in racing if stats.can_wait]
+        return [kind for kind, stats in racing if stats.loop_turns and kind[0] <= Kind.TIMER]
+
+    def _apply(self, tactic: Tactic, strategy: Strategy) -> Strategy:
+        draws, numbers = self._draws, self._numbers
+        if tactic is Tactic.COUNT:
+            preempter = SystemCallPreempter if self._in_processes else CountingPreempter
+            return preempter(strategy, 1 + draws.below(self._max_places), draws, numbers)
+        if tactic in (Tactic.CONFLICT, Tactic.PLACE):
+            return self._preempt(
+                strategy, self._conflicts if tactic is Tactic.CONFLICT else self._places
+            )
+        if tactic is Tactic.STALL:
+            kind, turn = self._next_of(
+                [
+                    (kind, 1 + turn)
+                    for kind in self._kinds_for(tactic)
+                    for turn in range(min(self._shape.kinds[kind].loop_turns, MAX_STALLED_TURN))
+                ]
+            )
+            return LoopStaller(strategy, self._anchor(kind), turn, self._max_delay, draws, numbers)
+        anchor = self._anchor(self._next_of(self._kinds_for(tactic)))
+        if tactic is Tactic.DELAY:
+            return Delayer(strategy, anchor, 0.0, False, draws, numbers)
+        return Delayer(strategy, anchor, self._max_delay, self._overrides_policy, draws, numbers)
+
+    def _preempt(self, strategy: Strategy, places: Sequence[PlaceStats]) -> Strategy:
+        """Aim at the place whose turn it is, and in half of the runs at further ones."""
+        draws, numbers = self._draws, self._numbers
+        chosen = [self._next_of(places)]
+        chosen += [draws.choice(places) for _ in range(draws.below(self._max_places))]
+        strategy = PlacePreempter(strategy, [*map(self._aim_at, chosen)], draws, numbers)
+        has_timers = any(stats.races_timer for stats in self._shape.kinds.values())
+        if self._overrides_policy and has_timers and not draws.below(3):
+            return Delayer(strategy, None, self._max_delay, True, draws, numbers)
+        return strategy
+
+    def _aim_at(self, place: PlaceStats) -> Aim:
+        """Stop the first thread that reaches a place, every thread, or a later one."""
+        draws = self._draws
+        which = draws.choice(("first", "every", "every", "later", "later"))
+        kind = draws.choice([*place.kinds])
+        if which == "later":
+            visit = 1 + draws.below(place.visits_per_step) * draws.below(2)
+            return Aim(place, Anchor(kind, draws.below(self._shape.kinds[kind].count)), visit)
+        # A process is slow while it has a breakpoint, so that is set as late as possible.
+        return Aim(place, Anchor(kind) if self._in_processes else None, repeats=which == "every")
+
+    def _place_faults(self, strategy: Strategy) -> Strategy:
+        """In half of the runs, put the first fault before a kind of step, or after the start-up."""
+        draws, shape, world = Draws(self._seed, _FAULT_STREAM), self._shape, self._world
+        kinds = self._kinds_for(Tactic.DELAY)
+        if not kinds or draws.below(2):
+            return strategy
+
+        def is_fault(event: Event) -> bool:
+            external = world.external(event)
+            is_aimed = external.label == INTERRUPT  # It waits for a request by itself.
+            return is_drawn_fault(external) and not is_aimed
+
+        if draws.below(2):
+            return FaultPlacer(strategy, self._anchor(draws.choice(kinds), draws.below), is_fault)
+        step = shape.startup + draws.below(max(1, shape.length - shape.startup))
+        return FaultPlacer(strategy, step, is_fault)
+
+    def _anchor(self, kind: StepKind, below: Callable[[int], int] | None = None) -> Anchor:
+        """Draw one of the steps of a kind. The first is the likeliest, as some runs have no other."""
+        below = below or self._draws.below
+        return Anchor(kind, below(self._shape.kinds[kind].count) if below(3) else 0)
+
+    def _next_of(self, items: Sequence[_Item]) -> _Item:
+        """Return the item whose turn it is. Each pass over the items has another order."""
+        passes, index = divmod(self._turn, len(items))
+        unit = Random(passes).random
+        order = sorted(range(len(items)), key=lambda _: unit())
+        return items[order[index]]

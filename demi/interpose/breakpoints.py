@@ -1,0 +1,60 @@
+"""Preempt threads at named places in the code, for the runtimes of threads and of processes.
+
+The input `interrupt` with the arguments `{"at": PLACE, "visit": 2}` sets a breakpoint on a node: the
+second thread to reach PLACE from then on is preempted there, and resuming it becomes an event. A
+breakpoint is hit once. Unlike a count of statements or system calls, a place keeps its meaning when
+the minimizer removes other events.
+
+Each runtime names its places: `threads/places.py` and `processes/places.py`.
+"""
+
+from __future__ import annotations
+
+from demi.core.errors import TargetError
+from demi.core.events import External
+from demi.core.world import AT_PLACE, SECONDS, VISIT
+from demi.interpose.network.faults import turns_of
+
+
+class Breakpoints:
+    """The breakpoints of one node that have not been hit yet."""
+
+    __slots__ = ("_visits_left",)
+
+    def __init__(self) -> None:
+        self._visits_left: dict[str, int] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._visits_left)
+
+    def add(self, interrupt: External) -> None:
+        """Set the breakpoint that an `interrupt` input describes."""
+        self._visits_left[interrupt.args[AT_PLACE]] = turns_of(interrupt, VISIT)
+
+    def is_hit(self, place: str) -> bool:
+        """Count a visit to a place, and return whether the visiting thread must stop."""
+        left = self._visits_left.get(place)
+        if left is None:
+            return False
+        if left > 1:
+            self._visits_left[place] = left - 1
+            return False
+        del self._visits_left[place]
+        return True
+
+
+def has_argument(interrupt: External, name: str) -> bool:
+    """Return whether an `interrupt` input has an argument, which selects what it does."""
+    return isinstance(interrupt.args, dict) and name in interrupt.args
+
+
+def check_interrupt(interrupt: External) -> None:
+    """Raise TargetError if an argument of an `interrupt` input has the wrong type."""
+    turns_of(interrupt)
+    turns_of(interrupt, VISIT)
+    if has_argument(interrupt, AT_PLACE) and not isinstance(interrupt.args[AT_PLACE], str):
+        raise TargetError(f"interrupt needs {{{AT_PLACE!r}: a string}}", where=interrupt.id)
+    if has_argument(interrupt, SECONDS):
+        seconds = interrupt.args[SECONDS]
+        if type(seconds) not in (int, float) or not 0 <= seconds < 1e9:
+            raise TargetError(f"interrupt needs {{{SECONDS!r}: a number}}", where=interrupt.id)

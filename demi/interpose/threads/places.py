@@ -1,0 +1,79 @@
+"""Name the places at which a thread of a Python program can be preempted.
+
+A place is a statement of a module in `Program.switches`, or a line that acquires or releases a lock.
+Its name is the function and the distance from that function's first line, as in `shop.Cart.add+3`,
+so that a stored trace survives edits elsewhere in the file.
+"""
+
+from __future__ import annotations
+
+import os
+import queue
+import sys
+import threading
+from collections.abc import Collection, Hashable
+from types import FrameType
+from typing import NamedTuple
+
+ACQUIRE, RELEASE = "acquire", "release"
+STATEMENT_HOOK = "__demi_statement__"
+"""The global name by which an instrumented module announces each statement."""
+
+_RUNTIMES = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_PRIMITIVES = {threading.__file__, queue.__file__}
+_LOGGING = os.path.join(os.path.dirname(threading.__file__), "logging", "")
+_HANDSHAKES = {"Condition.wait", "Condition.notify"}
+_PHRASES = {ACQUIRE: "it takes a lock", RELEASE: "it continues from releasing a lock"}
+
+
+class Place(NamedTuple):
+    """A point in the code at which a thread can be preempted."""
+
+    name: str
+    description: str
+    """Completes the log line "a thread waits before ..."."""
+    reads: Collection[Hashable]
+    writes: Collection[Hashable]
+    needs_free_threading: bool = False
+    """The place lies inside an augmented assignment, which the GIL makes atomic."""
+
+
+_THREAD_START = Place("thread start", "it starts or ends", (), ())
+
+
+def lock_place(lock: object, operation: str) -> Place | None:
+    """Return the place of the program's line that is acquiring or has just released a lock.
+
+    Returns None for the internal locks by which a condition variable wakes its waiters: preempting
+    a thread there is the same as letting it wait.
+    """
+    frame: FrameType = sys._getframe(1)
+    wakes_up = False
+    while frame.f_back is not None and frame.f_code.co_filename.startswith(_RUNTIMES):
+        wakes_up |= frame.f_code.co_name == "_acquire_restore"
+        frame = frame.f_back
+    if frame.f_code.co_qualname in _HANDSHAKES and not wakes_up:
+        return None
+    called = ""  # The function of the standard library that the program has called.
+    while frame.f_back is not None and _is_library(frame.f_code.co_filename):
+        called, frame = frame.f_code.co_qualname, frame.f_back
+    if STATEMENT_HOOK in frame.f_globals and not wakes_up:
+        return None  # The statements before and after it are places already.
+    code, line = frame.f_code, frame.f_lineno
+    if code.co_filename.startswith(_RUNTIMES):
+        # No frame of the program is on the stack: `threading` starts or ends the thread.
+        return _THREAD_START if operation == RELEASE else None
+    function = f"{frame.f_globals.get('__name__', '')}.{code.co_qualname}"
+    name = f"{place_name(function, line - code.co_firstlineno)} {'wake' if wakes_up else operation}"
+    description = f"{_PHRASES[operation]} at {os.path.basename(code.co_filename)}:{line}"
+    return Place(name, description, (), () if called.startswith("Thread.") else (lock,))
+
+
+def place_name(function: str, line_offset: int) -> str:
+    """Return the name of a line, given the qualified name of its function."""
+    return f"{function.replace('<locals>.', '')}+{line_offset}"
+
+
+def _is_library(path: str) -> bool:
+    """Return whether a file only passes on a lock operation that its caller asked for."""
+    return path in _PRIMITIVES or path.startswith(_LOGGING)

@@ -1,0 +1,183 @@
+"""Delay one message or ready thread, stall an event loop, or inject a fault, at a chosen moment.
+
+Timeouts race with responses only if a response is late by about as long as the timeout. So a delay
+lasts until one of the timers that are armed at that moment has fired.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+
+from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
+from demi.core.world import SECONDS, TURNS, Step, World, due_of, node_time_of
+from demi.scheduler.strategies.base import Draws, Strategy
+from demi.scheduler.strategies.interruptions import MARGIN_SECONDS
+from demi.scheduler.strategies.shape import track_timers
+from demi.scheduler.strategies.wrappers import Anchor, InputNumbers, Inserter, Wrapper
+
+MAX_DELAY_SECONDS = 300.0
+"""A timeout that is longer than this is not raced against."""
+LONGER_DELAYS_SECONDS = (0.1, 1.0, 2.0, 5.0, 10.0)
+"""Added to some delays, for a timeout that is hidden behind an earlier timer or follows one."""
+
+_FIRST_EXTERNAL: Event = (FIRST_EXTERNAL, -1, -1, -1)
+
+
+class _TimerRacer(Inserter):
+    """Knows the armed timers, and draws delays that reach just past one of them."""
+
+    def __init__(
+        self, inner: Strategy, max_seconds: float, draws: Draws, numbers: InputNumbers
+    ) -> None:
+        super().__init__(inner, 1, draws, numbers)
+        self._max_seconds = max_seconds
+        self._timers: set[Event] = set()
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        track_timers(self._timers, boot)
+        return super().begin(world, seed, boot)
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if last is not None and self._budget:
+            track_timers(self._timers, last)
+        return super().choose(enabled, last)
+
+    def _draw_delay(self, event: Event, nodes: Sequence[int]) -> float:
+        """Return seconds after which a timer of one of the nodes has expired, or 0 if none can."""
+        world, draws = self._world, self._draws
+        now = node_time_of(world, event[1])
+        timers = [timer for timer in sorted(self._timers) if timer[1] in nodes and timer != event]
+        waits = [max(0.0, due_of(world, timer) - now) for timer in timers]
+        waits = [wait for wait in waits if wait <= self._max_seconds]
+        if not waits:
+            return 0.0
+        extra = draws.choice(LONGER_DELAYS_SECONDS) if not draws.below(4) else 0.0
+        return min(round(draws.choice(waits) + extra + MARGIN_SECONDS, 4), self._max_seconds)
+
+
+class Delayer(_TimerRacer):
+    """Holds back one message or ready thread while everything else goes on.
+
+    Args:
+        anchor: Selects the event; None selects a thread that has been preempted.
+        max_seconds: The longest delay. With 0, the event waits only until no other message is left.
+        overrides_policy: Insert the input that lets `ordered` timers overtake the event.
+    """
+
+    def __init__(
+        self,
+        inner: Strategy,
+        anchor: Anchor | None,
+        max_seconds: float,
+        overrides_policy: bool,
+        draws: Draws,
+        numbers: InputNumbers,
+    ) -> None:
+        super().__init__(inner, max_seconds, draws, numbers)
+        self._anchor, self._overrides_policy = anchor, overrides_policy
+        self._preempted: set[Event] = set()
+        self._held: Event | None = None
+        self._until = 0.0
+        self._waits_for_effects = bool(draws.below(3))  # of the last timer that overtakes it
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if last is not None:
+            self._preempted.update(last.preempted)
+        return super().choose(enabled, last)
+
+    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        held, world = self._held, self._world
+        if held is None:
+            return enabled
+        others = [
+            event
+            for event in enabled
+            if event != held and (event[0] != Kind.TIMER or due_of(world, event) <= self._until)
+        ]
+        is_over = node_time_of(world, held[1]) >= self._until - 2 * MARGIN_SECONDS > 0
+        can_proceed = others and others[0][0] < FIRST_EXTERNAL
+        if held in enabled and can_proceed and (self._waits_for_effects or not is_over):
+            return others
+        self._held = None
+        return enabled
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        world = self._world
+        if not (
+            self._anchor.is_reached(world, event) if self._anchor else event in self._preempted
+        ):
+            return event
+        ends = event[1:3] if event[0] == Kind.DELIVER else event[1:2]
+        seconds = self._draw_delay(event, ends) if self._max_seconds else 0.0
+        if self._max_seconds and not seconds:
+            return event  # No timer is armed yet, so a later step of this kind is delayed.
+        self._held = event
+        self._until = node_time_of(world, event[1]) + seconds if seconds else 0.0
+        if self._overrides_policy:
+            return self._offer(event[1], INTERRUPT, {SECONDS: seconds}) or event
+        self._budget = 0
+        return self._inner.choose(self._restrict(enabled), None) or event
+
+
+class LoopStaller(_TimerRacer):
+    """Lets a process lose time before one turn of its event loop, so that a timer fires in it."""
+
+    def __init__(
+        self,
+        inner: Strategy,
+        anchor: Anchor,
+        turn: int,
+        max_seconds: float,
+        draws: Draws,
+        numbers: InputNumbers,
+    ) -> None:
+        super().__init__(inner, max_seconds, draws, numbers)
+        self._anchor, self._turn = anchor, turn
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        if not self._anchor.is_reached(self._world, event):
+            return event
+        seconds = self._draw_delay(event, event[1:2])
+        if event[0] == Kind.TIMER:  # The world shows only a node's first timer, which is this one.
+            seconds = min(self._draws.choice(LONGER_DELAYS_SECONDS), self._max_seconds)
+        if not seconds:
+            return event
+        return self._insert(INTERRUPT, {TURNS: self._turn, SECONDS: seconds}, event)
+
+
+class FaultPlacer(Wrapper):
+    """Holds back the drawn faults until a chosen moment, and injects the first one there.
+
+    Args:
+        moment: An anchor, or the number of a step.
+        is_fault: Recognizes the external events that are held back.
+    """
+
+    def __init__(
+        self, inner: Strategy, moment: Anchor | int, is_fault: Callable[[Event], bool]
+    ) -> None:
+        super().__init__(inner)
+        self._moment: Anchor | int | None = moment
+        self._is_fault = is_fault
+        self._steps = 0
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        moment = self._moment
+        if moment is None:
+            return self._inner.choose(enabled, last)
+        self._steps += 1
+        externals = enabled[bisect_left(enabled, _FIRST_EXTERNAL) :]
+        faults = [event for event in externals if self._is_fault(event)]
+        others = [event for event in enabled if event not in faults]
+        event = self._inner.choose(others or enabled, last)
+        if event is None or event[0] >= FIRST_EXTERNAL:
+            return event
+        if isinstance(moment, Anchor):
+            has_come = moment.is_reached(self._world, event)
+        else:
+            has_come = self._steps > moment
+        if not (has_come and faults):
+            return event
+        self._moment = None
+        return min(faults, key=lambda fault: fault[2])

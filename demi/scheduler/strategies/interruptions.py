@@ -1,0 +1,90 @@
+"""Interrupt event loops, pause nodes, and spread connections over the workers of a server.
+
+An interruption matters only where another event waits for the same node. So one node of a run is
+slow: its events wait until there are several, and then a second one arrives between two turns of the
+first. A few are enough, as few preemptions are for threads (Burckhardt et al., ASPLOS 2010).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol, cast
+
+from demi.core.events import INTERRUPT, Event, Kind
+from demi.core.world import SECONDS, TURNS, Step, World
+from demi.interpose.network.faults import PAUSE, WORKERS
+from demi.scheduler.strategies.base import Draws, Strategy
+from demi.scheduler.strategies.wrappers import RUNS_CODE, InputNumbers, Inserter
+
+MAX_TURNS = 4
+"""The most turns after which an event is interrupted. Fewer are likelier."""
+WAIT_PROBABILITY = 0.9
+"""How likely the slow node lets the others go first while it has only one event."""
+PAUSE_PROBABILITY = 0.1
+"""How likely a pause comes before a message or an input."""
+MARGIN_SECONDS = 0.001
+"""By how much a delay exceeds a duration that the program waits for."""
+ROUND_SECONDS = (1.0, 60.0, 3600.0)
+"""Lengths of pauses, for durations that a program only compares with its clock."""
+
+
+class _HasDurations(Protocol):
+    def durations(self) -> Sequence[float]: ...
+
+
+class _HasWorkers(Protocol):
+    def workers(self, event: Event) -> int: ...
+
+
+class LoopInterrupter(Inserter):
+    """Lets a second event arrive between two turns of the event loop of one node."""
+
+    def __init__(
+        self, inner: Strategy, budget: int, draws: Draws, numbers: InputNumbers, node: str = ""
+    ) -> None:
+        super().__init__(inner, budget, draws, numbers)
+        self._node = node
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        names = world.names
+        self._slow = names.index(self._node) if self._node else self._draws.below(len(names))
+        return super().begin(world, seed, boot)
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        if event[1] != self._slow or event[0] not in RUNS_CODE:
+            return event
+        draws = self._draws
+        rivals = [other for other in enabled if other[1] == event[1] and other != event]
+        if event[0] == Kind.DELIVER:
+            # The next message of the same connection, such as the hang-up of a client, is not
+            # enabled until this one has arrived.
+            queued = self._world.in_flight(event[1], event[2])
+            rivals += [other for other in queued if other > event and other not in enabled][:1]
+        if rivals:
+            second = draws.choice(rivals)
+            turns = 1 + draws.below(1 + draws.below(MAX_TURNS))
+            return self._insert(INTERRUPT, {TURNS: turns}, event, second)
+        elsewhere = [other for other in enabled if other[1] != event[1]]
+        if elsewhere and draws.unit() < WAIT_PROBABILITY:
+            return draws.choice(elsewhere)
+        return event
+
+
+class Pauser(Inserter):
+    """Pauses nodes that have clocks of their own, for a little longer than a duration they know."""
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        if event[0] not in (Kind.DELIVER, Kind.INJECT) or self._draws.unit() >= PAUSE_PROBABILITY:
+            return event
+        durations = *cast(_HasDurations, self._world).durations(), *ROUND_SECONDS
+        lengths = sorted({round(seconds + MARGIN_SECONDS, 3) for seconds in durations})
+        return self._insert(PAUSE, {SECONDS: self._draws.choice(lengths)}, event)
+
+
+class WorkerSpreader(Inserter):
+    """Gives connections to another worker of a server than the one whose turn it is."""
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        workers = cast(_HasWorkers, self._world).workers(event)
+        skipped = self._draws.below(workers) if workers > 1 else 0
+        return self._insert(INTERRUPT, {WORKERS: skipped}, event) if skipped else event

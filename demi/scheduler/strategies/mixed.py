@@ -1,0 +1,66 @@
+"""The default strategy, which gives the runs of a search to several strategies in turn.
+
+Each of `phases`, `pct` and `swarm` is far ahead of the others on some bugs, and nothing tells
+beforehand which one a target needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from demi.core.events import Event
+from demi.core.target import Profile
+from demi.core.world import Step, World
+from demi.scheduler.strategies.base import Strategy, make_strategy, weight_of
+from demi.scheduler.strategies.published import FifoOrder
+from demi.scheduler.strategies.swarm import Swarm, drawn_weight
+
+OWN = "own"
+"""Stands for the strategy that the target's profile names, or for `random` if that is this one."""
+ROTATION = ("phases", "pct", "swarm", "phases", "pct", "phases", OWN)
+"""The strategy of each seed. The length is odd, because some worlds treat even seeds differently."""
+
+
+class Mixed:
+    """Runs the strategy whose turn it is for the seed."""
+
+    name = "mixed"
+    offers = False
+
+    def __init__(self, profile: Profile, depth: int) -> None:
+        self._profile, self._depth = profile, depth
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        name = strategy_of_seed(self._profile, seed)
+        self._current: Strategy = make_strategy(name, self._profile, self._depth)
+        return self._current.begin(world, seed, boot)
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        return self._current.choose(enabled, last)
+
+    def draw(self, kind: str, bound: int) -> int:
+        return self._current.draw(kind, bound)
+
+
+def strategy_of_seed(profile: Profile, seed: int) -> str:
+    """Return the name of the strategy that `mixed` uses for a seed."""
+    name = ROTATION[seed % len(ROTATION)]
+    if name != OWN:
+        return name
+    return "random" if profile.strategy == Mixed.name else profile.strategy
+
+
+def weights_in(
+    profile: Profile, strategy: str, seed: int, classes: Iterable[str]
+) -> dict[str, float]:
+    """Return the weights that classes of events have throughout one run, except those that are 1."""
+    if strategy == Mixed.name:
+        strategy = strategy_of_seed(profile, seed)
+    if strategy == FifoOrder.name:
+        return {}
+    is_swarm = strategy == Swarm.name
+    weights = {
+        name: weight_of(profile.weights, name) * (drawn_weight(seed, name) if is_swarm else 1.0)
+        for name in sorted(classes)
+    }
+    return {name: weight for name, weight in weights.items() if weight != 1.0}

@@ -1,0 +1,151 @@
+"""Preempt threads, and let the others run before they resume.
+
+`PlacePreempter` aims at places that ordinary runs have shown, so that a loop gets no more attention
+than a single statement (after RaceFuzzer, Sen, PLDI 2008). The two preempters that count statements
+or system calls reach what those runs never did, such as recovery code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Protocol, cast
+
+from demi.core.events import INTERRUPT, Event, Kind
+from demi.core.world import AT_PLACE, TURNS, VISIT, Step, World
+from demi.scheduler.strategies.base import Draws, Strategy
+from demi.scheduler.strategies.shape import PlaceStats
+from demi.scheduler.strategies.wrappers import RUNS_CODE, Anchor, InputNumbers, Inserter
+
+MAX_PREEMPTIONS = 32
+"""The most threads that one run preempts at its places."""
+EARLY_RESUME_PROBABILITY = 0.03
+"""How likely a preempted thread competes at a step although something else can happen."""
+MAX_MISSES = 12
+"""How many counts a run may draw again, because the step was over before the count was reached."""
+
+
+class _CountsStatements(Protocol):
+    def turns(self, event: Event, draw: Callable[[int], int]) -> int: ...
+
+
+class _HasRequests(Protocol):
+    def overlaps(self, event: Event) -> bool: ...
+
+
+class Preempter(Inserter):
+    """Holds back preempted threads until nothing else can happen."""
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        self._preempted: list[Event] = []
+        self._resume_order = self._draws.choice(("oldest", "newest", "any"))
+        return super().begin(world, seed, boot)
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if last is not None:
+            if last.event in self._preempted:
+                self._preempted.remove(last.event)
+            self._preempted += last.preempted
+        return super().choose(enabled, last)
+
+    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        waiting = [event for event in self._preempted if event in enabled]
+        if not waiting or self._draws.unit() < EARLY_RESUME_PROBABILITY:
+            return enabled
+        others = [event for event in enabled if event not in waiting]
+        if any(event[0] in RUNS_CODE for event in others):
+            return others
+        if self._resume_order == "any":
+            return enabled
+        return sorted([*others, waiting[0 if self._resume_order == "oldest" else -1]])
+
+
+@dataclass(slots=True)
+class Aim:
+    """A breakpoint that a run will set."""
+
+    place: PlaceStats
+    anchor: Anchor | None = None
+    """When it is set; None for the first step of its node."""
+    visit: int = 1
+    repeats: bool = False
+    """It is set again after each preemption, so every thread that comes is stopped."""
+
+
+class PlacePreempter(Preempter):
+    """Sets breakpoints at chosen places."""
+
+    def __init__(
+        self, inner: Strategy, aims: Sequence[Aim], draws: Draws, numbers: InputNumbers
+    ) -> None:
+        super().__init__(inner, MAX_PREEMPTIONS, draws, numbers)
+        self._unset = list(aims)
+        self._repeating: list[Aim] = []
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if last is not None and last.preempted:
+            self._unset += [Aim(aim.place, repeats=True) for aim in self._repeating]
+            self._repeating.clear()
+        return super().choose(enabled, last)
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        if event[0] not in RUNS_CODE:
+            return event
+        due = [
+            aim
+            for aim in self._unset
+            if aim.place.node == event[1]
+            and (aim.anchor is None or aim.anchor.is_reached(self._world, event))
+        ]
+        inputs = []
+        for aim in due[: self._budget]:
+            visit = {VISIT: aim.visit} if aim.visit > 1 else {}
+            inserted = self._offer(event[1], INTERRUPT, {AT_PLACE: aim.place.name, **visit})
+            if inserted is not None:
+                inputs.append(inserted)
+                self._unset.remove(aim)
+                if aim.repeats:
+                    self._repeating.append(aim)
+        first, *self._planned = *inputs, event
+        self._planned.reverse()
+        return first
+
+
+class CountingPreempter(Preempter):
+    """Preempts some steps after a drawn count. A step that ends before that count costs no budget."""
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        self._probability = 0.5 ** (1 + self._draws.below(6))
+        self._misses_left = MAX_MISSES
+        self._aimed_at: Event | None = None
+        return super().begin(world, seed, boot)
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if last and last.event == self._aimed_at and not last.stopped and self._misses_left:
+            self._misses_left -= 1
+            self._budget += 1
+        return super().choose(enabled, last)
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        if not self._is_candidate(event) or self._draws.unit() >= self._probability:
+            return event
+        first = self._insert(INTERRUPT, {TURNS: self._draw_count(event)}, event)
+        self._aimed_at = None if first == event else event
+        return first
+
+    def _is_candidate(self, event: Event) -> bool:
+        return event[0] in RUNS_CODE
+
+    def _draw_count(self, event: Event) -> int:
+        draws = self._draws
+        return 1 + draws.below(cast(_CountsStatements, self._world).turns(event, draws.below))
+
+
+class SystemCallPreempter(CountingPreempter):
+    """Preempts a thread of a process before one of its first 2, 4, ... or 64 noticeable calls."""
+
+    def _is_candidate(self, event: Event) -> bool:
+        return event[0] == Kind.TIMER or cast(_HasRequests, self._world).overlaps(event)
+
+    def _draw_count(self, event: Event) -> int:
+        return 1 + self._draws.below(2 << self._draws.below(6))

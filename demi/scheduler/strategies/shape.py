@@ -1,0 +1,163 @@
+"""Describe what the ordinary runs of a target look like, so that a search can aim at their parts.
+
+A search that draws a step number below the step limit wastes most draws on a short run, and one that
+draws a count of statements wastes them on loops. A `RunShape` lists the kinds of steps and the places
+in the code instead, so that each of them can have its turn. `demi/fuzzer/survey.py` makes the runs.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+
+from demi.core.events import INTERRUPT, Event, Kind
+from demi.core.world import (
+    POLL_PLACE,
+    RUNNING_PLACE,
+    PlaceVisit,
+    Step,
+    SupportsPlaces,
+    World,
+    supports,
+)
+from demi.interpose.network.model import is_continuation
+
+StepKind = tuple[int, int, int, str]
+"""The kind of event, the node, the sender of a message (else -1), and the label without numbers."""
+
+_NUMBERS = re.compile(r"\.?\d+")
+
+
+def kind_of(world: World, event: Event) -> StepKind:
+    """Return the kind of step that a pending event would be."""
+    sender = event[2] if event[0] == Kind.DELIVER else -1
+    return event[0], event[1], sender, _without_numbers(world.label(event))
+
+
+@lru_cache(maxsize=4096)
+def _without_numbers(label: str) -> str:
+    return _NUMBERS.sub("", label)
+
+
+@dataclass(slots=True)
+class KindStats:
+    """What is known about one kind of step."""
+
+    count: int = 0
+    """The most steps of this kind in one run."""
+    can_wait: bool = False
+    """It is a message or a ready thread, so it can be delayed."""
+    races_timer: bool = False
+    """A timer was armed when it happened."""
+    loop_turns: int = 0
+    """The most turns of an event loop that it ran, in a process."""
+
+
+@dataclass(slots=True)
+class PlaceStats:
+    """What is known about one place at which a thread can be preempted."""
+
+    node: int
+    name: str
+    kinds: dict[StepKind, None] = field(default_factory=dict)
+    """The kinds of steps that reach it, as an ordered set."""
+    visits_per_step: int = 0
+    conflicts: bool = False
+    """It uses something that two threads use and one of them writes."""
+    matters: bool = False
+    """Its node has several threads, and it does more than read a file that nobody writes."""
+
+
+@dataclass(slots=True)
+class RunShape:
+    """What some ordinary runs have shown. Its dictionaries are in the order of first sight."""
+
+    runs: int = 0
+    length: int = 0
+    """The most steps that a run took before it ended or only timers fired without effect."""
+    startup: int = 0
+    """The steps until the first messages had all been delivered."""
+    kinds: dict[StepKind, KindStats] = field(default_factory=dict)
+    places: dict[tuple[int, str], PlaceStats] = field(default_factory=dict)
+
+
+class ShapeRecorder:
+    """An observer that adds one run to a `RunShape`. Call `finish` when the run is over."""
+
+    def __init__(self, world: World, shape: RunShape) -> None:
+        self._world, self._shape = world, shape
+        self._step_visits: list[PlaceVisit] = []
+        self._run_visits: list[PlaceVisit] = []
+        self._counts = Counter[StepKind]()
+        self._timers: set[Event] = set()
+        self._kind: StepKind | None = None
+        self._steps = 0
+        self._has_delivered = False
+
+    def began(self, boot: Step) -> None:
+        if supports(self._world, SupportsPlaces):
+            self._world.record_places(self._step_visits)
+        track_timers(self._timers, boot)
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        shape = self._shape
+        if self._has_delivered and not shape.startup and enabled[0][0] != Kind.DELIVER:
+            shape.startup = self._steps
+        self._has_delivered |= event[0] == Kind.DELIVER
+        kind = kind_of(self._world, event)
+        self._kind = None if event[0] == Kind.INJECT and kind[3] == INTERRUPT else kind
+        if self._kind is not None:
+            self._counts[kind] += 1
+            stats = shape.kinds.setdefault(kind, KindStats())
+            stats.count = max(stats.count, self._counts[kind])
+            stats.can_wait = event[0] == Kind.DELIVER or is_continuation(event)
+            stats.races_timer |= bool(self._timers)
+
+    def after(self, step: Step) -> None:
+        self._steps += 1
+        track_timers(self._timers, step)
+        uses_shared_state = any(visit.writes for visit in self._step_visits)
+        if step.event[0] != Kind.TIMER or step.sent or step.log or uses_shared_state:
+            self._shape.length = max(self._shape.length, self._steps)
+        if self._kind is not None:
+            self._add_visits(self._kind)
+        self._step_visits.clear()
+
+    def _add_visits(self, kind: StepKind) -> None:
+        shape = self._shape
+        for key, count in Counter(visit[:2] for visit in self._step_visits).items():
+            if key[1] == POLL_PLACE:
+                shape.kinds[kind].loop_turns = max(shape.kinds[kind].loop_turns, count)
+            elif key[1] != RUNNING_PLACE:
+                place = shape.places.setdefault(key, PlaceStats(*key))
+                place.kinds[kind] = None
+                place.visits_per_step = max(place.visits_per_step, count)
+        self._run_visits += dict.fromkeys(self._step_visits)
+
+    def finish(self) -> None:
+        """Work out at which places the threads of this run conflict."""
+        self._shape.runs += 1
+        visits = dict.fromkeys(self._run_visits)
+        threads, users = defaultdict[int, set[int]](set), defaultdict[Hashable, set[int]](set)
+        written: set[Hashable] = set()
+        for visit in visits:
+            threads[visit.node].add(visit.thread)
+            written.update((visit.node, name) for name in visit.writes)
+            for name in (*visit.reads, *visit.writes):
+                users[visit.node, name].add(visit.thread)
+        for visit in visits:
+            place = self._shape.places.get(visit[:2])
+            if place is not None and len(threads[visit.node]) > 1:
+                changing = written & {(visit.node, name) for name in (*visit.reads, *visit.writes)}
+                place.matters |= bool(changing) or not visit.only_reads
+                place.conflicts |= any(len(users[name]) > 1 for name in changing)
+
+
+def track_timers(timers: set[Event], step: Step) -> None:
+    """Update a set of armed timers with a step. Threads that are ready to resume do not count."""
+    timers.discard(step.event)
+    timers.difference_update(step.cancelled)
+    timers.update(event for event in step.armed if not is_continuation(event))
