@@ -459,14 +459,6 @@ NAMES: dict[str, dict[str, str]] = {
         "shown": "demi.servers.rows.base:shown",
         "place_of_program": "demi.servers.installed:require_program",
     },
-    "demi.interpose.asyncio.databases": {
-        "hold": "demi.interpose.asyncio.sqlite:install_patches",
-        "release": "demi.interpose.asyncio.sqlite:remove_patches",
-    },
-    "demi.interpose.asyncio.workers": {
-        "hold": "demi.interpose.asyncio.host_threads:install_patches",
-        "release": "demi.interpose.asyncio.host_threads:remove_patches",
-    },
     "demi.interpose.black_box": {
         "SILENCE_SECONDS": "demi.interpose.black_box.world:SILENCE_SECONDS",
         "BlackBoxWorld": "demi.interpose.black_box.world:BlackBoxWorld",

@@ -26,6 +26,8 @@ class Rules:
 
     unbounded_pools: bool = False
     """Thread pools of asyncio hosts ignore their size: every submitted function starts at once."""
+    shared_django_cache: bool = False
+    """Django's in-memory cache survives from run to run, and using it is no preemption point."""
     atomic_begin: bool = False
     """A thread cannot be preempted before SQLite's `BEGIN IMMEDIATE` or `BEGIN EXCLUSIVE`."""
     ignores_busy_timeout: bool = False
@@ -68,6 +70,7 @@ _VERSION_2 = Rules(
     machine=2,
     default_server_paths=True,
     unbounded_pools=True,
+    shared_django_cache=True,
     atomic_begin=True,
     ignores_busy_timeout=True,
     databases_beside_disk=True,

@@ -1,17 +1,13 @@
-"""Threads of an asyncio host: endpoints written `def`, executors, and what a program starts itself.
+"""Run the threads of asyncio hosts as greenlets: `def` endpoints, executors and the program's own.
 
-A thread that runs as a greenlet of the host can be stopped where a real one may be
-overtaken, and that it goes on is then an event like all others (`api!register.SELECT#1`), always possible.
-It stops before each statement of SQL (`databases.py`), where it waits (a lock, a queue, `time.sleep`), and
-after calls that an input has chosen.
+A thread stops wherever a real one could be preempted, and resuming it is an event that is always
+enabled, such as `api!register.SELECT#1`. It stops before each SQL statement (`sqlite.py`), where it
+waits for a lock, a queue, a socket or time, and after the calls that an input has selected
+(`preemption.py`). It never stops between two calls, because CPython does not switch threads there.
 
-Between two calls it never stops: since Python 3.10 a thread of CPython gives way only where a function
-begins, where a call into C ends and where a loop goes round, so `if left: left -= 1` is one piece.
-
-The locks of a host are made by `threading`, whose conditions, events and queues run above them as they are.
-A pool gives work to the thread that was idle for the shortest time, as anyio does; so thread-local objects
-live on from request to request.  An event loop that has to wait for a thread lets it run, as nothing else can
-happen on that loop.  Not here: threads of programs without a loop (`demi/interpose/threads`).
+A pool gives work to its most recently idle thread, as anyio does, so thread-local objects survive
+from one request to the next. An event loop that has to wait for a thread lets it run, since nothing
+else can happen on that loop. `threading_patches.py` makes the standard library use these threads.
 """
 
 from __future__ import annotations
@@ -20,63 +16,78 @@ import asyncio
 import contextvars
 import functools
 import itertools
-import queue
+import math
 import threading
-from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections import Counter, deque
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
 from demi.core.events import Event
-from demi.interpose.asyncio.host import HOST, Host, HostClock, Stuck
+from demi.interpose.asyncio.host import HOST, Host, HostClock
 from demi.interpose.asyncio.timers import LoopTimer, Timers
 from demi.interpose.network.model import timer_slot
-from demi.interpose.python.patching import PatchTable, install, remove
-from demi.interpose.threads.stdlib import threading as locals_of
 
 OVERTAKEN = "overtaken"
-_keys = itertools.count(1)  # of threads in this process, for what is kept by thread
+"""The last part of the name of the event that resumes a thread which was preempted after a call."""
+LOOP_IDENT = 1
+"""What `threading.get_ident` returns on a host's event loop."""
+MAX_DELAY_SECONDS = 0.2
+"""How much virtual time may pass while a thread could run. Lock timeouts are much longer."""
+MAX_EXIT_ATTEMPTS = 20
+"""A thread that catches `GreenletExit` this often at the end of a run is abandoned."""
+_WRAPPING_PACKAGES = (
+    "starlette",
+    "fastapi",
+    "asyncio",
+    "functools",
+    "contextvars",
+    "anyio",
+    "asgiref",
+)
+
+_process_keys = itertools.count(1)
+_real_get_ident = threading.get_ident
 
 
 class ThreadTimers(Timers):
-    """Timers, and threads that may go on at any time; who was overtaken does so after who was before.
+    """The timers of a run, together with the events that resume threads."""
 
-    overtaken: those, in that order.
-    """
-
-    __slots__ = ("going", "overtaken")
+    __slots__ = ("preempted", "runnable")
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self.going: set[Event] = set()
-        self.overtaken: list[Event] = []
+        self.runnable: set[Event] = set()
+        self.preempted: list[Event] = []
+        """The threads that were preempted after a call. Those of one host resume in this order."""
 
     def arm_thread(
         self, host: Host, name: str, resume: Callable[[], None], overtaken: bool = False
     ) -> LoopTimer:
-        """A thread waits for its turn."""
+        """Add an event that calls `resume` and is enabled whatever the timer policy says."""
         slot = timer_slot(name)
         self.names[slot] = name
         timer = self.make(host, slot, host.clock.now, resume, (), host.context.copy())
         event = timer.event
         self.armed[event] = timer
-        self.going.add(event)
+        self.runnable.add(event)
         if overtaken:
-            self.overtaken.append(event)
+            self.preempted.append(event)
         self.step.armed = [*self.step.armed, event]
         return timer
 
     def _forget(self, timer: LoopTimer) -> None:
-        if timer.event in self.going:
-            self.going.remove(timer.event)
-            if timer.event in self.overtaken:
-                self.overtaken.remove(timer.event)
+        if timer.event in self.runnable:
+            self.runnable.remove(timer.event)
+            if timer.event in self.preempted:
+                self.preempted.remove(timer.event)
         else:
             super()._forget(timer)
 
     def drop_host(self, index: int) -> None:
-        for event in sorted(self.going):
+        for event in sorted(self.runnable):
             if event[1] == index:
                 self.disarm(self.armed[event])
         super().drop_host(index)
@@ -84,153 +95,237 @@ class ThreadTimers(Timers):
     def enabled(
         self, clocks: Sequence[HostClock], deliveries: bool, since: float | None = None
     ) -> list[Event]:
-        """See `Timers`; and the threads of hosts that are not paused, for which little time passes."""
-        first = {event[1]: event for event in reversed(self.overtaken)}  # of each host
-        late = {*self.overtaken}.difference(first.values())
-        awake = [one for one in self.going if one[1] not in self.paused and one not in late]
-        found = super().enabled(clocks, deliveries or len(awake) > 0, since)
-        if not awake:
-            return found
-        until = min(self.armed[event].due for event in awake) + LATE_SECONDS
-        return sorted({*(event for event in found if self.armed[event].due <= until), *awake})
+        """Return the runnable threads, and the timers that may fire before they resume."""
+        first_of_host = {event[1]: event for event in reversed(self.preempted)}
+        queued = {*self.preempted}.difference(first_of_host.values())
+        threads = [
+            event for event in self.runnable if event[1] not in self.paused and event not in queued
+        ]
+        timers = super().enabled(clocks, deliveries or len(threads) > 0, since)
+        if not threads:
+            return timers
+        until = min(self.armed[event].due for event in threads) + MAX_DELAY_SECONDS
+        return sorted({*(event for event in timers if self.armed[event].due <= until), *threads})
 
 
-LATE_SECONDS = (
-    0.2  # that a thread which could go on waits at most: locks are waited for much longer
-)
+class ThreadId(NamedTuple):
+    """The identity of a thread. A pool reuses it for one job after another."""
+
+    ident: int
+    """The number that the program sees, which is the same in every run."""
+    key: int
+    """A number that is unique in this process, since thread-local objects can outlive a run."""
 
 
 class HostThread(greenlet):  # type: ignore[misc]
-    """One thread.  ident: as its program sees it.  key: unlike that of any other in this process."""
+    """One thread, or one job of a pool."""
 
     host: Host
     name = "thread"
     ident = key = 0
     dead = False
-    woken = False  # by another, and not by time
-    fresh = False  # it has just been let go on where it waited
-    timer: LoopTimer | None = None  # by which it goes on
-    object: Any = None  # `threading.Thread`
+    """The run is over."""
+    woken = False
+    """Its last wait was ended by another thread, not by a timeout."""
+    just_resumed = False
+    """It was woken and has not reached a preemption point since, so the next one adds no choice."""
+    timer: LoopTimer | None = None
+    """The event that resumes it, while it is runnable."""
+    object: Any = None
+    """Its `threading.Thread`."""
+    running_loop: Any = None
+    """The event loop that runs inside it while it is suspended; see `thread_loop.py`."""
+    default_loop: Any = None
+    """The loop that it gave to `asyncio.set_event_loop`."""
 
     def resume(self) -> None:
-        """Run it until it waits again."""
-        if not self.dead:
-            self.timer = None
-            self.parent = getcurrent()
-            loop = asyncio._get_running_loop()
-            asyncio._set_running_loop(None)  # a thread has none
-            try:
-                self.switch()
-            finally:
-                asyncio._set_running_loop(loop)
-            if not self:
-                self.host.loop.threads.ended(self)
+        """Run the thread until it waits again or ends."""
+        if self.dead:
+            return
+        self.timer = None
+        self.parent = getcurrent()
+        # asyncio keeps the running loop for each real thread, and all greenlets share one.
+        outer_loop = asyncio._get_running_loop()
+        asyncio._set_running_loop(self.running_loop)
+        try:
+            self.switch()
+        finally:
+            self.running_loop = asyncio._get_running_loop()
+            asyncio._set_running_loop(outer_loop)
+        if not self:
+            self.host.loop.threads.forget(self)
 
-    def late(self, waiting: list[HostThread]) -> None:
-        """It has waited long enough."""
+    def time_out(self, waiting: list[HostThread]) -> None:
+        """Resume the thread now, if it is still in a list of waiting threads."""
         if self in waiting:
             waiting.remove(self)
             self.resume()
 
-    def go_on_later(self, why: str) -> None:
-        """From now on it may go on."""
-        name, overtaken = f"{self.name}.{why}", why == OVERTAKEN
+    def make_runnable(self, reason: str) -> None:
+        """Add the event that resumes the thread. The reason becomes part of its name."""
+        name, overtaken = f"{self.name}.{reason}", reason == OVERTAKEN
         self.timer = self.host.loop.timers.arm_thread(self.host, name, self.resume, overtaken)
 
 
 def running() -> HostThread | None:
-    """The thread that runs; None on an event loop."""
+    """Return the running thread, or None on a host's event loop and outside of hosts."""
     try:
-        me = getcurrent()
-    except RuntimeError:  # the interpreter ends, and finalizers still run
+        current = getcurrent()
+    except RuntimeError:  # the interpreter is exiting, and finalizers still run
         return None
-    return me if isinstance(me, HostThread) else None
+    return current if isinstance(current, HostThread) else None
+
+
+class Job(NamedTuple):
+    """A function that waits for a thread of a pool."""
+
+    work: Callable[[], None]
+    name: str
+    context: contextvars.Context
+
+
+@dataclass(slots=True)
+class WorkerPool:
+    """The threads of one executor on one host."""
+
+    size: float = math.inf
+    initializer: Callable[[], object] | None = None
+    """Called once in each new thread."""
+    busy: int = 0
+    idle: list[ThreadId] = field(default_factory=list)
+    queue: deque[Job] = field(default_factory=deque)
+    waiting: list[HostThread] = field(default_factory=list)
+    """The threads that wait until the pool has nothing to do."""
 
 
 class HostThreads:
-    """The threads of all hosts of one run.
-
-    databases: what their statements go to; see `databases.py`.
-    stops: host -> after how many more calls its threads stop, each time.
-    calls: host -> how many calls there were after which one may stop.
-    """
+    """The threads of all hosts in one run. databases: the run's `RunDatabases`."""
 
     def __init__(self, databases: Any = None) -> None:
         self.databases = databases
-        self._all: list[HostThread] = []
-        self._idle: dict[int, list[tuple[int, int]]] = {}  # host -> (ident, key) of its pool
-        self._count = 0
         self.stops: dict[int, list[int]] = {}
+        """For each host, the numbers of further calls after which a thread is preempted."""
         self.calls: Counter[int] = Counter()
-        self.mains: dict[int, int] = {}  # host -> the key of its event loop
+        """For each host, the number of calls so far after which a thread could be preempted."""
+        self._threads: list[HostThread] = []
+        self._pools: dict[tuple[int, Hashable], WorkerPool] = {}
+        self._count = 0
+        self._loop_keys: dict[int, int] = {}
 
     def waiting(self, node: int) -> list[HostThread]:
-        """Those of a host that have begun, and wait."""
-        return [one for one in self._all if one.host.index == node and one.gr_frame is not None]
+        """Return the threads of a host that have started and are suspended."""
+        return [
+            thread
+            for thread in self._threads
+            if thread.host.index == node and thread.gr_frame is not None
+        ]
 
-    def submit(self, host: Host, function: Callable[..., Any], *args: Any, name: str = "") -> Any:
-        """Run it in a thread of the host's pool; returns a future of its result."""
-        future = host.loop.create_future()
-        idle = self._idle.setdefault(host.index, [])
-        ident, key = idle.pop() if idle else self._new()
+    def pool(self, host: Host, executor: Hashable = None, **options: Any) -> WorkerPool:
+        """Return the pool of an executor, made with these options on first use.
+
+        Without an executor, it is the host's pool of unlimited size.
+        """
+        key = host.index, executor if executor is None else (host.incarnation, executor)
+        if key not in self._pools:
+            self._pools[key] = WorkerPool(**options)
+        return self._pools[key]
+
+    def submit(
+        self,
+        host: Host,
+        function: Callable[..., Any],
+        *args: Any,
+        name: str = "",
+        pool: WorkerPool | None = None,
+    ) -> Any:
+        """Run a function in a thread of a pool, and return an asyncio future of its result."""
+        future = (asyncio._get_running_loop() or host.loop).create_future()
 
         def work() -> None:
+            if future.done():  # it was cancelled while it was queued
+                return
             try:
                 result = function(*args)
-            except GreenletExit:
-                return
-            except (
-                Exception
-            ) as error:  # a name that stayed would keep all that the program left open
+            except Exception as error:
+                # A variable that outlived this block would keep the program's frames alive.
                 if not future.done():
-                    stopped = isinstance(error, StopIteration)
+                    is_stop = isinstance(error, StopIteration)
                     future.set_exception(
-                        RuntimeError(f"{error!r} in a thread") if stopped else error
+                        RuntimeError(f"{error!r} in a thread") if is_stop else error
                     )
             else:
                 if not future.done():
                     future.set_result(result)
-            idle.append((ident, key))
 
-        self._run(host, work, name or _name(function), ident, key)
+        self.enqueue(host, pool or self.pool(host), work, name or thread_name(function))
         return future
 
+    def enqueue(self, host: Host, pool: WorkerPool, work: Callable[[], None], name: str) -> None:
+        """Start a job at once if the pool has room, and otherwise when an earlier one has ended."""
+        job = Job(work, name, contextvars.copy_context())
+        if pool.busy >= pool.size:
+            pool.queue.append(job)
+        else:
+            pool.busy += 1
+            self._make_worker(host, pool, job).resume()
+
+    def _make_worker(self, host: Host, pool: WorkerPool, job: Job) -> HostThread:
+        is_new = not pool.idle
+        thread_id, work = self._new_id() if is_new else pool.idle.pop(), job.work
+
+        def run() -> None:
+            if is_new and pool.initializer is not None:
+                pool.initializer()
+            work()
+            if host.loop.dead:
+                return
+            pool.idle.append(thread_id)
+            if pool.queue:
+                self._make_worker(host, pool, pool.queue.popleft()).make_runnable("start")
+            else:
+                pool.busy -= 1
+                wake(pool.waiting, "shutdown")
+
+        return self._make_thread(host, job._replace(work=run), thread_id)
+
     def start(self, host: Host, function: Callable[[], None], name: str) -> None:
-        """A thread that the program starts itself."""
-        self._run(host, function, name, *self._new())
+        """Start a thread that belongs to no pool."""
+        job = Job(function, name, contextvars.copy_context())
+        self._make_thread(host, job, self._new_id()).resume()
 
-    def _new(self) -> tuple[int, int]:
+    def _new_id(self) -> ThreadId:
         self._count += 1
-        return MAIN + self._count, next(_keys)
+        return ThreadId(LOOP_IDENT + self._count, next(_process_keys))
 
-    def _run(self, host: Host, work: Callable[[], Any], name: str, ident: int, key: int) -> None:
-        thread = HostThread(work)
-        thread.host, thread.name, thread.ident, thread.key = host, name, ident, key
-        thread.gr_context = contextvars.copy_context()
-        self._all.append(thread)
-        thread.resume()
+    def _make_thread(self, host: Host, job: Job, thread_id: ThreadId) -> HostThread:
+        thread = HostThread(job.work)
+        thread.host, thread.name = host, job.name
+        thread.ident, thread.key = thread_id
+        thread.gr_context = job.context
+        self._threads.append(thread)
+        return thread
 
-    def ended(self, thread: HostThread) -> None:
-        """Nothing holds what was in its context any more."""
-        if thread in self._all:
-            self._all.remove(thread)
+    def forget(self, thread: HostThread) -> None:
+        """Drop a thread that has ended, and everything in its context."""
+        if thread in self._threads:
+            self._threads.remove(thread)
         thread.gr_context = None
 
-    def key(self, host: Host) -> int:
-        """Of the event loop of a host."""
-        return self.mains.setdefault(host.index, next(_keys))
+    def loop_key(self, host: Host) -> int:
+        """Return what `ThreadId.key` is for the thread of a host's event loop."""
+        return self._loop_keys.setdefault(host.index, next(_process_keys))
 
-    def let_run(self, host: Host) -> bool:
-        """The event loop waits for a thread: the first one that can go on does.  False: there is none."""
-        for thread in self._all:
+    def run_one_thread(self, host: Host) -> bool:
+        """Resume the first runnable thread of a host whose loop is blocked; False if there is none."""
+        for thread in self._threads:
             if thread.host is host and thread.timer is not None and not thread.dead:
                 thread.timer.cancel()
                 thread.resume()
                 return True
         return False
 
-    def called(self, host: Host) -> bool:
-        """A call of a thread has ended: does it stop here?"""
+    def count_call(self, host: Host) -> bool:
+        """Count a finished call, and return whether its thread is preempted here."""
         self.calls[host.index] += 1
         stops = self.stops.get(host.index)
         if not stops:
@@ -242,300 +337,109 @@ class HostThreads:
         return True
 
     def end(self) -> None:
-        """The run is over: what threads still do happens without waiting."""
-        for thread in self._all:
+        """End all threads. Their clean-up code runs without waiting for anything."""
+        for thread in self._threads:
             thread.dead = True
-        for thread in self._all:
-            for _ in range(ENDS_MAX):
+        outer_loop = asyncio._get_running_loop()
+        for thread in self._threads:
+            asyncio._set_running_loop(thread.running_loop)
+            for _ in range(MAX_EXIT_ATTEMPTS):
                 if not thread:
                     break
                 thread.parent = getcurrent()
                 try:
                     thread.throw(GreenletExit)
-                except BaseException:  # its last words
+                except BaseException:  # whatever its clean-up raises no longer matters
                     continue
-        self._all.clear()
+        asyncio._set_running_loop(outer_loop)
+        self._threads.clear()
+        self._pools.clear()
         if self.databases is not None:
             self.databases.end()
 
     @staticmethod
     def sleep(seconds: float) -> bool:
-        """The thread that runs waits for time to pass; False on an event loop."""
-        me = running()
-        if me is None or me.dead:
+        """Let the running thread wait for virtual time. Return False if no thread is running."""
+        thread = running()
+        if thread is None or thread.dead:
             return False
         wait([], seconds, "sleep")
         return True
 
 
-ENDS_MAX = 20  # a thread that catches its own end this often is left where it is
+def threads_of(host: Host | None) -> HostThreads | None:
+    """Return the threads of a host's run, or None if it has none or there is no host."""
+    threads: HostThreads | None = None if host is None else host.loop.threads
+    return threads
 
 
-def _name(function: Any) -> str:
-    """Of what a thread runs: of the program's function, where a library has wrapped it."""
+def identity() -> int:
+    """Replace `threading.get_ident`."""
+    thread = running()
+    if thread is not None:
+        return thread.ident
+    return _real_get_ident() if threads_of(HOST.get()) is None else LOOP_IDENT
+
+
+def thread_name(function: Any) -> str:
+    """Name a thread after the program's function, looking through the wrappers of libraries."""
     for _ in range(5):
         if not isinstance(function, functools.partial):
             break
-        inside = [one for one in (*function.args, *function.keywords.values()) if callable(one)]
-        library = str(getattr(function.func, "__module__", "")).partition(".")[0]
-        function = inside[0] if inside and library in _WRAPPERS else function.func
+        wrapped = [arg for arg in (*function.args, *function.keywords.values()) if callable(arg)]
+        package = str(getattr(function.func, "__module__", "")).partition(".")[0]
+        function = wrapped[0] if wrapped and package in _WRAPPING_PACKAGES else function.func
     name = getattr(function, "__qualname__", type(function).__name__)
     return str(name).replace("<locals>.", "").rpartition(".")[2].strip("<>") or "thread"
-
-
-_WRAPPERS = ("starlette", "fastapi", "asyncio", "functools", "contextvars", "anyio", "asgiref")
 
 
 # ---- where threads stop
 
 
-def pause(why: str) -> None:
-    """The thread that runs may be overtaken here.  why: what it does next."""
-    me = running()
-    if me is None or me.dead or me.host.loop.dead:
+def pause(next_action: str) -> None:
+    """Let the scheduler preempt the running thread here. The action names the resuming event."""
+    thread = running()
+    if thread is None or thread.dead or thread.host.loop.dead:
         return
-    if me.fresh:
-        me.fresh = False
+    if thread.just_resumed:
+        thread.just_resumed = False
         return
-    me.go_on_later(why)
-    me.parent.switch()
+    thread.make_runnable(next_action)
+    thread.parent.switch()
 
 
-def wait(waiting: list[HostThread], seconds: float | None, why: str) -> bool:
-    """The thread waits until `wake` is called for this list, or for so long; was it woken?"""
-    me = running()
-    if me is None or me.dead:
+def wait(waiting: list[HostThread], seconds: float | None, reason: str) -> bool:
+    """Suspend the running thread until `wake(waiting)`. Return False if the time ran out first."""
+    thread = running()
+    if thread is None or thread.dead:
         raise GreenletExit
-    me.woken = False
-    waiting.append(me)
-    host = me.host
-    timer = None
+    thread.woken = False
+    waiting.append(thread)
+    host, timer = thread.host, None
     if seconds is not None:
+        name, due = f"{thread.name}.{reason}", host.clock.now + seconds
         timer = host.loop.timers.arm(
-            host,
-            f"{me.name}.{why}",
-            host.clock.now + seconds,
-            me.late,
-            (waiting,),
-            host.context.copy(),
+            host, name, due, thread.time_out, (waiting,), host.context.copy()
         )
-    me.parent.switch()
+    thread.parent.switch()
     if timer is not None:
         timer.cancel()
-    me.fresh = me.woken
-    return me.woken
+    thread.just_resumed = thread.woken
+    return thread.woken
 
 
-def wake(waiting: list[HostThread], why: str) -> None:
-    """All that wait may go on, and compete."""
+def wake(waiting: list[HostThread], reason: str) -> None:
+    """Make all waiting threads runnable. The scheduler chooses which of them goes first."""
     while waiting:
         thread = waiting.pop(0)
         thread.woken = True
         if not thread.dead:
-            thread.go_on_later(why)
+            thread.make_runnable(reason)
 
 
 def call_ended(result: Any) -> Any:
-    """What a program's calls go through that end in C."""
-    me = running()
-    if me is not None and not me.dead and me.host.loop.threads.called(me.host):
+    """Pass on the result of a call, after preempting the thread if an input has selected this call."""
+    thread = running()
+    if thread is not None and not thread.dead and thread.host.loop.threads.count_call(thread.host):
         pause(OVERTAKEN)
     return result
-
-
-class HostLock:
-    """`threading.Lock`, or `RLock` for one that its owner may take again."""
-
-    __slots__ = ("__weakref__", "_again", "_count", "_owner", "_waiting")
-
-    def __init__(self, again: bool = False) -> None:
-        self._again = again
-        self._owner: object = None
-        self._count = 0
-        self._waiting: list[HostThread] = []
-
-    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        me = running()
-        while self._count and not (self._again and self._owner is (me or self)):
-            if not blocking:
-                return False
-            if me is None:
-                if not self._let_run(timeout):
-                    return False
-            elif not wait(self._waiting, None if timeout < 0 else timeout, "lock"):
-                return False
-        self._owner = me or self  # the lock itself stands for an event loop
-        self._count += 1
-        return True
-
-    def _let_run(self, timeout: float) -> bool:
-        """An event loop waits."""
-        host = HOST.get()
-        if host is None or host.loop.dead:
-            raise GreenletExit
-        if host.loop.threads.let_run(host):
-            return True
-        if timeout >= 0:
-            host.clock.now += timeout
-            return False
-        raise Stuck(
-            "Blocks", "waits on its event loop for a lock that nobody gives back; await instead"
-        )
-
-    def release(self) -> None:
-        if not self._count:
-            raise RuntimeError("release unlocked lock")
-        self._count -= 1
-        if not self._count:
-            self._owner = None
-            wake(self._waiting, "lock")
-
-    def locked(self) -> bool:
-        return self._count > 0
-
-    __enter__ = acquire
-
-    def __exit__(self, *error: object) -> None:
-        if self._count:  # else its thread was ended while it waited
-            self.release()
-
-    def _is_owned(self) -> bool:
-        return self._count > 0 and (not self._again or self._owner is (running() or self))
-
-    def _release_save(self) -> int:
-        count, self._count = self._count, 1
-        self.release()
-        return count
-
-    def _acquire_restore(self, count: int) -> None:
-        self.acquire()
-        self._count = count
-
-    def _at_fork_reinit(self) -> None:
-        self._count = 0
-        self._owner = None
-
-
-# ---- substitutes
-
-_REAL: Any = {
-    name: vars(threading)[name] for name in ("Lock", "RLock", "get_ident", "current_thread")
-}
-
-
-def _threads(host: Host | None) -> HostThreads | None:
-    found: HostThreads | None = None if host is None else host.loop.threads
-    return found
-
-
-class _MakeLock:
-    """`threading.Lock` or `RLock`; no function, which would be a method where a class keeps it."""
-
-    def __init__(self, name: str) -> None:
-        self._again, self._real = name == "RLock", _REAL[name]
-
-    def __call__(self) -> Any:
-        return self._real() if _threads(HOST.get()) is None else HostLock(self._again)
-
-
-def identity() -> int:
-    """`threading.get_ident`."""
-    me = running()
-    if me is not None:
-        return me.ident
-    found: int = _REAL["get_ident"]() if _threads(HOST.get()) is None else MAIN
-    return found
-
-
-MAIN = 1  # the identity of a host's event loop
-
-
-def _key() -> int:
-    """By which thread-local objects tell threads apart, those of other runs included."""
-    me, host = running(), HOST.get()
-    threads = _threads(host)
-    if me is not None:
-        return -me.key
-    found: int = _REAL["get_ident"]() if host is None or threads is None else -threads.key(host)
-    return found
-
-
-def _current() -> Any:
-    me = running()
-    if me is None:
-        return threading.main_thread() if _threads(HOST.get()) else _REAL["current_thread"]()
-    if me.object is None:
-        me.object = threading.Thread(name=me.name, daemon=True)
-        me.object._ident = me.ident
-    return me.object
-
-
-_START, _JOIN, _ALIVE = threading.Thread.start, threading.Thread.join, threading.Thread.is_alive
-
-
-def _start(thread: Any) -> None:
-    """`threading.Thread.start`."""
-    host = HOST.get()
-    threads = _threads(host)
-    if host is None or threads is None:
-        _START(thread)
-        return
-    if hasattr(thread, "_demi_runs"):
-        raise RuntimeError("threads can only be started once")
-    thread._demi_runs = runs = HostLock()
-    runs.acquire()
-    name = _name(getattr(thread, "_target", None) or type(thread).run).strip("_")
-
-    def run() -> None:
-        me = running()
-        assert me is not None  # it is one
-        me.object, thread._ident = thread, me.ident
-        try:
-            thread.run()
-        except (GreenletExit, SystemExit):
-            pass
-        except Exception as error:
-            host.note(f"exception in thread {name}: {type(error).__name__}: {error}")
-        finally:
-            runs.release()
-
-    threads.start(host, run, name)
-
-
-def _join(thread: Any, timeout: float | None = None) -> None:
-    runs = getattr(thread, "_demi_runs", None)
-    if runs is None:
-        _JOIN(thread, timeout)
-    elif runs.acquire(True, -1 if timeout is None else max(0.0, timeout)):
-        runs.release()
-
-
-def _is_alive(thread: Any) -> bool:
-    runs = getattr(thread, "_demi_runs", None)
-    return _ALIVE(thread) if runs is None else bool(runs.locked())
-
-
-_TABLE = PatchTable(
-    [
-        (threading, "Lock", _MakeLock("Lock")), (threading, "RLock", _MakeLock("RLock")),
-        (threading, "get_ident", identity), (threading, "current_thread", _current),
-        (threading, "local", locals_of.Local), (queue, "SimpleQueue", vars(queue)["_PySimpleQueue"]),
-    ]
-)  # fmt: skip
-
-
-def install_patches() -> None:
-    """Install the substitutes, which do the real thing where no host has threads; worlds may nest."""
-    if install(_TABLE):
-        locals_of.outside.append(_key)
-        for name, held in (("start", _start), ("join", _join), ("is_alive", _is_alive)):
-            setattr(threading.Thread, name, held)
-
-
-def remove_patches() -> None:
-    """Undo one `hold`."""
-    remove(_TABLE)
-    if not _TABLE.holders:
-        locals_of.outside.remove(_key)
-        for name, real in (("start", _START), ("join", _JOIN), ("is_alive", _ALIVE)):
-            setattr(threading.Thread, name, real)

@@ -10,11 +10,16 @@ such as those of SQLModel, have their fields in that order, which is another one
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import importlib
 import sys
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any
+from weakref import WeakKeyDictionary
 
+from demi.interpose.asyncio import host_threads
 from demi.interpose.asyncio.host import HOST
 
 
@@ -62,6 +67,31 @@ def _django(module: Any) -> None:
     module.PBKDF2PasswordHasher.iterations = 1
 
 
+def _django_cache(module: Any) -> None:
+    """Give each run its own in-memory cache, and let threads be preempted before they use it.
+
+    Django is imported once for all runs, and its modules have no other preemption points.
+    """
+    cache_class = importlib.import_module("django.core.cache.backends.locmem").LocMemCache
+    stores: WeakKeyDictionary[Any, dict[tuple[int, int, str], Any]] = WeakKeyDictionary()
+
+    def per_run(name: str) -> property:
+        def get(cache: Any) -> Any:
+            host, shared = HOST.get(), vars(cache)[name]
+            if host is None or host.loop.dead or host.loop.wires.rules.shared_django_cache:
+                return shared
+            if name == "_lock":  # every operation takes it once, and is atomic from there on
+                host_threads.pause("cache")
+                return contextlib.nullcontext()
+            key = host.index, id(shared), name  # caches of one LOCATION share their dictionaries
+            return stores.setdefault(host.loop, {}).setdefault(key, OrderedDict())
+
+        return property(get, lambda cache, value: vars(cache).__setitem__(name, value))
+
+    for name in ("_cache", "_expire_info", "_lock"):
+        setattr(cache_class, name, per_run(name))
+
+
 def _sqlalchemy(module: Any) -> None:
     def _prop_set(self: Any) -> Any:
         return module.util.OrderedSet(vars(self)["_props"].values())
@@ -70,10 +100,15 @@ def _sqlalchemy(module: Any) -> None:
 
 
 _CHANGES: dict[str, Callable[[Any], None]] = {
-    "bcrypt": _bcrypt, "passlib.handlers.bcrypt": _passlib, "passlib.handlers.pbkdf2": _passlib,
-    "argon2": _argon2, "werkzeug.security": _werkzeug, "django.contrib.auth.hashers": _django,
+    "bcrypt": _bcrypt,
+    "passlib.handlers.bcrypt": _passlib,
+    "passlib.handlers.pbkdf2": _passlib,
+    "argon2": _argon2,
+    "werkzeug.security": _werkzeug,
+    "django.contrib.auth.hashers": _django,
     "sqlalchemy.orm.mapper": _sqlalchemy,
-}  # fmt: skip
+    "django.core.handlers.base": _django_cache,
+}
 _done: set[str] = set()
 
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from demi.interpose.asyncio import host_threads
+from demi.interpose.asyncio import host_threads, thread_loop, threading_patches
 from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.preemption import StoppableModule
 from demi.interpose.asyncio.request_scope import request_label
@@ -79,8 +79,7 @@ class ThreadedHosts:
 
     def __init__(self, known: Mapping[str, bytes]) -> None:
         self._store = DatabaseStore(known)
-        host_threads.install_patches()
-        install_patches()
+        install(*_ALL_PATCHES)
 
     def begin(self, rules: Rules) -> host_threads.HostThreads:
         """Return the threads and databases of the next run."""
@@ -89,8 +88,7 @@ class ThreadedHosts:
     def close(self) -> None:
         """Delete the remaining files and remove the patches."""
         self._store.close()
-        remove_patches()
-        host_threads.remove_patches()
+        remove(*_ALL_PATCHES)
 
 
 def _databases_of(host: Host | None) -> RunDatabases | None:
@@ -534,13 +532,4 @@ _PATCHES = PatchTable(
         (sqlite3, "Cursor", SqliteCursor),
     ]
 )
-
-
-def install_patches() -> None:
-    """Replace `sqlite3`, which stays unchanged outside of hosts with threads. Calls may nest."""
-    install(_PATCHES)
-
-
-def remove_patches() -> None:
-    """Undo one call of `install_patches`."""
-    remove(_PATCHES)
+_ALL_PATCHES = _PATCHES, threading_patches.PATCHES, thread_loop.PATCHES

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import contextvars
-import importlib
 import os
+import platform
 import random
 import select
 import selectors
@@ -27,8 +26,10 @@ from collections.abc import Callable, Iterable, Iterator
 from types import FunctionType
 from typing import Any
 
-from demi.interpose.asyncio import names, sockets
+from demi.interpose.asyncio import host_threads, names, sockets
+from demi.interpose.asyncio.anyio_threads import patch_anyio
 from demi.interpose.asyncio.host import HOST, Host, Stuck, refusal
+from demi.interpose.asyncio.thread_loop import ThreadLoop
 from demi.interpose.python import filesystem as files
 from demi.interpose.python import tls
 from demi.interpose.python.call_sites import EscapeError, under
@@ -104,12 +105,25 @@ def _at_exit(host: Host, function: Any, *args: Any, **kwargs: Any) -> Any:
 
 
 def _run(host: Host, main: Any, **options: Any) -> Any:
+    if host_threads.running() is not None:
+        return _REAL_RUN(main, **options)
     main.close()
     raise refusal("asyncio.run() inside a host: the loop runs already", _MAIN)
 
 
+def _new_event_loop(host: Host) -> ThreadLoop:
+    if host.loop.threads is None:
+        raise refusal("another event loop inside a host", _MAIN)
+    return ThreadLoop(host)
+
+
+def _all_tasks(host: Host, loop: Any = None) -> set[asyncio.Task[Any]]:
+    loop = loop or asyncio._get_running_loop() or host.loop
+    return {task for task in host.tasks if not task.done() and task.get_loop() is loop}
+
+
 _MAIN = "name the coroutine function as the service's main"
-_REAL_KILL = os.kill
+_REAL_KILL, _REAL_RUN = os.kill, asyncio.run
 _REAL_TIME: dict[str, Callable[..., Any]] = {
     "gmtime": time.gmtime, "strftime": time.strftime, "asctime": time.asctime,
 }  # fmt: skip
@@ -199,7 +213,7 @@ def _table() -> list[tuple[Any, str, Any]]:
     add(signal, "setitimer", _set_timer)
     add(atexit, "register", _at_exit)
     add(asyncio, "run", _run)
-    add(asyncio, "all_tasks", lambda host, loop=None: {t for t in host.tasks if not t.done()})
+    add(asyncio, "all_tasks", _all_tasks)
     add(socket, "getaddrinfo", lambda host, *args, **options: names.getaddrinfo(*args, **options))
     add(socket, "gethostname", lambda host: host.name)
     add(socket, "getfqdn", lambda host, name="": name or host.name)
@@ -214,42 +228,21 @@ def _table() -> list[tuple[Any, str, Any]]:
     if hasattr(select, "poll"):
         add(select, "poll", lambda host: sockets.SocketPoll())
     add(selectors, "_fileobj_to_fd", _refused(watching, sockets.INSTEAD))
-    add(asyncio, "new_event_loop", _refused("another event loop inside a host", _MAIN))
+    add(asyncio, "new_event_loop", _new_event_loop)
+    # `platform.platform()` and `platform.architecture()` would start `uname` and `file`.
+    add(vars(platform)["_Processor"], "from_subprocess", lambda host: "")
+    add(platform, "_syscmd_file", lambda host, target, default="": default)
     rows += [(socket, "socket", sockets.HeldSocket), (random, "Random", HeldRandom)]
     return rows
 
 
 _TABLE = PatchTable(_table())
-_anyio: list[None] = []  # not empty once its backend asks which host runs
 
 
 def install_patches() -> None:
     """Install the substitutes; worlds may nest."""
-    if install(_TABLE, files.TABLE):
-        _hold_worker_threads()
-
-
-def _hold_worker_threads() -> None:
-    """Blocking functions that anyio would give to a thread run inline, as those of executors do.
-
-    So do the endpoints of FastAPI that are written `def`.
-    """
-    if "anyio" not in sys.modules or _anyio:
-        return
-    backend = importlib.import_module("anyio._backends._asyncio").AsyncIOBackend
-    real = vars(backend)["run_sync_in_worker_thread"]
-
-    async def run(cls: Any, func: Any, args: Any, *rest: Any, **options: Any) -> Any:
-        host = HOST.get()
-        if host is None:
-            return await real.__get__(None, cls)(func, args, *rest, **options)
-        await cls.checkpoint()
-        if host.loop.threads is not None:
-            return await host.loop.threads.submit(host, func, *args)
-        return contextvars.copy_context().run(func, *args)
-
-    backend.run_sync_in_worker_thread = classmethod(run)
-    _anyio.append(None)
+    install(_TABLE, files.TABLE)
+    patch_anyio()
 
 
 def remove_patches() -> None:

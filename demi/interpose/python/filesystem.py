@@ -382,6 +382,12 @@ def change(host: FileHost, path: Any, *args: Any, **options: Any) -> None:
         stat(host, path)
 
 
+def list_attributes(host: FileHost, path: Any = ".", **options: Any) -> list[str]:
+    """Replace os.listxattr, which `shutil.copy2` calls. Extended attributes are not kept."""
+    change(host, path)
+    return []
+
+
 def link(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
     """os.link: a second name of a file."""
     disk, name = on_disk(host, src)
@@ -399,8 +405,9 @@ HELD = {
     "stat": stat, "lstat": stat, "remove": remove, "unlink": remove, "rename": rename, "replace": rename,
     "fsync": fsync, "fdatasync": fsync, "open": low_open, "close": close, "write": write, "read": read,
     "truncate": truncate, "ftruncate": truncate, "writev": write_many, "pread": read_at, "pwrite": write_at,
-    "dup": duplicate,
+    "dup": duplicate, "listxattr": list_attributes,
 }  # fmt: skip
+HELD = {name: held for name, held in HELD.items() if hasattr(os, name)}  # macOS lacks some
 
 
 def listdir(host: FileHost, path: Any = ".") -> Any:
