@@ -24,6 +24,7 @@ from cpu_times import CpuTimes
 from hypothesis import HealthCheck, settings
 
 from demi.core.world import World
+from demi.interpose.processes.launch import missing
 from demi.scheduler.execute import Subject
 
 for number in (signal.SIGINT, signal.SIGHUP):
@@ -50,6 +51,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if path := config.getoption("--cpu-times"):
         config.pluginmanager.register(CpuTimes(path))
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Skip the tests of the process runtime, with the reason, where processes cannot be traced."""
+    folder = Path(__file__).parent / "interpose" / "processes"
+    traced = [item for item in items if item.path.is_relative_to(folder)]
+    if traced and (reason := missing()[0]):
+        for item in traced:
+            item.add_marker(pytest.mark.skip(reason=reason))
 
 
 @pytest.hookimpl(wrapper=True)

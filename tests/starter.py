@@ -36,7 +36,8 @@ def run_demi(
     module: str = "demi",
 ) -> subprocess.CompletedProcess[str]:
     """`python -m demi WORDS` in a folder.  timeout: in seconds.  Raises TimeoutExpired."""
-    if any(environment.get(name) != os.environ.get(name) for name in AT_START):
+    differs = any(environment.get(name) != os.environ.get(name) for name in AT_START)
+    if differs or sys.platform != "linux":  # the forks get their output files through /proc
         return subprocess.run(
             [sys.executable, "-m", module, *words],
             cwd=folder, env=environment, capture_output=True, text=True, timeout=timeout, check=False,

@@ -78,7 +78,7 @@ def test_a_violation_stands_where_its_property_has_read(says: Says, kind: str) -
 
 def test_what_asks_more_than_a_view_says_stands_where_something_moved() -> None:
     def odd(view: View) -> str | None:
-        return "seen" if type(view).__name__ == "ActorView" and view["a"].sent else None
+        return "seen" if type(view).__name__ == "CachingView" and view["a"].sent else None
 
     target = demi.actors("chain", {"a": N, "b": N, "c": N}, items=(0, 0))
     target.quiescence(odd)

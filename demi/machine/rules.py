@@ -28,6 +28,8 @@ class Rules:
     """Thread pools of asyncio hosts ignore their size: every submitted function starts at once."""
     shared_django_cache: bool = False
     """Django's in-memory cache survives from run to run, and using it is no preemption point."""
+    lenient_primitives: bool = False
+    """An asyncio host may sleep for a negative time, and release the `RLock` of another thread."""
     atomic_begin: bool = False
     """A thread cannot be preempted before SQLite's `BEGIN IMMEDIATE` or `BEGIN EXCLUSIVE`."""
     ignores_busy_timeout: bool = False
@@ -71,6 +73,7 @@ _VERSION_2 = Rules(
     default_server_paths=True,
     unbounded_pools=True,
     shared_django_cache=True,
+    lenient_primitives=True,
     atomic_begin=True,
     ignores_busy_timeout=True,
     databases_beside_disk=True,

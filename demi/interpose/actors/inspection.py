@@ -8,10 +8,10 @@ from types import FrameType
 from typing import Any
 
 from demi.interpose.actors.node import Node
-from demi.interpose.actors.view import ActorView
+from demi.interpose.node_view import CachingView
 from demi.interpose.python.inspection import WithoutTasks
 
-_VIEW = ActorView.state.__code__.co_filename
+_VIEW = CachingView.state.__code__.co_filename
 _CALLERS = _VIEW, os.path.join(os.path.dirname(_VIEW), "world.py")
 
 

@@ -22,7 +22,6 @@ from demi.core.world import Capabilities, Facts, Step
 from demi.history.operations import Journal
 from demi.interpose.actors.faults import ActorFaults
 from demi.interpose.actors.node import Context, Node
-from demi.interpose.actors.view import UNREAD, ActorView
 from demi.interpose.canonical import (
     Canon,
     Saved,
@@ -33,6 +32,7 @@ from demi.interpose.canonical import (
     save_object,
 )
 from demi.interpose.network.model import TIMER, Armed, Network
+from demi.interpose.node_view import UNREAD, CachingView
 from demi.interpose.payload import RECORDS, Freezer, Serialized, holds_nan, label_of, to_json
 
 DELIVER = int(Kind.DELIVER)
@@ -109,7 +109,7 @@ class ActorState:
     cut: frozenset[tuple[int, int]]
     promised: frozenset[Duty]
     _free: bool
-    _view: ActorView
+    _view: CachingView
     _outside: ActorFaults
 
     def enabled(self) -> Sequence[Event]:

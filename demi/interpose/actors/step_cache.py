@@ -19,9 +19,9 @@ from demi.core.events import Event, External, Kind
 from demi.core.world import Step, World
 from demi.interpose.actors.node import Node
 from demi.interpose.actors.state import NodeSaved
-from demi.interpose.actors.view import UNREAD
 from demi.interpose.actors.world import ActorWorld, TimerCall
 from demi.interpose.network.model import DELIVERY_SECONDS
+from demi.interpose.node_view import UNREAD
 
 DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)
 KNOWN_MAX = 50_000  # steps remembered: some hundred MB of large nodes

@@ -23,7 +23,6 @@ from demi.interpose.actors.faults import ActorFaults, is_delay
 from demi.interpose.actors.inspection import ActorsInside
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.state import BOOT, ActorState, NodeSaved
-from demi.interpose.actors.view import ActorView
 from demi.interpose.canonical import Canon
 from demi.interpose.network.delivery import make_network
 from demi.interpose.network.model import (
@@ -34,6 +33,7 @@ from demi.interpose.network.model import (
     parse_policy,
     timer_slot,
 )
+from demi.interpose.node_view import CachingView
 from demi.interpose.payload import Freezer, Serialized, serialize
 from demi.interpose.python.call_sites import failure_of, place_of
 
@@ -129,7 +129,7 @@ class ActorWorld(ActorState, ActorsInside):
         self._clocks = [0.0] * count
         self.cut: frozenset[tuple[int, int]] = frozenset()
         self.promised: frozenset[Duty] = frozenset()
-        self._view = ActorView(
+        self._view = CachingView(
             self.names,
             self._nodes,
             self._observe,
@@ -230,7 +230,7 @@ class ActorWorld(ActorState, ActorsInside):
             self.push(self.index_of(sender, "a state"), to, packet)
         self._view.touched = range(len(self.names))
 
-    def observe(self) -> ActorView:
+    def observe(self) -> CachingView:
         return self._view
 
     def close(self) -> None:

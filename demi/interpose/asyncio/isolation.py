@@ -16,7 +16,6 @@ in them as well.  What C code writes past Python is not seen.
 from __future__ import annotations
 
 import importlib
-import io
 import logging
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -33,6 +32,7 @@ from demi.interpose.asyncio.host import HOST, LINE_MAX, Host
 from demi.interpose.notices import Notices
 from demi.interpose.python import filesystem as files
 from demi.interpose.python.call_sites import EscapeError, under
+from demi.interpose.python.output import NodeBytes, NodeStream, register_streams
 from demi.interpose.python.sandbox import EscapeGuard, reading
 
 
@@ -267,88 +267,20 @@ def function(host: Host, place: str) -> Any:
     return main
 
 
-_NAMES = ("stdout", "stderr", "__stdout__", "__stderr__")
-
-
-class HeldBytes(io.RawIOBase):
-    """What a host writes to its terminal as bytes.  real: who gets it while no host runs."""
-
-    def __init__(self, real: Any = None) -> None:
-        self._real = real
-
-    def writable(self) -> bool:
-        return True
-
-    def write(self, data: Any) -> int:
-        host = HOST.get()
-        if host is None:
-            written: int = self._real.write(data)
-            return written
-        host.says(bytes(data).decode("utf-8", "backslashreplace"))
-        return len(data)
-
-    def flush(self) -> None:
-        if self._real is not None and HOST.get() is None:
-            self._real.flush()
-
-
-def _terminal(fd: int) -> HeldBytes | None:
-    return HeldBytes() if fd in (1, 2) and HOST.get() is not None else None
-
-
-files.register_descriptors(_terminal)
-
-
-class HeldOutput:
-    """A text stream that is the real one while no host runs."""
-
-    def __init__(self, real: Any) -> None:
-        self._real = real
-
-    def write(self, text: str) -> int:
-        host = HOST.get()
-        if host is None:
-            written: int = self._real.write(text)
-            return written
+def _receive_output(text: str) -> None:
+    if (host := HOST.get()) is not None:
         host.says(text)
-        return len(text)
-
-    @property
-    def buffer(self) -> HeldBytes:
-        """For programs that write bytes."""
-        return HeldBytes(self._real.buffer)
-
-    def writelines(self, lines: Any) -> None:
-        """Print several."""
-        for line in lines:
-            self.write(line)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._real, name)
 
 
-class Prints:
-    """The streams of one process, held from `__init__` to `close`; worlds may nest."""
-
-    def __init__(self) -> None:
-        self._held = [(name, HeldOutput(getattr(sys, name))) for name in _NAMES]
-        for name, held in self._held:
-            setattr(sys, name, held)
-            _swap(held._real, held)
-
-    def close(self) -> None:
-        """The real ones again, where nobody has put another in between."""
-        for name, held in self._held:
-            if getattr(sys, name) is held:
-                setattr(sys, name, held._real)
-            _swap(held, held._real)
+_STREAMS = NodeStream("stdout", _receive_output), NodeStream("stderr", _receive_output)
 
 
-def _swap(old: Any, new: Any) -> None:
-    for reference in vars(logging)["_handlerList"]:
-        handler: Any = reference()
-        if handler is not None and vars(handler).get("stream") is old:
-            handler.stream = new
+def _terminal(descriptor: int) -> NodeBytes | None:
+    return NodeBytes(_STREAMS[0]) if descriptor in (1, 2) and HOST.get() is not None else None
+
+
+register_streams(lambda: None if HOST.get() is None else _STREAMS)
+files.register_descriptors(_terminal)
 
 
 class HostGuard(EscapeGuard):

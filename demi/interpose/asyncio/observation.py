@@ -20,7 +20,6 @@ from zlib import crc32
 from demi.core.calls import CallTree
 from demi.core.events import Event
 from demi.core.invariant import NodeView
-from demi.interpose.actors.view import ActorView
 from demi.interpose.asyncio.host import CachedDigest, Host, HostClock
 from demi.interpose.asyncio.timers import TIMER, Timers
 from demi.interpose.framing import http1
@@ -28,6 +27,7 @@ from demi.interpose.framing.base import text_of
 from demi.interpose.network.datagrams import DATAGRAM
 from demi.interpose.network.lifecycle import Lifecycle
 from demi.interpose.network.streams import OUTCOME, WirePacket
+from demi.interpose.node_view import CachingView
 from demi.interpose.payload import Freezer, to_json
 from demi.machine.disk import Disk
 from demi.machine.lanes import DELIVER, LaneNet
@@ -36,8 +36,8 @@ from demi.machine.tcp import DATA
 _KNOWN_MAX, _KNOWN_SIZE = 4096, 2048  # messages, and bytes of each, that are not read again
 
 
-class ServicesView(ActorView):
-    """An `ActorView` that knows the calls of the run and what is on its way.
+class ServicesView(CachingView):
+    """An `CachingView` that knows the calls of the run and what is on its way.
 
     asked: nodes that were asked for by name while they showed nothing.
     """

@@ -33,6 +33,7 @@ from demi.interpose.asyncio.thread_loop import ThreadLoop
 from demi.interpose.python import filesystem as files
 from demi.interpose.python import tls
 from demi.interpose.python.call_sites import EscapeError, under
+from demi.interpose.python.clock import time_functions
 from demi.interpose.python.patching import PatchTable, bound_early, install, register_clock, remove
 from demi.interpose.python.process_setup import CPUS
 
@@ -124,40 +125,17 @@ def _all_tasks(host: Host, loop: Any = None) -> set[asyncio.Task[Any]]:
 
 _MAIN = "name the coroutine function as the service's main"
 _REAL_KILL, _REAL_RUN = os.kill, asyncio.run
-_REAL_TIME: dict[str, Callable[..., Any]] = {
-    "gmtime": time.gmtime, "strftime": time.strftime, "asctime": time.asctime,
-}  # fmt: skip
-_CLOCKS: dict[str, Callable[..., Any]] = {
-    "time": Host.wall,
-    "time_ns": lambda host: int(host.wall() * 1e9),
-    "monotonic": Host.monotonic,
-    "monotonic_ns": lambda host: int(host.monotonic() * 1e9),
-    "perf_counter": Host.monotonic,
-    "perf_counter_ns": lambda host: int(host.monotonic() * 1e9),
-    "process_time": Host.monotonic,
-    "process_time_ns": lambda host: int(host.monotonic() * 1e9),
-    "thread_time": Host.monotonic,
-    "thread_time_ns": lambda host: int(host.monotonic() * 1e9),
-    "clock_gettime": lambda host, which: host.monotonic() if which else host.wall(),  # 0: real time
-    "clock_gettime_ns": lambda host, which: int((host.monotonic() if which else host.wall()) * 1e9),
-    "sleep": Host.sleep,
-    "gmtime": lambda host, at=None: _REAL_TIME["gmtime"](host.wall() if at is None else at),
-    "localtime": lambda host, at=None: _REAL_TIME["gmtime"](host.wall() if at is None else at),
-    "asctime": lambda host, at=None: _REAL_TIME["asctime"](
-        _REAL_TIME["gmtime"](host.wall()) if at is None else at
-    ),
-    "ctime": lambda host, at=None: _REAL_TIME["asctime"](
-        _REAL_TIME["gmtime"](host.wall() if at is None else at)
-    ),
-    "strftime": lambda host, form, at=None: _REAL_TIME["strftime"](
-        form, _REAL_TIME["gmtime"](host.wall()) if at is None else at
-    ),
-}
+_running_host: Any = HOST.get  # these functions are called only while a host runs
+_CLOCKS = time_functions(lambda: _running_host().wall(), lambda: _running_host().monotonic(), int)
 _DRAWS = (
     "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",
     "normalvariate", "lognormvariate", "expovariate", "vonmisesvariate", "gammavariate", "gauss",
     "betavariate", "paretovariate", "weibullvariate", "getrandbits", "randbytes", "seed",
 )  # fmt: skip
+
+
+def _without_host(function: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda host, *args: function(*args)
 
 
 def _draw(name: str) -> Callable[..., Any]:
@@ -193,8 +171,9 @@ def _table() -> list[tuple[Any, str, Any]]:
     def add(module: Any, name: str, held: Callable[..., Any]) -> None:
         rows.append((module, name, _dispatch(name, getattr(module, name), held)))
 
-    for name, held in _CLOCKS.items():
-        add(time, name, held)
+    for name, clock in _CLOCKS.items():
+        add(time, name, _without_host(clock))
+    add(time, "sleep", Host.sleep)
     for name in _DRAWS:
         add(random, name, _draw(name))
     add(os, "urandom", Host.entropy)

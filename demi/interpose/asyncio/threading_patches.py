@@ -88,6 +88,12 @@ class HostRLock(BaseRLock):
     def _current_thread(self) -> int:
         return _thread_key() or host_threads.identity()
 
+    def release(self, *error: object) -> None:
+        host = HOST.get()
+        if self._count and host and not host.loop.dead and host.loop.wires.rules.lenient_primitives:
+            self._owner = self._current_thread()
+        super().release()
+
 
 class _LockFactoryType(type):
     """Makes a factory look like the class `threading.Lock`, which it is from Python 3.13 on."""

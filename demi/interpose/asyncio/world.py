@@ -14,12 +14,11 @@ from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.world import LOOP, Capabilities, RunDiagnostics, Step, node_names
-from demi.interpose.actors.view import UNREAD
 from demi.interpose.asyncio import substitutes
 from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
 from demi.interpose.asyncio.host import CALL, Host, HostClock, Input, Service
 from demi.interpose.asyncio.inspection import AsyncioInside
-from demi.interpose.asyncio.isolation import Absent, HostGuard, KeptModule, Logs, Modules, Prints
+from demi.interpose.asyncio.isolation import Absent, HostGuard, KeptModule, Logs, Modules
 from demi.interpose.asyncio.lifecycle import HandlerWatch
 from demi.interpose.asyncio.loop import make_loop
 from demi.interpose.asyncio.modeled import Modeled
@@ -31,9 +30,11 @@ from demi.interpose.framing.recognize import Codec, check_formats
 from demi.interpose.network.faults import awake
 from demi.interpose.network.model import DELIVERY_SECONDS, parse_policy
 from demi.interpose.network.streams import WirePacket
+from demi.interpose.node_view import UNREAD
 from demi.interpose.notices import Notices
 from demi.interpose.payload import Freezer
 from demi.interpose.python import process_setup
+from demi.interpose.python.output import release_streams, route_streams
 from demi.interpose.python.process_setup import import_late
 from demi.interpose.python.sandbox import watch
 from demi.machine.disk import Disk, forget_descriptors
@@ -128,7 +129,6 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         kind = KeptModule if self._threaded is None else self._threaded.modules
         self._modules = Modules(isolate, clients, kind, own, self.notices)
         self._logs = Logs()
-        self._prints = Prints()
         self._absent = Absent()
         self.hosts: list[Host | None] = []
         self._dead: list[Host] = []
@@ -164,6 +164,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self.hosts = [None] * count
         self.seed = seed
         self._watch.start()
+        route_streams(self)
         process_setup.seed_numpy(seed)
         forget_descriptors()
         self.events: list[Event] = []
@@ -423,7 +424,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             self._bury(True)
             self._modules.close()
             self._logs.close()
-            self._prints.close()
+            release_streams(self)
             self._absent.close()
             if self._threaded is not None:
                 self._threaded.close()

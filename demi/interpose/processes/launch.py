@@ -216,7 +216,7 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
         *user,
         # The kernel ends what is traced with its tracer, but only from the first stop on.
         (_PRCTL, _PR_SET_PDEATHSIG, signal.SIGKILL),  # which another user would take away
-        (_PERSONALITY, _NO_RANDOMIZE),
+        *([(_PERSONALITY, _NO_RANDOMIZE)] if can_fix_addresses() else []),
         (_PRCTL, _PR_SET_NO_NEW_PRIVS, 1),
         (native.SYS_PTRACE, native.TRACEME),
         (_KILL, native.OWN, signal.SIGSTOP),
@@ -224,6 +224,24 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
         (_PRCTL, _PR_SET_TSC, _TSC_FAULTS),  # from here on no clock can be read in this process
         (_EXECVE, argv[0], *lists),
     ]
+
+
+RANDOM_ADDRESSES_NOTE = (
+    "this system refuses personality(ADDR_NO_RANDOMIZE), as Docker's default seccomp profile does,"
+    " so programs get random addresses and a run may not repeat exactly: replay with --lenient, or"
+    " start the container with a profile that allows this call (--security-opt seccomp=unconfined)"
+)
+
+
+@cache
+def can_fix_addresses() -> bool:
+    """Return whether address space randomization can be switched off for a program."""
+    personality = libc().personality
+    current = personality(0xFFFFFFFF)  # this value only reads it
+    if current == -1 or personality(current | _NO_RANDOMIZE) == -1:
+        return False
+    personality(current)
+    return True
 
 
 def _inherited() -> list[int]:

@@ -20,7 +20,12 @@ from demi.interpose.network.streams import WirePacket
 from demi.interpose.notices import Notices
 from demi.interpose.processes.accepting import workers_of
 from demi.interpose.processes.go_monitor import time_monitors
-from demi.interpose.processes.launch import require_support
+from demi.interpose.processes.launch import (
+    RANDOM_ADDRESSES_NOTE,
+    can_fix_addresses,
+    missing,
+    require_support,
+)
 from demi.interpose.processes.lifecycle import Observe, ProcessLifecycle, ProcessView
 from demi.interpose.processes.node import NAP, ProcessNode, Stall
 from demi.interpose.processes.process import Thread
@@ -104,6 +109,7 @@ class ProcessWorld(ProcessLifecycle):
         self.capabilities = Capabilities(
             MODEL,
             timers,
+            exact=bool(missing()[0]) or can_fix_addresses(),
             tier="T1",
             how="processes",
             turns=CALLS,
@@ -112,6 +118,8 @@ class ProcessWorld(ProcessLifecycle):
             fatal_lines=any(server.fatal for server in servers.values()),
         )
         self.notices = Notices()
+        if not self.capabilities.exact:
+            self.notices.add(RANDOM_ADDRESSES_NOTE)
         self._servers = [*servers.values()]
         self.speech = [NodeOutput(server) for server in self._servers]
         self._beside = beside

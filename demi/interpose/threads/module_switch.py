@@ -26,12 +26,13 @@ from typing import Any
 
 from demi.interpose.python.call_sites import under
 from demi.interpose.python.dict_cache import remembered
+from demi.interpose.python.output import route_streams
 from demi.interpose.python.patching import StubModule
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
 from demi.interpose.python.sandbox import EscapeGuard, pop, push
 from demi.interpose.threads.host import CURRENT, Task, ThreadHost
 from demi.interpose.threads.kernel import Kernel
-from demi.interpose.threads.output import CapturedOutput, route_streams
+from demi.interpose.threads.output import CapturedOutput
 from demi.interpose.threads.program_state import Finalizers
 
 # Of C, above nothing that is intercepted: the Python form is used.

@@ -28,12 +28,12 @@ from demi.interpose.network.streams import WirePacket
 from demi.interpose.notices import Notices
 from demi.interpose.payload import Freezer
 from demi.interpose.python import process_setup
+from demi.interpose.python.output import release_streams, route_streams
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
 from demi.interpose.threads.host import CURRENT, LONG, STOPPED, Task, ThreadHost
 from demi.interpose.threads.inspection import ThreadsInside
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.lifecycle import RESERVED, Observe, ThreadLifecycle, ThreadsView
-from demi.interpose.threads.output import release_streams, route_streams
 from demi.interpose.threads.program import Image, Program
 from demi.interpose.threads.stdlib.os import entropy
 from demi.interpose.threads.stdlib.time import date

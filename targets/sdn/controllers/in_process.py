@@ -18,9 +18,9 @@ from demi.core.errors import TargetError
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.python import process_setup
 from demi.interpose.python.call_sites import failure_of
+from demi.interpose.python.output import release_streams, route_streams
 from demi.interpose.threads.kernel import SPINS, Kernel
 from demi.interpose.threads.module_switch import let_go
-from demi.interpose.threads.output import release_streams, route_streams
 from demi.interpose.threads.program import Image, Program
 from demi.interpose.threads.watchdog import WallBudget, release_signals, start_alarm, stop_running
 from demi.machine.tcp import DATA, FIN, RESET

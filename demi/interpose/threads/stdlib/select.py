@@ -145,7 +145,18 @@ class Poll:
         self._known, self._waits = host.changes, 0
 
 
-_ONCE, _EDGE = (int(getattr(real_select, name, 0)) for name in ("EPOLLONESHOT", "EPOLLET"))
+_EPOLL_FLAGS = {
+    "EPOLLIN": IN,
+    "EPOLLPRI": 0x2,
+    "EPOLLOUT": OUT,
+    "EPOLLERR": ERR,
+    "EPOLLHUP": HUP,
+    "EPOLLRDHUP": 0x2000,
+    "EPOLLONESHOT": 1 << 30,
+    "EPOLLET": 1 << 31,
+}
+"""Linux's values. Nodes have `epoll` on every system, so a trace replays on all of them."""
+_ONCE, _EDGE = _EPOLL_FLAGS["EPOLLONESHOT"], _EPOLL_FLAGS["EPOLLET"]
 
 
 class _Edge:
@@ -273,5 +284,5 @@ def select(
 
 def select_module() -> StubModule:
     """The substitute for `select`."""
-    offers = {"select": select, "poll": Poll, "epoll": Epoll, "error": OSError}
+    offers = {"select": select, "poll": Poll, "epoll": Epoll, "error": OSError, **_EPOLL_FLAGS}
     return StubModule("select", offers, real_select, absent=["kqueue", "kevent", "devpoll"])

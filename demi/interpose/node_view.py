@@ -1,9 +1,7 @@
-"""What invariants see of a world of actors.
+"""Show the states of nodes to invariants, observing each node only when it has changed.
 
-A step changes one node, so what was observed of every other node is kept, and a step after
-which its node shows what it showed before needs no invariant to look.
-
-Not here: what a node shows, which the target says; `View`, of which this is one (`demi/core/invariant.py`).
+A step changes one node, so the observations of all others are kept. If the node shows the same state
+after the step as before, no invariant has to be checked at all.
 """
 
 from __future__ import annotations
@@ -14,17 +12,20 @@ from typing import Any
 from demi.core.errors import ContractError
 from demi.core.events import Event
 from demi.core.invariant import Moment, View, is_quiescent
-from demi.interpose.actors.node import Node
 
 UNREAD = object()
+"""Stands for the state of a node that has not been observed since it changed."""
 
 
-class ActorView(View):
-    """What invariants see: `observe(node)` of each node, computed once per change.
+class CachingView(View):
+    """A view that calls `observe(node)` once per change of a node.
 
-    enabled() -> the events that may happen now, sorted.  moment(whole): see `View.moment`.
-    A step after which a node shows what it showed before touches no node, where that can be told: what
-    is observed is an immutable tuple, and nobody asks every step.  `_fixed`: the last such tuple.
+    Args:
+        nodes: The live nodes by index; None for one that is down.
+        enabled: Returns the events that may happen now, sorted.
+        moment: Implements `View.moment`.
+        immutable: Returns whether an observed tuple can never change, so that comparing it with a
+            later observation tells whether the node has changed.
     """
 
     __slots__ = (
@@ -35,7 +36,7 @@ class ActorView(View):
     def __init__(
         self,
         names: Sequence[str],
-        nodes: list[Node | None],
+        nodes: Sequence[object | None],
         observe: Callable[[Any], Any],
         enabled: Callable[[], Sequence[Event]],
         moment: Callable[[bool], Moment | None] = lambda whole: None,
@@ -66,17 +67,17 @@ class ActorView(View):
         return seen
 
     def stepped(self, node: int) -> None:
-        """The node has run a handler."""
+        """Update the view after a node has run a handler."""
         cache, actor = self._cache, self._nodes[node]
         before = cache[node]
-        if before is UNREAD:  # nobody looks
+        if before is UNREAD:  # no invariant reads it
             self.touched = (node,)
             return
         if actor is None or not (before is self._fixed[node] or self._is_fixed(node, before)):
             cache[node] = UNREAD
             self.touched = (node,)
             return
-        observe = self._observe  # a local, as in `Context.send`
+        observe = self._observe  # calling a local is faster than calling a slot
         now = observe(actor)
         if now == before:
             self.touched = ()
@@ -85,9 +86,9 @@ class ActorView(View):
             self.touched = (node,)
 
     def shows(self, node: int, seen: Any, always: bool) -> None:
-        """The node has made a step after which it is known to show this, or `UNREAD`: nobody knows.
+        """Update the view after a cached step, whose resulting state is known or `UNREAD`.
 
-        always: the step touches the node even if that is what it showed before.
+        always: mark the node as touched even if its state is the same as before.
         """
         before = self._cache[node]
         if not always and seen == before and self._is_fixed(node, before):
@@ -97,7 +98,7 @@ class ActorView(View):
             self.touched = (node,)
 
     def _is_fixed(self, node: int, seen: Any) -> bool:
-        """Can it be told by comparing whether the node still shows this?"""
+        """Return whether a comparison can tell if the node still has this observed state."""
         if self._always or not isinstance(seen, tuple) or not self._immutable(seen):
             return False
         self._fixed[node] = seen

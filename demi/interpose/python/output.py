@@ -1,0 +1,122 @@
+"""Capture what nodes print, so that it is shown beside the step that printed it.
+
+A process has one `sys.stdout`. Its replacement therefore asks on every access which node is running,
+and is the original stream if none is. Output that compiled code writes to a descriptor is not seen.
+"""
+
+from __future__ import annotations
+
+import io
+import logging
+import sys
+from collections.abc import Callable, Sequence
+from typing import Any
+
+_STREAM_INDEXES = {"stdout": 0, "stderr": 1, "__stdout__": 0, "__stderr__": 1}
+_stream_finders: list[Callable[[], Sequence[Any] | None]] = []
+_holders: set[object] = set()
+
+
+def register_streams(find_streams: Callable[[], Sequence[Any] | None]) -> None:
+    """Add a runtime's function that returns the running node's stdout and stderr, or None."""
+    _stream_finders.append(find_streams)
+
+
+class NodeStream(io.TextIOBase):
+    """The standard output or standard error of a node. It passes all text to `receive`."""
+
+    encoding = "utf-8"
+    errors = "backslashreplace"
+    line_buffering = write_through = True
+
+    def __init__(self, name: str, receive: Callable[[str], None]) -> None:
+        self.name, self._receive = f"<{name}>", receive
+
+    def reconfigure(self, **options: Any) -> None:
+        """Ignore the options: output is always collected line by line."""
+
+    def close(self) -> None:
+        """Stay open, since later runs use the same stream."""
+
+    def fileno(self) -> int:
+        return 1 if self.name == "<stdout>" else 2
+
+    @property
+    def buffer(self) -> Any:
+        return NodeBytes(self)
+
+    def write(self, text: str) -> int:
+        if not isinstance(text, str):
+            raise TypeError(f"write() argument must be str, not {type(text).__name__}")
+        self._receive(text)
+        return len(text)
+
+    def writable(self) -> bool:
+        return True
+
+
+class NodeBytes(io.RawIOBase):
+    """The binary side of a `NodeStream`."""
+
+    def __init__(self, stream: NodeStream) -> None:
+        self._stream = stream
+
+    def write(self, data: Any) -> int:
+        self._stream.write(bytes(data).decode("utf-8", "backslashreplace"))
+        return len(data)
+
+    def writable(self) -> bool:
+        return True
+
+
+class _RoutedStream:
+    """A stream of `sys` that is the running node's, and otherwise the original."""
+
+    __slots__ = ("_index", "_original")
+
+    def __init__(self, original: Any, index: int) -> None:
+        self._original, self._index = original, index
+
+    def _target(self) -> Any:
+        for find in _stream_finders:
+            if (streams := find()) is not None:
+                return streams[self._index]
+        return self._original
+
+    def write(self, text: str) -> Any:
+        return self._target().write(text)
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__"):  # what kind of object this is must not depend on who asks
+            raise AttributeError(name)
+        return getattr(self._target(), name)
+
+
+def route_streams(holder: object = None) -> None:
+    """Capture the output of nodes until this holder releases the streams.
+
+    Runtimes call it at the start of every run, since a test runner may have replaced the streams.
+    """
+    _holders.add(holder)
+    for name, index in _STREAM_INDEXES.items():
+        stream = getattr(sys, name)
+        if type(stream) is not _RoutedStream:
+            _replace(name, stream, _RoutedStream(stream, index))
+
+
+def release_streams(holder: object = None) -> None:
+    """Restore the original streams, if this was the last holder."""
+    _holders.discard(holder)
+    for name in () if _holders else _STREAM_INDEXES:
+        stream = getattr(sys, name)
+        if type(stream) is _RoutedStream:
+            _replace(name, stream, stream._original)
+
+
+def _replace(name: str, old: object, new: object) -> None:
+    """Replace a stream in `sys`, and in the logging handlers that were given it earlier."""
+    setattr(sys, name, new)
+    for reference in vars(logging)["_handlerList"]:
+        handler = reference()
+        if handler is not None and vars(handler).get("stream") is old:
+            handler.stream = new
