@@ -51,6 +51,7 @@ LIBRARY_USERS = {
     "rich": set(LAYER_OF) - SILENT,
 }
 """The only packages that may import each of these libraries."""
+RUNTIMES = {"actors", "asyncio", "threads", "processes", "black_box"}
 LIBRARIES_UNDER_TEST = {("shop", "uvicorn"), ("market", "uvicorn")}
 PROGRAMS_UNDER_TEST = ("targets/sdn/apps/", "targets/shop/")  # demi intercepts their clock
 COMMANDS = {"targets/sdn/resilience/command.py"}
@@ -118,6 +119,15 @@ def check_package_import(package: str, imported: str) -> str:
     return ""
 
 
+def check_runtime_import(path: str, imported: str) -> str:
+    """Return why a module of `interpose` may not import a runtime, or "" if it may."""
+    own, other = [*path.split("/"), ""][2], [*imported.split("."), "", ""][2]
+    inside = path.startswith("demi/interpose/") and imported.startswith("demi.interpose.")
+    if inside and other in RUNTIMES and other != own and (own, other) != ("black_box", "processes"):
+        return f"imports the runtime {other}; move what they share to python/ or network/"
+    return ""
+
+
 def check_target_import(folder: str, imported: str) -> str:
     """Return why a module in `targets/<folder>` may not import a name, or "" if it may."""
     library = imported.split(".", 1)[0]
@@ -164,6 +174,7 @@ def violations(path: str, source: str) -> list[str]:
         meanings[bound] = meaning
         if path not in COMMANDS or not is_target(imported):
             faults.add((line, check_import(package, imported)))
+        faults.add((line, check_runtime_import(path, imported)))
         faults.add((line, check_use(imported, called=False, **properties)))
 
     def resolve(node: ast.AST) -> str:
@@ -276,6 +287,8 @@ def test_packages_define_nothing_in_their_init_files() -> None:
         ("demi/export/report.py", "import typer", "only cli, cluster may"),
         ("demi/cli/main.py", "from textual.app import App", "only viewer may"),
         ("demi/engine/hunt.py", "from rich.table import Table", "imports rich"),
+        ("demi/interpose/asyncio/loop.py", "from ..threads import host", "the runtime threads"),
+        ("demi/interpose/python/locks.py", "import demi.interpose.asyncio", "the runtime asyncio"),
         ("demi/core/calls.py", "import networkx", "standard library"),
         ("demi/fuzzer/run.py", "import random as r\nr.shuffle([])", "run.py:2: random.shuffle"),
         ("targets/raft/node.py", "from random import choice", "random.choice draws"),

@@ -41,7 +41,7 @@ FIRST_PORT = 49_153
 
 
 class NodeSocket(StreamSocket):
-    """A TCP socket of a node.  watch, seats, timeout: see `HostThing`.
+    """A TCP socket of a node.  watch, seats, timeout: see `Waitable`.
 
     serving: the id of the call in which its program uses it.  asked has for each call that it made the one
     that it was made for.
@@ -100,7 +100,7 @@ class NodeSocket(StreamSocket):
 
 
 class NodeDatagrams(DatagramSocket):
-    """A UDP socket of a node.  watch, seats, timeout: see `HostThing`."""
+    """A UDP socket of a node.  watch, seats, timeout: see `Waitable`."""
 
     __slots__ = ("seats", "timeout", "watch")
     serving = ""

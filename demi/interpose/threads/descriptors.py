@@ -8,37 +8,14 @@ from __future__ import annotations
 
 from typing import Any
 
+from demi.interpose.network.host import NVAL, Waitable
 from demi.interpose.threads.host import Task, ThreadHost, WaitSlot
 from demi.machine.pipes import ENDLESS, Pipe, PipeEnd
-from demi.machine.tcp import ERR, HUP, IN, OUT, TcpSocket
+from demi.machine.tcp import TcpSocket
 from demi.machine.unix import UnixSocket
 
-NVAL = 32
-__all__ = ["ERR", "HUP", "IN", "NVAL", "OUT"]
 
-
-class HostThing:
-    """Something with a descriptor that threads may wait for.
-
-    bits: the poll bits that are set.  watch, seats: who waits, once or again and again.  timeout: of
-    `os.read`, 0 where the descriptor was set non-blocking.
-    """
-
-    __slots__ = ("bits", "error", "host", "seats", "timeout", "watch")
-
-    def __init__(self, host: ThreadHost) -> None:
-        self.host = host
-        self.watch: list[Task] = []
-        self.seats: list[WaitSlot] = []
-        self.error = 0  # errno to raise once
-        self.bits = OUT
-        self.timeout: float | None = None
-
-    def changed(self) -> None:
-        """Something that `bits` tell of is not what it was."""
-
-
-class ClosedThing(HostThing):
+class ClosedThing(Waitable):
     """What a descriptor that is not open stands for."""
 
     __slots__ = ()
@@ -49,7 +26,7 @@ class ClosedThing(HostThing):
 
 
 class HostPipe(PipeEnd):
-    """An end of a pipe of a threaded program; see `HostThing`."""
+    """An end of a pipe of a threaded program; see `Waitable`."""
 
     __slots__ = ("host", "seats", "timeout", "watch")
     serving = ""
@@ -66,7 +43,7 @@ class HostPipe(PipeEnd):
 
 
 class HostPair(UnixSocket):
-    """One of two joined sockets of a threaded program; see `HostThing`."""
+    """One of two joined sockets of a threaded program; see `Waitable`."""
 
     __slots__ = ("host", "seats", "timeout", "watch")
     serving = ""

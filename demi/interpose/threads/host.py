@@ -14,18 +14,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from hashlib import blake2b
 from operator import attrgetter
 from typing import Any, Protocol
 
 from demi.core.errors import ContractError
 from demi.core.world import PlaceVisit
-from demi.interpose.breakpoints import Breakpoints
+from demi.interpose.network.host import NodeHost
 from demi.interpose.network.model import timer_slot
 from demi.interpose.python import filesystem as files
 from demi.interpose.python.call_sites import call_site
 from demi.interpose.python.sandbox import collecting
-from demi.interpose.random_stream import Stream, stream_seed
 from demi.interpose.threads.places import Place, lock_place
 from demi.machine.disk import Disk
 
@@ -76,72 +74,37 @@ STOPPED = -1
 LONG = 4  # statements in a step, as long as nothing is known of a node
 
 
-class ThreadHost:
-    """One node: its threads, descriptors, random stream and address.  clock: which of the kernel's.
-
-    serving: the id of the call for which it works in this step; see `demi/core/calls.py`.
-    """
+class ThreadHost(NodeHost):
+    """A node that runs a threaded Python program."""
 
     def __init__(self, index: int, name: str, clock: int = 0) -> None:
-        self.index, self.name, self.clock = index, name, clock
-        self.address = f"10.0.{index // 250}.{index % 250 + 1}"
-        self.epoch = 0
-        self.changes = 0  # of `fds`, ever
-        self.durable: dict[str, Any] = {}  # survives a crash; for what stands for the disk
         self.disk: Disk | None = None  # in memory; None: files are the real ones
-        self.past: list[object] = []  # what came in since `history` was last asked for
-        self._history = blake2b(digest_size=12)
         self.streams: Sequence[Any] = ()  # its standard output and standard error
         self.modules: Any = None  # its `ModuleSwitch`
-        self.machine: Any = None  # its addresses and ports, since it was switched on
         self.signs: Sequence[Sequence[Any]] = ()  # not empty: something happened that is to be told
         self.switches: Sequence[str] = ()  # modules between whose statements threads may be stopped
         self.free_threaded = False  # may they be stopped inside an augmented assignment, too?
-        self.visits: list[PlaceVisit] | None = None  # of places, while somebody records them
-        self.reset(0)
+        super().__init__(index, name, clock)
 
     def reset(self, seed: int) -> None:
-        """A machine that has just been switched on."""
-        self.up = False
-        self.serving = ""
-        self.random = Stream(
-            stream_seed(seed, f"{self.name}/{self.epoch}" if self.epoch else self.name)
-        )
+        super().reset(seed)
         self.tasks: list[Task] = []  # alive, in order of their start
         self.runnable: deque[Task] = deque()
         self.idents = self.index * 1_000_000 + 1
         self.main_ident = self.idents
         self.fds: dict[int, Any] = {}
-        self.changes += 1
         self.next_fd = 1000
         self.made = 0  # threads and futures, ever: their order in sets
         self.handlers: dict[int, Any] = {}  # of signals
         self.alarm: Any = None  # `ITIMER_REAL`, once it was set
         self.socket_timeout: float | None = None  # of new sockets
         self.signal = 0  # that a thread has waited for
-        self.ended = ""  # how it ended its own process: `signal 15`, `code 3`
-        self.breakpoints = Breakpoints()
         self.preempted: list[Task] = []  # in this step
         self.stopped_at: list[Place] = []  # the breakpoints that were hit in this step
-        self.stops: list[int] = []  # before which statement each of the next steps stops
         # Of this step; where no module counts them, locks taken.  stop: before which, or STOPPED
         self.statements = self.stop = 0
         self.longest = 0  # the most statements of a step
         self.lengths: dict[int, int] = {}  # sender or timer -> of the last such step
-
-    def history(self) -> bytes:
-        """Digest of all that came in, in order, since the run began: what the node is follows from it."""
-        for one in self.past:
-            self._history.update(f"{one!r};".encode("utf-8", "surrogatepass"))
-        self.past.clear()
-        return self._history.digest()
-
-    def begin(self, seed: int) -> None:
-        self.epoch, self._history = 0, blake2b(digest_size=12)
-        self.durable.clear()
-        self.past.clear()
-        self.visits = None
-        self.reset(seed)
 
     def next_stop(self) -> None:
         """A step begins that is to be stopped, or follows one that was."""
@@ -177,9 +140,6 @@ class ThreadHost:
             if CURRENT.task is not None:
                 self.preempted.append(CURRENT.task)
             CURRENT.kernel.pause()
-
-    def __repr__(self) -> str:
-        return f"<host {self.name}>"
 
 
 class Threadlets(Protocol):

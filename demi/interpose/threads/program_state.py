@@ -33,9 +33,10 @@ from types import FunctionType
 from typing import Any
 
 from demi.interpose.python.dict_cache import version_of, versioned
+from demi.interpose.python.locks import Local, storage_of
 from demi.interpose.python.sandbox import collecting
 from demi.interpose.threads.host import CURRENT
-from demi.interpose.threads.stdlib.threading import Local, Lock, RLock, fields_of
+from demi.interpose.threads.stdlib.threading import Lock, RLock
 
 _SKIP = (types.FunctionType, types.BuiltinFunctionType, types.MethodType, types.CodeType, property,
          staticmethod, classmethod, str, bytes, int, float, bool, type(None), complex,
@@ -89,7 +90,7 @@ class Snapshot:
         if kind in (tuple, frozenset):
             return thing
         if issubclass(kind, Local):
-            return (fields_of(thing),)
+            return (storage_of(thing),)
         if kind in (Lock, RLock):
             self._locks.append((thing, thing.save()))
             return ()

@@ -15,9 +15,9 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from demi.interpose.network.host import NodeHost
 from demi.interpose.processes.node import Pollable, ProcessNode
 from demi.interpose.processes.process import Process
-from demi.interpose.threads.host import ThreadHost
 from demi.machine.tcp import IN, OUT
 
 NETLINK = 16
@@ -51,7 +51,7 @@ class Interface(NamedTuple):
         return self.network.ip.is_loopback
 
 
-def interfaces(host: ThreadHost) -> tuple[Interface, Interface]:
+def interfaces(host: NodeHost) -> tuple[Interface, Interface]:
     """Those of a node, up and running."""
     own = ipaddress.IPv4Interface(f"{host.address}/{_PREFIX}")
     return (
@@ -71,7 +71,7 @@ def _word(value: int) -> bytes:
     return struct.pack("<I", value)
 
 
-def _links(host: ThreadHost) -> list[bytes]:
+def _links(host: NodeHost) -> list[bytes]:
     return [
         struct.pack("<BxHiII", 0, one.kind, one.number, one.flags, 0)
         + _attributes(
@@ -83,7 +83,7 @@ def _links(host: ThreadHost) -> list[bytes]:
     ]  # fmt: skip
 
 
-def _addresses(host: ThreadHost) -> list[bytes]:
+def _addresses(host: NodeHost) -> list[bytes]:
     found = []
     for one in interfaces(host):
         scope = _MACHINE if one.is_loopback else _ANYWHERE
@@ -98,7 +98,7 @@ def _addresses(host: ThreadHost) -> list[bytes]:
     return found
 
 
-def _routes(host: ThreadHost) -> list[bytes]:
+def _routes(host: NodeHost) -> list[bytes]:
     """Everywhere by the last address of its network, and to that network."""
     one = interfaces(host)[1]
     near = one.network.network
@@ -116,7 +116,7 @@ def _routes(host: ThreadHost) -> list[bytes]:
     ]
 
 
-_TOLD: Mapping[int, Callable[[ThreadHost], list[bytes]]] = {
+_TOLD: Mapping[int, Callable[[NodeHost], list[bytes]]] = {
     _GET_LINK: _links, _GET_ADDRESS: _addresses, _GET_ROUTE: _routes,
 }  # fmt: skip
 

@@ -12,6 +12,7 @@ import signal
 import struct
 from typing import Any
 
+from demi.interpose.network.host import NVAL
 from demi.interpose.processes.node import Pollable, ProcessNode
 from demi.interpose.processes.process import OpenFileDescription, Process, Thread
 from demi.interpose.processes.signals import BY_KERNEL, interrupts, send
@@ -19,7 +20,6 @@ from demi.interpose.processes.stops import end
 from demi.interpose.processes.syscalls.basic import Answer, node_of, number, read_time
 from demi.interpose.processes.syscalls.numbers import give
 from demi.interpose.processes.syscalls.refusals import refuse
-from demi.interpose.threads.descriptors import NVAL
 from demi.machine.tcp import IN, OUT
 
 _ADD, _DEL, _MOD = 1, 2, 3

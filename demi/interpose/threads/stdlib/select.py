@@ -8,9 +8,10 @@ import select as real_select
 from collections.abc import Sequence
 from typing import Any
 
+from demi.interpose.network.host import NVAL, Waitable
 from demi.interpose.network.nodes import NodePorts
 from demi.interpose.python.patching import StubModule
-from demi.interpose.threads.descriptors import NVAL, ClosedThing, HostThing
+from demi.interpose.threads.descriptors import ClosedThing
 from demi.interpose.threads.host import CURRENT, ThreadHost, Threadlets, WaitSlot, here, monotonic
 from demi.interpose.threads.kernel import Kernel, kernel
 from demi.machine.tcp import CLOSED, ERR, HUP, IN, LISTEN, OUT
@@ -164,7 +165,7 @@ class _Edge:
 
     __slots__ = ("seat", "thing")
 
-    def __init__(self, thing: HostThing) -> None:
+    def __init__(self, thing: Waitable) -> None:
         self.thing, self.seat = thing, WaitSlot()
         thing.seats.append(self.seat)
 
