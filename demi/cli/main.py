@@ -19,6 +19,8 @@ import traceback
 from dataclasses import dataclass
 
 from demi import __version__
+from demi.confinement.channel import call_outside
+from demi.confinement.scope import own_process
 from demi.console.messages import command, failure
 from demi.console.session import CommandSession
 from demi.console.writer import Message
@@ -100,14 +102,18 @@ def _internal(error: BaseException, text: str, session: CommandSession) -> tuple
 def report(text: str) -> str:
     """A file with a traceback and what led to it; its last lines where no file can be written."""
     try:
-        with tempfile.NamedTemporaryFile(
-            "w", prefix="demi-error-", suffix=".txt", delete=False, encoding="utf-8"
-        ) as file:
-            file.write(f"demi {__version__}, Python {sys.version}, {sys.platform}\n")
-            file.write(f"command: {' '.join(sys.argv[1:])}\n\n{text}")
-        return file.name
+        return call_outside(_write_report, text)  # A confined process loses its temporary folder.
     except OSError:
         return " / ".join(line.strip() for line in text.strip().splitlines()[-3:])
+
+
+def _write_report(text: str) -> str:
+    with tempfile.NamedTemporaryFile(
+        "w", prefix="demi-error-", suffix=".txt", delete=False, encoding="utf-8"
+    ) as file:
+        file.write(f"demi {__version__}, Python {sys.version}, {sys.platform}\n")
+        file.write(f"command: {' '.join(sys.argv[1:])}\n\n{text}")
+    return file.name
 
 
 def named(error: BaseException) -> tuple[str, str]:
@@ -206,6 +212,7 @@ def run() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores it on purpose
             signal.signal(number, signal.default_int_handler)
+    own_process()
     try:
         code = perform(sys.argv[1:], own_process=True)
     except KeyboardInterrupt:

@@ -33,6 +33,12 @@ _SERVER_OF_PATH = {r"\.s\.PGSQL\.\d+$": "postgres", r"mysqld?\.sock$": "mysql", 
 _INSTALLED = re.compile(r"[/\\](site|dist)-packages[/\\]")
 
 
+def server_kind_named(name: str) -> str:
+    """Return the kind of server that a driver, a Django backend or a database URL stands for, or ""."""
+    word = re.split(r"[+:]", name)[0]
+    return "postgres" if word.startswith("postg") else _SERVER_OF_PACKAGE.get(word, "")
+
+
 @dataclass(frozen=True, slots=True)
 class BlockedConnection:
     """An attempt to reach something outside the run."""
@@ -44,7 +50,7 @@ class BlockedConnection:
     path: str = ""
     """The path of a Unix socket. An abstract name begins with `@`."""
     where: str = ""
-    """The line that asked, as `app.py:12`, or the name of the subprocess that did."""
+    """The line that asked, as `app.py:12`. For a subprocess, the line that waited for it."""
     packages: tuple[str, ...] = ()
     """The installed packages on the stack, innermost first."""
 

@@ -7,12 +7,14 @@ middle, so each request has files of its own and only a short notice goes throug
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import os
 import pickle
 import posix
 import struct
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -27,6 +29,7 @@ class Channel:
 
     def __init__(self) -> None:
         self.reader, self.writer = os.pipe()
+        self._handles: set[int] = set()
 
     def call(self, function: Callable[..., object], *args: object, **kwargs: object) -> object:
         """In a confined process, have the supervisor call a function. All values are pickled."""
@@ -56,7 +59,9 @@ class Channel:
                     return  # The caller was interrupted, and the number has a new owner.
                 opened.append(os.open(path, os.O_RDWR))
             message, wake = opened
+            before = set(_resources)
             _store(message, _answer(_fetch(message)))
+            self._handles |= _resources.keys() - before
             os.write(wake, b"!")
         except OSError:
             return  # The caller is gone.
@@ -65,7 +70,10 @@ class Channel:
                 os.close(descriptor)
 
     def close(self) -> None:
-        """Close both ends."""
+        """In the supervisor, close both ends and all objects that the child has left open."""
+        for handle in self._handles:
+            with contextlib.suppress(Exception):
+                _close_resource(handle)
         os.close(self.reader)
         os.close(self.writer)
 
@@ -111,3 +119,48 @@ def call_outside(
         return function(*args, **kwargs)
     result: Result = _connected[0].call(function, *args, **kwargs)  # type: ignore[assignment]
     return result
+
+
+class _Closeable(Protocol):
+    def close(self) -> None: ...
+
+
+Resource = TypeVar("Resource", bound=_Closeable)
+_resources: dict[int, Any] = {}
+_handles = itertools.count()
+
+
+class OutsideObject(Generic[Resource]):
+    """An object that the supervisor holds for a confined process, and closes when that has ended."""
+
+    def __init__(self, make: Callable[..., Resource], *args: object) -> None:
+        self._handle = call_outside(_make_resource, make, args)
+
+    def apply(
+        self,
+        function: Callable[Concatenate[Resource, Parameters], Result],
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> Result:
+        """Call a module-level function in the supervisor, with the object as its first argument."""
+        result: Result = call_outside(_apply_to_resource, self._handle, function, args, kwargs)
+        return result
+
+    def close(self) -> None:
+        """Close the object."""
+        call_outside(_close_resource, self._handle)
+
+
+def _make_resource(make: Callable[..., object], args: tuple[object, ...]) -> int:
+    handle = next(_handles)
+    _resources[handle] = make(*args)
+    return handle
+
+
+def _apply_to_resource(handle: int, function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+    return function(_resources[handle], *args, **kwargs)
+
+
+def _close_resource(handle: int) -> None:
+    if handle in _resources:
+        _resources.pop(handle).close()

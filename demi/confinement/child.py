@@ -11,6 +11,7 @@ fork: the child is confined and carries on, while the parent answers its system 
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import signal
 import socket
@@ -21,6 +22,7 @@ import warnings
 from collections.abc import Sequence
 from dataclasses import replace
 from importlib.machinery import SourceFileLoader
+from pathlib import Path
 from typing import NoReturn
 
 from demi.confinement import channel, descriptors, landlock, seccomp
@@ -29,17 +31,25 @@ from demi.confinement.decisions import Referee
 from demi.confinement.policy import Endpoint, Enforcement, Policy, is_inside
 from demi.confinement.scratch import ScratchFolder
 from demi.confinement.supervisor import Ended, Supervisor
-from demi.confinement.syscalls import IS_SUPPORTED, PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, syscall
+from demi.confinement.syscalls import (
+    IS_SUPPORTED,
+    PR_SET_CHILD_SUBREAPER,
+    PR_SET_NO_NEW_PRIVS,
+    PR_SET_PDEATHSIG,
+    syscall,
+)
+from demi.core import atomic_write
 from demi.core.errors import EnvironmentFailure, ExitCode
 
 ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 _TERMINALS = ("/dev/tty", "/dev/ptmx")
+_HANDOVER_DESCRIPTOR = 900
 _enforced: list[Enforcement] = []
 
 
 def available_enforcement() -> Enforcement:
     """Return what the kernel of this machine can enforce."""
-    if not IS_SUPPORTED or not os.path.isdir("/proc/self/fd"):
+    if not IS_SUPPORTED or not hasattr(os, "memfd_create") or not os.path.isdir("/proc/self/fd"):
         return Enforcement(reason="confinement needs Linux on x86-64 or arm64")
     if not seccomp.can_filter():
         return Enforcement(reason="this system does not allow seccomp filters")
@@ -113,6 +123,12 @@ def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> 
             ours, theirs = (stack.enter_context(end) for end in socket.socketpair())
             ours.setblocking(True)
             parent = os.getpid()
+            # A repeating timer is one of demi's watchdogs, which belongs to whoever does the work.
+            # A single alarm, such as the timeout of a test, stays with the parent.
+            timer = signal.getitimer(signal.ITIMER_REAL)
+            if timer[1]:
+                signal.setitimer(signal.ITIMER_REAL, 0)
+                stack.callback(signal.setitimer, signal.ITIMER_REAL, *timer)
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", DeprecationWarning)  # about the caller's threads
                 pid = os.fork()
@@ -123,7 +139,10 @@ def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> 
             ours.close()
             _become_child(parent, policy, writable, theirs)
             channel.connect(requests)
-            log.listen()
+            if current_enforcement().supervised:  # Otherwise an outer supervisor may be reporting.
+                log.listen()
+            if timer[1]:
+                signal.setitimer(signal.ITIMER_REAL, *timer)
             return None
         theirs.close()
         answer, received, _, _ = socket.recv_fds(ours, 1, 1)
@@ -154,11 +173,16 @@ def _become_child(parent: int, policy: Policy, writable: list[str], link: socket
         syscall("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
         if os.getppid() != parent:
             os._exit(ExitCode.INTERNAL)
+        # Daemons stay descendants, and so count as inside.
+        syscall("prctl", PR_SET_CHILD_SUBREAPER, 1)
+        # The filter exempts this number for good, so it should be one that no program gets to.
+        highest = min(_HANDOVER_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
+        with link:
+            link = socket.socket(fileno=fcntl.fcntl(link, fcntl.F_DUPFD_CLOEXEC, highest))
         listener = _restrict(policy, writable, link.fileno())
         socket.send_fds(link, [b"+"], [listener] if listener >= 0 else [])
         if listener >= 0:
             os.close(listener)
-        # The link stays open for good, since the filter exempts its number.
         link.setblocking(False)
         signal.set_wakeup_fd(link.detach(), warn_on_full_buffer=False)
     except BaseException as error:
@@ -177,6 +201,7 @@ def _restrict(policy: Policy, writable: list[str], handover: int) -> int:
     if policy.restrict_files:
         descriptors.protect_files(policy.keep_descriptors, writable)
         os.environ["TMPDIR"] = tempfile.tempdir = writable[0]
+        atomic_write.delegate_to(channel.call_outside, Path(writable[0]))
         _cache_bytecode_outside()
         if abi:
             _restrict_writes(abi, writable)

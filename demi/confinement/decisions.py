@@ -138,7 +138,7 @@ class Referee:
         try:
             pid = process_of(pid)
             while pid > 1 and pid != self._root:
-                pid = _status_field(pid, "PPid")
+                pid = parent_of(pid)
         except OSError:
             return False
         return pid == self._root
@@ -193,6 +193,11 @@ class Referee:
 def process_of(thread: int) -> int:
     """Return the process that a thread belongs to. Raises OSError."""
     return _status_field(thread, "Tgid")
+
+
+def parent_of(pid: int) -> int:
+    """Return the parent of a process. Raises OSError."""
+    return _status_field(pid, "PPid")
 
 
 def _status_field(pid: int, name: str) -> int:

@@ -11,13 +11,13 @@ import struct
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
 
 from demi.confinement.blocked import BlockedConnection, BlockedLog
 from demi.confinement.channel import Channel
-from demi.confinement.decisions import Call, Referee, process_of
+from demi.confinement.decisions import Call, Referee, parent_of, process_of
 from demi.confinement.syscalls import NAMES
 
 _RECEIVE, _SEND = 0xC0502100, 0xC0182101
@@ -26,7 +26,6 @@ _RESPONSE = struct.Struct("QqiI")
 _CONTINUE = 1
 _FORWARD_AFTER_SECONDS = 0.1
 _POLL_MILLISECONDS = 50
-_REPORTS_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,8 +36,6 @@ class Ended:
     """As `subprocess` gives it: -9 stands for signal 9."""
     message: bytes | None
     """What the child, or one of its forks, passed to `end_child`."""
-    blocked: tuple[BlockedConnection, ...]
-    """The first blocked connections to distinct addresses, each with the name of its program."""
 
 
 class Supervisor:
@@ -53,7 +50,6 @@ class Supervisor:
         self._channel = channel
         self._log = log
         self._message: bytes | None = None
-        self._blocked: dict[str, BlockedConnection] = {}
         self._interrupted_calls: set[int] = set()
         self._own_signals: dict[int, float] = {}
         self._child_signals: dict[int, float] = {}
@@ -75,7 +71,7 @@ class Supervisor:
                 os.waitpid(self._pid, 0)
             raise
         code = os.waitstatus_to_exitcode(status)
-        return Ended(code, self._message, tuple(self._blocked.values()))
+        return Ended(code, self._message)
 
     def end_child(self, message: bytes) -> None:
         """Keep a last message and kill the child."""
@@ -130,12 +126,16 @@ class Supervisor:
                 self._interrupted_calls.add(thread)
 
     def _report(self, thread: int, connection: BlockedConnection) -> None:
+        """Tell the process that asked; for a subprocess, the fork of demi that started it."""
         with contextlib.suppress(OSError):  # the caller was killed
             pid = process_of(thread)
-            if len(self._blocked) < _REPORTS_MAX:
-                program = Path(f"/proc/{pid}/comm").read_text("utf-8", "replace").strip()
-                self._blocked.setdefault(connection.address, replace(connection, where=program))
-            self._log.append(pid, thread, connection)
+            own_command = Path("/proc/self/cmdline").read_bytes()
+            while pid > 1 and pid != self._pid:
+                if Path(f"/proc/{pid}/cmdline").read_bytes() == own_command:
+                    break
+                thread = pid = parent_of(pid)
+            if pid > 1:
+                self._log.append(pid, thread, connection)
 
     @contextlib.contextmanager
     def _catching(self, numbers: Sequence[int]) -> Iterator[None]:

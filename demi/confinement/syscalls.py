@@ -82,6 +82,7 @@ NUMBERS = {name: number for name, row in _NUMBERS.items() if (number := row[_COL
 NAMES = {number: name for name, number in NUMBERS.items()}
 
 PR_SET_PDEATHSIG = 1
+PR_SET_CHILD_SUBREAPER = 36
 PR_SET_NO_NEW_PRIVS = 38
 
 Argument = int | bytes | ctypes.Array[ctypes.c_char] | None

@@ -180,6 +180,10 @@ class EnvironmentFailure(DemiError):
     @classmethod
     def from_os_error(cls, action: str, error: OSError, where: str = "") -> EnvironmentFailure:
         """Describe an error that occurred while demi tried an action, such as "copy the project"."""
+        if error.errno is None and os.strerror(errno.ENOSPC) in str(error):
+            error = OSError(
+                errno.ENOSPC, os.strerror(errno.ENOSPC)
+            )  # `shutil.Error` keeps only texts
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             remedy = "free some space there, or set TMPDIR to a folder on a larger disk"
         elif error.errno in (errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.ENOMEM):
@@ -187,7 +191,9 @@ class EnvironmentFailure(DemiError):
         else:
             remedy = "check that folder, or set TMPDIR to one that you can write to"
         place = where or str(error.filename or "")
-        return cls(f"demi cannot {action}: {error.strerror or error}", where=place, remedy=remedy)
+        return cls(
+            f"demi cannot {action}: {error.strerror or error}"[:300], where=place, remedy=remedy
+        )
 
 
 class DivergenceError(DemiError):

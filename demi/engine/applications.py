@@ -12,11 +12,15 @@ import re
 import sys
 from pathlib import Path
 
+from demi.confinement.blocked import server_kind_named
+from demi.confinement.scope import Restart, run_application
+from demi.core.errors import TargetError
 from demi.core.target import Target
 from demi.engine.importing import guarded_import
 
 COMPOSE_SUFFIXES = (".yaml", ".yml")
 _USUAL_NAMES = ("app", "application", "api")
+_IMPORT_FAILED, _NO_APPLICATION = "import failed", "no application"
 _IMPORTS_DEMI = re.compile(rb"^\s*(import|from)\s+demi\b", re.M)
 
 
@@ -62,7 +66,8 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     """Build the target of a web application, or return None if the name is not one.
 
     Only a module that imports demi is imported directly. Any other module is imported on a
-    simulated host, so that its side effects stay there.
+    simulated host in a confined child, so that its side effects stay there. That child goes on with
+    the operation, unless the application turns out to need a database server.
 
     Args:
         module: A dotted module name or the path of a Python file, relative to `folder`.
@@ -85,17 +90,40 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     if str(folder.resolve()) not in sys.path[:1]:
         sys.path.insert(0, str(folder.resolve()))
     import_spec = f"{module}:{attribute}"
-    with guarded_import(spec):
-        try:
-            info = inspect_app(import_spec)
-        except Exception as error:  # perhaps it needs its database in order to be imported
-            if isinstance(error, ModuleNotFoundError) and not own_python(folder):
-                raise  # a separate process would lack the package, too
-            served = served_application(import_spec, folder, fails=True)
-            if served is None:
-                raise
-            return served
-        if info is None:
+
+    def load_confined() -> Target | Restart:
+        with guarded_import(spec):
+            try:
+                info = inspect_app(import_spec)
+            except Exception as error:  # perhaps it needs its database in order to be imported
+                if isinstance(error, ModuleNotFoundError) and not own_python(folder):
+                    raise  # a separate process would lack the package, too
+                if served_application(import_spec, folder, fails=True) is None:
+                    raise
+                return Restart(_IMPORT_FAILED)
+            if info is None:
+                return Restart(_NO_APPLICATION)
+            dialed = tuple(sorted({*filter(None, map(server_kind_named, info.servers))}))
+            if info.servers and served_application(import_spec, folder) is not None:
+                return Restart()
+            if dialed and served_application(import_spec, folder, servers=dialed) is not None:
+                return Restart(servers=dialed)
+            return target_of(info)
+
+    def load_as_processes(restart: Restart) -> Target | None:
+        if restart.reason == _NO_APPLICATION:
             return None
-        served = served_application(import_spec, folder) if info.servers else None
-        return served or target_of(info)
+        with guarded_import(spec):
+            fails = restart.reason == _IMPORT_FAILED
+            served = served_application(import_spec, folder, fails, restart.servers)
+        if served is None:
+            servers = ",".join(restart.servers) or "postgres"
+            raise TargetError(
+                restart.blocked.describe() if restart.blocked else "it needs a database server",
+                where=spec,
+                remedy=f'name the command that serves it: demi fuzz "COMMAND" --with {servers}',
+            )
+        return served
+
+    loaded: Target | None = run_application(load_confined, load_as_processes)
+    return loaded

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from demi.core.atomic_write import write
+from demi.core.atomic_write import remove, write
 
 FOLDER = "live"  # in the folder of the findings
 
@@ -68,7 +68,7 @@ class StatusFile:
     def remove(self) -> None:
         """The campaign is over."""
         with contextlib.suppress(OSError):
-            self._file.unlink(missing_ok=True)
+            remove(self._file)
 
 
 def running(folder: Path) -> Iterator[LiveCampaign]:

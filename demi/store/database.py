@@ -8,11 +8,14 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
+from demi.confinement.channel import has_supervisor
+from demi.core import atomic_write
 from demi.core.errors import StoreError
+from demi.store.remote import RemoteConnection
 
 FILE = "demi.db"
 
@@ -98,28 +101,33 @@ def open_store(folder: Path) -> Store:
     Raises StoreError where it cannot be written, is of another version, or is no database of demi.
     """
     with _named_errors(folder):
-        if not exists(folder):
-            _create(folder)
-        connection = sqlite3.connect(folder / FILE, timeout=WAIT_SECONDS, isolation_level=None)
-        try:
-            connection.row_factory = sqlite3.Row
-            connection.execute("PRAGMA trusted_schema = OFF")
-            connection.execute("PRAGMA foreign_keys = ON")
-            version = connection.execute("PRAGMA user_version").fetchone()[0]
-            if version != VERSION:
-                raise _other_version(folder, version)
-            connection.execute(_ADDED)
-        except BaseException:
-            connection.close()
-            raise
-    return Store(folder, connection)
+        if has_supervisor():
+            return Store(folder, cast(sqlite3.Connection, RemoteConnection(_connect, folder)))
+        return Store(folder, _connect(folder))
+
+
+def _connect(folder: Path) -> sqlite3.Connection:
+    if not exists(folder):
+        _create(folder)
+    connection = sqlite3.connect(folder / FILE, timeout=WAIT_SECONDS, isolation_level=None)
+    try:
+        connection.row_factory = sqlite3.Row
+        connection.execute("PRAGMA trusted_schema = OFF")
+        connection.execute("PRAGMA foreign_keys = ON")
+        version = connection.execute("PRAGMA user_version").fetchone()[0]
+        if version != VERSION:
+            raise _other_version(folder, version)
+        connection.execute(_ADDED)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
 
 
 def make_folder(folder: Path) -> Path:
     """Make the folder, which git ignores, and return it.  Raises StoreError."""
     with _named_errors(folder):
-        folder.mkdir(parents=True, exist_ok=True)
-        (folder / ".gitignore").write_text("*\n", "utf-8")
+        atomic_write.write(folder / ".gitignore", "*\n")
     return folder
 
 

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from demi.core.atomic_write import remove
 from demi.core.errors import StoreError, TraceError, UsageError
 from demi.core.events import DELAY, INTERRUPT, TIME_PASSES, Kind
 from demi.core.invariant import Severity
@@ -459,7 +460,7 @@ def _delete_unused(change: sqlite3.Connection, trace: Path) -> None:
     """Delete a minimized run, unless it is that of another finding, too."""
     name = (trace.name.partition(".")[0],)
     if change.execute("SELECT 1 FROM findings WHERE trace = ?", name).fetchone() is None:
-        trace.unlink(missing_ok=True)
+        remove(trace)
 
 
 def judge(store: Store, number: int, verdict: str, reason: str, place: str, at: int) -> None:

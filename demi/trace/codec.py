@@ -27,7 +27,7 @@ from typing import IO, Any
 
 import msgspec
 
-from demi.core.atomic_write import finish, parts_of
+from demi.core.atomic_write import finish, make_folder, parts_of
 from demi.core.errors import TraceError, UsageError
 from demi.core.invariant import violation_to_json
 from demi.trace.foreign import HEAD_BYTES, refusal
@@ -173,7 +173,7 @@ class TraceWriter:
     def __init__(self, path: Path, header: RunHeader) -> None:
         self.path = path
         with _disk_errors(path):
-            path.parent.mkdir(parents=True, exist_ok=True)
+            make_folder(path.parent)
             self._part, self._whole = parts_of(path)
             self._raw: IO[bytes] = self._part.open("wb", buffering=1 << 16)
             self._file: IO[bytes] | gzip.GzipFile = self._raw

@@ -79,11 +79,16 @@ _open_stores: list[None] = []
 
 def _make_folder() -> str:
     """Make a folder inside that of this process, which forked workers share and need not remove."""
-    if not _process_folder or not os.path.isdir(_process_folder[0]):
+    if not _process_folder or not _is_usable(_process_folder[0]):
         _snapshots.clear()
         _process_folder[:] = [tempfile.mkdtemp(prefix="demi-")]
         atexit.register(_remove_if_owner, _process_folder[0], os.getpid())
     return tempfile.mkdtemp(dir=_process_folder[0])
+
+
+def _is_usable(folder: str) -> bool:
+    # A confined child has a temporary folder of its own, and may not write to that of its parent.
+    return os.path.isdir(folder) and os.path.dirname(folder) == tempfile.gettempdir()
 
 
 def _remove_if_owner(folder: str, owner_pid: int) -> None:

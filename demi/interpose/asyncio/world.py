@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from demi.confinement.scope import confine_connections
 from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
@@ -103,11 +104,11 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self._services = tuple(services.values())
         self._peers = [tuple(peer for peer in services if peer != name) for name in services]
         self._models = {self.index[name]: model for name, model in self.models.items()}
-        self._inputs = dict(inputs or {})
-        self._framing = dict(framing or {})
+        self._inputs, self._framing = dict(inputs or {}), dict(framing or {})
         self._codec = codec
         self._life = life
         self._prepare = prepare
+        confine_connections(escapes)
         self.notices = Notices()
         self._guard = HostGuard(escapes, self.notices)
         self._watch = HandlerWatch(step_seconds, run_seconds, self._late)

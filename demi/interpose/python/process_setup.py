@@ -36,6 +36,7 @@ from collections.abc import Callable, Iterator
 from importlib.util import resolve_name
 from typing import Any
 
+from demi.confinement.scope import exec_unconfined
 from demi.core.errors import TargetError, UsageError
 from demi.interpose.python.call_sites import place_in_program
 from demi.interpose.python.patching import install, install_datetime, remove, remove_datetime
@@ -58,7 +59,7 @@ def pin(seed: str) -> None:
     os.environ[VARIABLE] = seed
     sys.stdout.flush()
     sys.stderr.flush()
-    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+    exec_unconfined([sys.executable, *sys.orig_argv[1:]])
 
 
 def require(seed: str) -> None:

@@ -28,6 +28,8 @@ from importlib.machinery import ExtensionFileLoader, PathFinder
 from types import FrameType, ModuleType
 from typing import Any
 
+from demi.confinement import clients, scope
+from demi.confinement.blocked import BlockedConnection, add_listener
 from demi.core.errors import UsageError
 from demi.interpose.notices import Notices
 from demi.interpose.python.call_sites import (
@@ -49,7 +51,9 @@ _allowed: set[str] = set()  # of this process: the user's decision, on the comma
 
 def allow(kinds: Iterable[str]) -> None:
     """Let programs reach real things of these kinds from now on.  Raises UsageError for an unknown one."""
-    _allowed.update(known_kinds(kinds))
+    given = known_kinds(kinds)
+    _allowed.update(given)
+    scope.allow_escapes(given)
 
 
 def allowed() -> list[str]:
@@ -87,6 +91,8 @@ class EscapeGuard:
             told = f"a real {kind}, allowed: {what} at {where}"
             self.notices.add(told)
             return told
+        if kind == "socket":
+            note_dial()
         error = EscapeError(
             f"a real {kind} escaped: {what}",
             where=where,
@@ -225,6 +231,11 @@ def _loading(real: Callable[..., None]) -> Callable[..., None]:
     """`ExtensionFileLoader.exec_module`: a connector is refused by name while a program runs."""
 
     def exec_module(loader: Any, module: Any) -> None:
+        # The module and the libraries that it links are mapped by now, but none of its code has run.
+        if scope.runs_in_caller() and _has_network_code():
+            _repeat_confined(module.__name__)
+        if clients.CLIENT_MODULES.match(module.__name__):
+            refuse_unprotected_clients(module.__name__)
         real(loader, module)
         for told in LOADED if _guards else ():
             told(module)
@@ -248,7 +259,7 @@ def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
         return type(real.__name__, (real,), {"__init__": init, "__module__": real.__module__})
 
     def connect(*args: Any, **kwargs: Any) -> Any:
-        if _guards:
+        if _guards and not scope.is_application_confined():
             _guards[-1].refuse("socket", f"{name}, a connection made in C", IN_C)
         return real(*args, **kwargs)
 
@@ -263,7 +274,7 @@ _PROCESSES = {"subprocess.Popen", "os.system", "os.fork", "os.forkpty", "os.exec
 _CHANGES = {"os.remove", "os.rename", "os.mkdir", "os.rmdir", "os.truncate", "os.link",
             "os.symlink"}  # fmt: skip
 _AUDITED = frozenset({
-    "open", "sqlite3.connect", "time.sleep", "mmap.__new__", "os.chdir",
+    "open", "sqlite3.connect", "time.sleep", "mmap.__new__", "os.chdir", "ctypes.dlopen", "ctypes.dlsym",
     *_SOCKETS, *_PROCESSES, *_CHANGES,
 })  # fmt: skip
 
@@ -313,6 +324,8 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
         guard.refuse(
             "file", f"os.chdir({args[0]!r})", "all nodes share this process: use whole paths"
         )
+    elif event.startswith("ctypes."):
+        _check_foreign_call(event, str(args[-1]))
     elif event in _CHANGES and not _harmless(guard, str(args[0]), "w"):
         guard.refuse("file", f"{event}({args[0]!r})")
 
@@ -332,6 +345,77 @@ def _mode(flags: Any) -> str:
     """`os.open` has flags instead of a mode."""
     writes = isinstance(flags, int) and flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT)
     return "w" if writes else "r"
+
+
+# ---- connections that only the kernel sees
+
+
+def _on_blocked(connection: BlockedConnection) -> None:
+    """Make a connection that the kernel has blocked part of the run that asked for it."""
+    if not _guards:
+        return
+    guard = _guards[-1]
+    if scope.has_application() and not connection.server_kind:
+        # To an application, the outside is a network that is down.
+        guard.notices.add(connection.describe())
+        return
+    remedy = "run the server inside the run, with demi.processes; or --allow-escape socket"
+    what = f"a real socket escaped: a connection to {connection.address} was blocked"
+    guard.note(EscapeError(what, where=connection.where, remedy=remedy))
+
+
+add_listener(_on_blocked)
+
+
+def note_dial(host: object = "", port: object = 0) -> None:
+    """Restart an application beside a database server if it is dialling one from Python code."""
+    if scope.can_restart():
+        name = os.fsdecode(host) if isinstance(host, str | bytes) else ""
+        number = int(str(port)) if str(port).isdigit() else 0
+        scope.restart_if_database(BlockedConnection(name, number).asked_from(sys._getframe(1)))
+
+
+def refuse_unprotected_clients(loading: str = "") -> None:
+    """Raise EscapeError if an application has a compiled database client that nothing would stop.
+
+    Args:
+        loading: The name of a client that is about to be loaded.
+    """
+    missing = scope.missing_protection()
+    if missing is None or missing.connections:
+        return
+    for client in [loading] if loading else clients.loaded_database_clients():
+        error = EscapeError(
+            f"the application loads the compiled database client {client}, and demi cannot keep"
+            f" it from a real server: {missing.reason}",
+            where=BlockedConnection().asked_from(sys._getframe(1)).where,
+            remedy="run demi on Linux, for example in a container; or, if the application is"
+            " configured for a server whose data may be destroyed, pass --allow-escape socket",
+        )
+        raise escaped(error)
+
+
+def _check_foreign_call(event: str, name: str) -> None:
+    """Look at a library that `ctypes` loads, or at a function that it looks up."""
+    if event == "ctypes.dlopen" and clients.CLIENT_LIBRARIES.search(name):
+        refuse_unprotected_clients(os.path.basename(name))
+        _repeat_confined(name)
+    elif event == "ctypes.dlsym" and name in clients.NETWORK_FUNCTIONS:
+        _repeat_confined(f"the C function {name}")
+
+
+def _has_network_code() -> bool:
+    from demi.interpose.python import filesystem as files
+
+    with unguarded(), files.without_nodes():
+        return clients.has_compiled_network_code()
+
+
+def _repeat_confined(what: str) -> None:
+    """End a run in the caller's process before compiled code can connect; a child will repeat it."""
+    if scope.runs_in_caller():
+        scope.repeat_call_confined()
+        raise escaped(EscapeError(f"{what} can make connections that demi does not see"))
 
 
 # ---- compiled libraries

@@ -20,6 +20,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
+from demi.confinement.scope import confine_application
 from demi.core.errors import TargetError, nearest
 from demi.core.events import FIRST_EXTERNAL
 from demi.core.invariant import Failure
@@ -27,6 +28,7 @@ from demi.interpose.asyncio.host import HOST, Host, Service
 from demi.interpose.asyncio.libraries import adapt
 from demi.interpose.asyncio.serving import as_served, kind_of
 from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.python.sandbox import refuse_unprotected_clients
 from demi.webapp.inprocess.schema import make_tables, objects_of
 from demi.webapp.routes import document_of, web_sockets
 
@@ -82,8 +84,23 @@ async def _attribute(module: ModuleType, path: str) -> Any:
     return found
 
 
+_inspected: set[str] = set()
+
+
+def prepare_process(info: AppInfo) -> None:
+    """Confine this process, and repeat the first import if another process has made it.
+
+    That import loads the application's libraries, which no run may be the first to do.
+    """
+    confine_application()
+    if info.place not in _inspected:
+        inspect_app(info.place)
+
+
 def inspect_app(place: str) -> AppInfo | None:
     """Import it; None where the place names no application.  Raises whatever the program raises."""
+    confine_application()
+    _inspected.add(place)
     name, _, path = place.partition(":")
     before = set(sys.modules)
     found: list[AppInfo | None] = []
@@ -91,6 +108,7 @@ def inspect_app(place: str) -> AppInfo | None:
 
     async def main(host: Host) -> None:
         try:
+            refuse_unprotected_clients()
             _starts_none(name)
             app = as_served(await _attribute(importlib.import_module(name), path))
             if not kind_of(app):

@@ -21,6 +21,9 @@ def objects_of(module: str, name: str) -> list[Any]:
 def make_tables(app: Any) -> None:
     """Add the tables that are missing in SQLite files."""
     if type(app).__module__.startswith("django"):
+        databases = importlib.import_module("django.db").connections
+        if any(databases[alias].vendor not in ("sqlite", "unknown") for alias in databases):
+            return  # Only SQLite files are copies; a migration may also touch its other databases.
         call = importlib.import_module("django.core.management").call_command
         call("migrate", run_syncdb=True, verbosity=0, interactive=False)
         return

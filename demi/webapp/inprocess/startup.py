@@ -13,6 +13,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import InputCall
 from demi.authoring.nodes import services
 from demi.authoring.options import TargetOptions
+from demi.confinement.scope import describe_missing_protection
 from demi.core.errors import TargetError
 from demi.core.target import LATE, Target
 from demi.interpose.asyncio.host import Host
@@ -37,6 +38,8 @@ def build_services(
     def begin(host: Host) -> None:
         host.skew = when()
         if host.name == API:
+            if warning := describe_missing_protection():
+                host.loop.notices.add(warning)
             for path in look.databases:
                 appear(path)
 

@@ -17,10 +17,12 @@ from typing import Any, Unpack
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import bind
 from demi.authoring.options import TargetOptions
+from demi.confinement.scope import confinable
 from demi.core.errors import TargetError, user_frame, user_line
 from demi.core.events import External, Item, Program
 from demi.core.invariant import Invariant
 from demi.core.target import Config, Profile, Scope, Target
+from demi.core.world import World
 from demi.history.serial import (
     PLAIN,
     Scenario,
@@ -40,7 +42,7 @@ from demi.webapp.inprocess.clients import (
     observed_run,
     read,
 )
-from demi.webapp.inprocess.discovery import AppInfo, inspect_app
+from demi.webapp.inprocess.discovery import AppInfo, inspect_app, prepare_process
 from demi.webapp.inprocess.preemption_points import choose_preemption_points, overtake
 from demi.webapp.inprocess.programs import as_program, asked_again
 from demi.webapp.inprocess.startup import Prepare, build_services, check_start
@@ -96,6 +98,10 @@ class ApplicationBuilder(TargetBuilder):
             else:
                 super().check(one)
 
+    def _make(self, config: Config) -> World:
+        prepare_process(self._look)
+        return super()._make(config)
+
     def _serial(self, config: Config) -> Serial:
         own = {name: config[name] for name in self._settings}
         key = json.dumps(own, sort_keys=True)
@@ -117,6 +123,7 @@ class ApplicationBuilder(TargetBuilder):
 
     def _runs(self, config: Config) -> InProcessBackend:
         def world(when: Callable[[], float]) -> Any:
+            prepare_process(self._look)
             builder = self._serve(when)
             _declare(builder)
             return builder.target.make({name: config[name] for name in self._settings})
@@ -228,7 +235,8 @@ def application(
     are shared by all runs.
     Raises TargetError for what is no application, and for one whose database is a server.
     """
-    look = inspect_app(place) if isinstance(place, str) and place.count(":") == 1 else None
+    is_named = isinstance(place, str) and place.count(":") == 1
+    look = confinable(inspect_app)(place) if is_named else None
     if look is None:
         raise TargetError(
             f"{place!r} names no web application"[:200],

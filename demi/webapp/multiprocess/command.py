@@ -64,10 +64,13 @@ def served_by(command: str, folder: Path) -> Target:
     return deployment_target(name, _chosen(words, folder), folder, {WITH: ""})
 
 
-def served_application(place: str, folder: Path, fails: bool = False) -> Target | None:
+def served_application(
+    place: str, folder: Path, fails: bool = False, servers: Sequence[str] = ()
+) -> Target | None:
     """The target of `app.main:app` where it needs a database server; None where nothing says so.
 
     fails: it cannot be imported as it is, perhaps for want of an address that the setting `with` gives it.
+    servers: kinds of servers that it was seen to dial; they become the default of that setting.
     """
     text = texts_of(folder)
     if not (_ASGI.search(text) or _WSGI.search(text)):
@@ -76,7 +79,7 @@ def served_application(place: str, folder: Path, fails: bool = False) -> Target 
         variables = list(detect_environment(folder).variables.values())
     except TargetError:
         variables = ["://"] if fails and asked_for(text) else []
-    if not (_DRIVERS.search(text) or any("://" in one for one in variables)):
+    if not (servers or _DRIVERS.search(text) or any("://" in one for one in variables)):
         return None
     python = own_python(folder) or sys.executable
     name = place.partition(":")[0]
@@ -87,7 +90,7 @@ def served_application(place: str, folder: Path, fails: bool = False) -> Target 
     else:
         factory = ["--factory"] if place.endswith("()") else []
         words = [python, "-m", "uvicorn", place.removesuffix("()"), "--port", PORT, *factory]
-    return deployment_target(name, _chosen(words, folder), folder, {WITH: ""})
+    return deployment_target(name, _chosen(words, folder), folder, {WITH: ",".join(servers)})
 
 
 def own_python(folder: Path) -> str:

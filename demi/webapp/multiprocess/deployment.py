@@ -13,13 +13,11 @@ Not here: what clients ask (`demi/webapp/scenarios.py`), the hunt, which starts 
 
 from __future__ import annotations
 
-import atexit
 import json
 import os
 import re
 import shutil
 import sys
-import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -29,7 +27,8 @@ from typing import Any
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.programs import processes_in
-from demi.core.errors import TargetError
+from demi.confinement.scratch import ScratchFolder
+from demi.core.errors import EnvironmentFailure, TargetError
 from demi.core.events import External, Kind, valid_node_name
 from demi.core.target import Choice, Config, Profile, Scope, Target
 from demi.core.world import World
@@ -339,13 +338,12 @@ def copy_project(folder: Path) -> str:
 @cache
 def _sources(folder: Path) -> Path:
     """A copy of a project for each start to copy, without what it does not need."""
-    made = Path(tempfile.mkdtemp(prefix="demi-sources-"))
-    atexit.register(shutil.rmtree, made, ignore_errors=True)
+    made = ScratchFolder("demi-sources-").path  # It holds `.env`, so it must not outlast a kill.
     leave = shutil.ignore_patterns(*_LEFT_OUT, *_LINKED)
     try:
         shutil.copytree(folder, made, symlinks=True, ignore=leave, dirs_exist_ok=True)
     except OSError as error:
-        raise TargetError(f"cannot copy the folder {str(folder)!r}: {error}"[:300]) from None
+        raise EnvironmentFailure.from_os_error("copy the project", error, str(made)) from None
     for name in _LINKED:
         if (folder / name).is_dir():
             (made / name).symlink_to(folder / name)

@@ -1,0 +1,463 @@
+"""Move the rest of an operation into a confined child, at the moment when it needs one.
+
+Only the code that loads a target knows whether it needs confinement, and only the front end knows what
+may happen to the process. So the front end opens a scope, and the loader or the runtime states its need:
+
+- After `own_process()`, as on the command line, the child finishes the command and the parent exits
+  with its exit code.
+- Inside a `@confinable` function, as in `demi.fuzz` or under pytest, the child finishes that call and
+  the parent returns its result. The caller is never confined.
+- Outside any scope, nothing happens.
+
+Traced processes need none of this and cannot run beneath it: see `interpose/processes/outside.py`.
+"""
+
+from __future__ import annotations
+
+import functools
+import io
+import os
+import pickle
+import signal
+import sys
+import threading
+import traceback
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any, NoReturn, ParamSpec, TypeVar
+
+from demi.confinement import channel
+from demi.confinement.blocked import BlockedConnection, add_listener
+from demi.confinement.policy import Enforcement, Policy
+from demi.core.errors import DemiError, ExitCode, TargetError
+
+Parameters = ParamSpec("Parameters")
+Result = TypeVar("Result")
+
+
+@dataclass(frozen=True, slots=True)
+class Restart:
+    """The wish to leave the confinement and load the target in another way."""
+
+    reason: str = ""
+    """The loader's own word for what it should do instead."""
+    servers: tuple[str, ...] = ()
+    """The kinds of database server that the application turned out to need."""
+    blocked: BlockedConnection | None = None
+    """The connection that showed this."""
+
+
+@dataclass(slots=True)
+class _Call:
+    """The outermost `@confinable` call of a thread."""
+
+    child: int = 0
+    """The id of the confined child that finishes the call; known only in that child."""
+    must_confine: bool = False
+    """Whether even a hand-written target is confined, since it turned out to use compiled network code."""
+    runs_in_caller: bool = False
+    """Whether a hand-written target runs in the caller's process, under audit hooks only."""
+    shared: dict[int, object] = field(default_factory=dict)
+    """Objects that exist on both sides of the fork, by id."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Outcome:
+    """How a call ended in the child."""
+
+    result: Any = None
+    error: BaseException | None = None
+    traceback: str = ""
+    warnings: Sequence[tuple[str, type[Warning], str, int]] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Exec:
+    """The wish to replace the supervisor by another program."""
+
+    argv: Sequence[str]
+    environment: dict[str, str]
+
+
+class _Finished(BaseException):
+    """Unwinds the parent from the fork to the `@confinable` call, which the child has finished."""
+
+    def __init__(self, outcome: _Outcome) -> None:
+        self.outcome = outcome
+
+
+class ChildTraceback(Exception):
+    """The traceback of an exception in the confined child; it is shown as that exception's cause."""
+
+
+class _State(threading.local):
+    call: _Call | None = None
+
+
+_thread = _State()
+
+
+@dataclass(slots=True)
+class _Process:
+    """What holds for this whole process and is inherited by its forks."""
+
+    is_owned: bool = False
+    allowed: set[str] = field(default_factory=set)
+    has_application: bool = False
+    missing: Enforcement | None = None
+    can_restart: bool = False
+    warnings: list[tuple[str, type[Warning], str, int]] = field(default_factory=list)
+
+
+_process = _Process()
+REDUCERS: dict[type, Callable[[Any], Any]] = {}
+"""How to pickle results of these types, if the child has made them and they hold functions."""
+
+
+def own_process() -> None:
+    """Declare that this process exists for one operation, so that a child may take its place."""
+    _process.is_owned = True
+    _thread.call = None  # of the process that this one was forked from
+
+
+def allow_escapes(kinds: Iterable[str]) -> None:
+    """Lift the restriction of connections (`socket`) or of files (`file`), as the user has asked."""
+    _process.allowed.update(kinds)
+
+
+def has_application() -> bool:
+    """Return whether this process has imported a web application."""
+    return _process.has_application
+
+
+def is_application_confined() -> bool:
+    """Return whether this process has imported a web application, and nothing is missing to confine it."""
+    return _process.has_application and _process.missing is None
+
+
+def share(value: object) -> None:
+    """Let the result of the current call refer to an object that exists before the fork."""
+    if _thread.call is not None and not _thread.call.child:
+        _thread.call.shared[id(value)] = value
+
+
+# ---- What a target needs
+
+
+def confine_connections(escapes: Iterable[str] = ()) -> None:
+    """Block real connections for a hand-written target that is about to run in this process.
+
+    A library call stays in its caller's process unless compiled network code is loaded. Audit hooks
+    stop everything else, and such a target may report to its caller through shared variables.
+    """
+    call = _thread.call
+    if "socket" in {*escapes, *_process.allowed} or not (_process.is_owned or call):
+        return
+    from demi.confinement import child, clients  # Most commands never need these.
+
+    if child.current_enforcement().connections or not child.available_enforcement().connections:
+        return
+    if call and not (_process.is_owned or call.must_confine or clients.has_compiled_network_code()):
+        call.runs_in_caller = True
+        return
+    _continue_in_child(Policy(restrict_files=False))
+
+
+def runs_in_caller() -> bool:
+    """Return whether a hand-written target runs unconfined although its call could be confined."""
+    return _thread.call is not None and _thread.call.runs_in_caller
+
+
+def repeat_call_confined() -> None:
+    """Have the current call discard its result and begin again in a confined child."""
+    if _thread.call is not None:
+        _thread.call.must_confine = True
+
+
+def confine_application(escapes: Iterable[str] = ()) -> None:
+    """Block real connections and writes for an application that is about to be imported or run."""
+    _confine_application(escapes)
+
+
+def _confine_application(escapes: Iterable[str]) -> tuple[bool, Restart | None]:
+    """Return whether this process is a new child, or else the restart that its child has asked for."""
+    from demi.confinement import child
+
+    allowed = {*escapes, *_process.allowed}
+    enforced, available = child.current_enforcement(), child.available_enforcement()
+    policy = Policy(
+        restrict_files="file" not in allowed, restrict_connections="socket" not in allowed
+    )
+    lacks_files = policy.restrict_files and available.files and not enforced.files
+    lacks_connections = policy.restrict_connections and not enforced.connections
+    if not (_process.is_owned or _thread.call):
+        return False, None
+    is_new = available.connections and (lacks_files or lacks_connections)
+    if is_new and (restart := _continue_in_child(policy)) is not None:
+        return False, restart
+    enforced = child.current_enforcement()
+    covered = Enforcement(
+        connections=enforced.connections or not policy.restrict_connections,
+        files=enforced.files or not policy.restrict_files,
+        reason=enforced.reason or available.reason,
+    )
+    _process.missing = None if covered.connections and covered.files else covered
+    _process.has_application = True
+    return is_new, None
+
+
+def run_application(
+    load: Callable[[], Result | Restart], restart: Callable[[Restart], Result]
+) -> Result:
+    """Load an application in a confined child, which then goes on with the operation.
+
+    If `load` returns a Restart, or the application dials a database at any later time, the child is
+    ended. The unconfined parent, which is still here and has imported nothing, returns what `restart`
+    makes of that.
+    """
+    had_application = _process.has_application
+    is_new_child, wish = _confine_application(())
+    if wish is not None:
+        return restart(wish)
+    _process.can_restart = is_new_child and "socket" not in _process.allowed
+    loaded = load()
+    if not isinstance(loaded, Restart):
+        return loaded
+    if is_new_child:
+        _end_child(loaded)
+    _process.has_application = had_application
+    return restart(loaded)
+
+
+def request_restart(wish: Restart) -> None:
+    """Go back to `run_application` in the parent. Where that is not possible, just return."""
+    if _process.can_restart:
+        _end_child(wish)
+
+
+def forbid_restart() -> None:
+    """Keep the application in this process whatever it dials, as a trace that was recorded so needs."""
+    _process.can_restart = False
+
+
+def can_restart() -> bool:
+    """Return whether `request_restart` would take effect."""
+    return _process.can_restart
+
+
+def restart_if_database(connection: BlockedConnection) -> None:
+    """Ask for a restart beside demi's own server if a connection was meant for a database."""
+    if connection.server_kind:
+        request_restart(Restart(servers=(connection.server_kind,), blocked=connection))
+
+
+add_listener(restart_if_database)
+
+
+def missing_protection() -> Enforcement | None:
+    """Return what is enforced on this process's application, if that is less than the user wants."""
+    return _process.missing if _process.has_application else None
+
+
+def describe_missing_protection() -> str:
+    """Return a warning for the user if the kernel does not confine the application; otherwise ""."""
+    missing = missing_protection()
+    if missing is None:
+        return ""
+    risks = [] if missing.connections else ["reach real servers"]
+    risks += [] if missing.files else ["change real files"]
+    return (
+        f"{missing.reason}, so demi intercepts only the application's Python code;"
+        f" a compiled library could {' and '.join(risks)}"
+    )
+
+
+def exec_unconfined(argv: Sequence[str]) -> NoReturn:
+    """Replace this operation's process by a program, which decides about confinement for itself."""
+    if channel.has_supervisor():
+        _end_child(_Exec(argv, dict(os.environ)))
+    os.execv(argv[0], [*argv])
+
+
+# ---- The fork
+
+
+def _continue_in_child(policy: Policy) -> Restart | None:
+    """Return None in a new confined child. The parent returns only if the child asks for a restart."""
+    from demi.confinement import child
+
+    call = None if _process.is_owned else _thread.call
+    ended = child.fork_confined(policy, (signal.SIGINT,) if call else child.ENDING_SIGNALS)
+    if ended is None:
+        if call is not None:
+            call.child, call.runs_in_caller = os.getpid(), False
+            _serve_caller()
+        return None
+    message = None if ended.message is None else _Unpickler(ended.message, call).load()
+    if isinstance(message, Restart):
+        return message
+    if isinstance(message, _Exec):
+        os.execve(message.argv[0], [*message.argv], message.environment)
+    if call is None:
+        child.exit_like(ended)
+    if message is None:
+        code = ended.exit_code
+        how = f"signal {-code}" if code < 0 else f"exit code {code}"
+        message = _Outcome(error=TargetError(f"the process that ran the target ended with {how}"))
+    raise _Finished(message)
+
+
+def _end_child(message: object) -> NoReturn:
+    from demi.confinement import child
+
+    child.flush_streams()
+    file = io.BytesIO()
+    _Pickler(file, _thread.call).dump(message)
+    child.end_child(file.getvalue())
+
+
+def _serve_caller() -> None:
+    """In the child of a library call, send output and warnings where the caller expects them."""
+    for name in ("stdout", "stderr"):
+        if getattr(sys, name) is not getattr(sys, f"__{name}__"):  # captured, perhaps in memory
+            setattr(sys, name, _CallerStream(name))
+
+    def record(message: Any, category: type[Warning], file: str, line: int, *_: object) -> None:
+        _process.warnings.append((str(message), category, file, line))
+
+    warnings.showwarning = record  # type: ignore[assignment]
+
+
+class _CallerStream(io.TextIOBase):
+    """Writes to `sys.stdout` or `sys.stderr` of the parent."""
+
+    encoding = "utf-8"
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def write(self, text: str) -> int:
+        channel.call_outside(_write_to_stream, self._name, text)
+        return len(text)
+
+
+def _write_to_stream(name: str, text: str) -> None:
+    getattr(sys, name).write(text)
+
+
+_callbacks: dict[int, Callable[..., Any]] = {}
+
+
+@contextmanager
+def called_in_caller(
+    function: Callable[Parameters, Result],
+) -> Iterator[Callable[Parameters, Result]]:
+    """Yield a function that runs a caller's callback in the caller's process, also from a later child."""
+    key, owner = id(function), os.getpid()
+
+    def forward(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+        if os.getpid() == owner:
+            return function(*args, **kwargs)
+        result: Result = channel.call_outside(_run_callback, key, args, kwargs)
+        return result
+
+    is_outermost = key not in _callbacks
+    _callbacks[key] = function
+    try:
+        yield forward
+    finally:
+        if is_outermost:
+            del _callbacks[key]
+
+
+def _run_callback(key: int, args: Sequence[object], kwargs: dict[str, object]) -> Any:
+    return _callbacks[key](*args, **kwargs)
+
+
+def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
+    """Let a confined child finish each call, if it comes to need one.
+
+    The result or the exception is pickled. Whatever else the child changes in memory is lost.
+    """
+
+    @functools.wraps(function)
+    def scoped(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+        if _process.is_owned or _thread.call is not None:
+            return function(*args, **kwargs)
+        had_application = _process.has_application
+        try:
+            call = _Call()
+            outcome = _attempt(call, functools.partial(function, *args, **kwargs))
+            if call.must_confine:
+                again = _Call(must_confine=True)
+                outcome = _attempt(again, functools.partial(function, *args, **kwargs))
+        finally:
+            _process.has_application = had_application
+        for text, category, file, line in outcome.warnings:
+            warnings.warn_explicit(text, category, file, line)
+        if outcome.error is None:
+            result: Result = outcome.result
+            return result
+        if outcome.traceback and not isinstance(outcome.error, DemiError):
+            raise outcome.error from ChildTraceback("\n" + outcome.traceback)
+        raise outcome.error
+
+    return scoped
+
+
+def _attempt(call: _Call, operation: Callable[[], object]) -> _Outcome:
+    """Run an operation and return how it ended. In a child that it has forked, never return."""
+    _thread.call = call
+    try:
+        try:
+            outcome = _Outcome(operation())
+        except _Finished as finished:
+            return finished.outcome
+        except BaseException as error:
+            outcome = _Outcome(error=error)
+        if call.child:
+            _finish_in_child(outcome)
+        return outcome
+    finally:
+        if call.child:  # Whatever went wrong, the caller's program must not go on in two processes.
+            os._exit(ExitCode.INTERNAL)
+        _thread.call = None
+
+
+def _finish_in_child(outcome: _Outcome) -> NoReturn:
+    error = outcome.error
+    text = "".join(traceback.format_exception(error)) if error else ""
+    try:
+        if error is not None:
+            pickle.loads(pickle.dumps(error))  # Some exceptions cannot be rebuilt.
+        _end_child(_Outcome(outcome.result, error, text, _process.warnings))
+    except Exception as unsent:
+        cause = error or unsent
+        text = text or traceback.format_exc()
+        _end_child(_Outcome(None, RuntimeError(f"{type(cause).__name__}: {cause}"), text))
+
+
+class _Pickler(pickle.Pickler):
+    def __init__(self, file: io.BytesIO, call: _Call | None) -> None:
+        super().__init__(file)
+        self._shared = call.shared if call else {}
+
+    def persistent_id(self, value: object) -> int | None:
+        return id(value) if id(value) in self._shared else None
+
+    def reducer_override(self, value: Any) -> Any:
+        reducer = REDUCERS.get(type(value))
+        return NotImplemented if reducer is None else reducer(value)
+
+
+class _Unpickler(pickle.Unpickler):
+    """Reads what this process's own fork has sent."""
+
+    def __init__(self, message: bytes, call: _Call | None) -> None:
+        super().__init__(io.BytesIO(message))
+        self._shared = call.shared if call else {}
+
+    def persistent_load(self, key: int) -> object:
+        return self._shared[key]

@@ -1,0 +1,80 @@
+"""Use the findings database from a confined process, which may not write to it itself.
+
+The supervisor holds the real connection. So the application, which shares the confined process with
+demi, has no way to damage the findings.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from demi.confinement.channel import OutsideObject
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    """Like `sqlite3.Row`, which cannot be pickled."""
+
+    names: tuple[str, ...]
+    values: tuple[Any, ...]
+
+    def __getitem__(self, key: int | str) -> Any:
+        return self.values[self.names.index(key) if isinstance(key, str) else key]
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self.values)
+
+    def keys(self) -> list[str]:
+        return [*self.names]
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    """Like a cursor whose rows have all been read."""
+
+    rows: list[_Row]
+    lastrowid: int | None
+    rowcount: int
+
+    def __iter__(self) -> Iterator[_Row]:
+        return iter(self.rows)
+
+    def fetchall(self) -> list[_Row]:
+        return self.rows
+
+    def fetchone(self) -> _Row | None:
+        return self.rows[0] if self.rows else None
+
+
+def _execute(connection: sqlite3.Connection, sql: str, values: Sequence[object]) -> _Result:
+    cursor = connection.execute(sql, values)
+    rows = [_Row(tuple(row.keys()), tuple(row)) for row in cursor]
+    return _Result(rows, cursor.lastrowid, cursor.rowcount)
+
+
+def _is_in_transaction(connection: sqlite3.Connection) -> bool:
+    return connection.in_transaction
+
+
+class RemoteConnection:
+    """The part of `sqlite3.Connection` that the store uses."""
+
+    def __init__(self, connect: Callable[[Path], sqlite3.Connection], folder: Path) -> None:
+        self._connection = OutsideObject(connect, folder.absolute())
+
+    def execute(self, sql: str, values: Sequence[object] = ()) -> _Result:
+        """Run a statement in the supervisor. Raises sqlite3.Error."""
+        return self._connection.apply(_execute, sql, values)
+
+    @property
+    def in_transaction(self) -> bool:
+        """Whether a transaction is open."""
+        return self._connection.apply(_is_in_transaction)
+
+    def close(self) -> None:
+        """Close the real connection."""
+        self._connection.close()
