@@ -9,19 +9,23 @@ from __future__ import annotations
 import contextlib
 import io
 import warnings
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
+from operator import attrgetter, methodcaller
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
+from demi.confinement.scope import ChildNeeded, confinable, own_process, refusing_to_fork
 from demi.console.messages import command, command_lines
 from demi.console.writer import HumanWriter, Line, format_lines
-from demi.core.errors import DemiError, NothingTested, UsageError
+from demi.core.errors import DemiError, NothingTested, TargetError, UsageError
 from demi.core.invariant import Invariant, same_bug
 from demi.core.target import Target, configure, configure_recorded
 from demi.core.world import World
 from demi.engine.api import replay as replay_with_api
 from demi.engine.api import tests_nothing
+from demi.engine.applications import loading_recorded
 from demi.engine.events import FindingReported, HuntEvent, Notice, OldFailuresRetried
 from demi.engine.loader import load_recorded
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
@@ -37,6 +41,7 @@ from demi.engine.settings import RANDOM
 from demi.interpose.python.process_setup import require
 from demi.render.lanes import render
 from demi.scheduler.replay import Driver, follow, replay
+from demi.scheduler.workers import Killed, Workers
 from demi.trace.codec import load, save
 from demi.trace.model import Trace
 
@@ -97,6 +102,7 @@ class PassedTest:
     """Lines for pytest's summary: what happened in the runs, and any advisories."""
 
 
+@confinable
 def hunt_for(
     request: HuntRequest,
     options: PytestOptions,
@@ -279,12 +285,70 @@ def drive(
     target: str | Target, options: PytestOptions, seed: int, bug: str, settings: Mapping[str, Any]
 ) -> HandDriven:
     """Start a run of a target that the test drives by hand. Raise DemiError."""
+    start = partial(_drive_here, target, options, seed, bug, settings)
+    try:
+        with refusing_to_fork():
+            return start()
+    except ChildNeeded:
+        return _DrivenInWorker(start)
+
+
+class _DrivenInWorker(HandDriven):
+    """A run of a target that must be confined, and therefore takes place in another process."""
+
+    def __init__(self, start: Callable[[], HandDriven]) -> None:
+        def begin() -> Callable[[Callable[[HandDriven], Any]], Any]:
+            own_process()
+            driven = start()
+            return lambda question: question(driven)
+
+        self._worker: Workers[Callable[[HandDriven], Any], Any] = Workers(1, begin)
+        try:
+            self._ask(attrgetter("enabled"))  # A target that cannot start fails now.
+        except BaseException:
+            self.close()
+            raise
+
+    def _ask(self, question: Callable[[HandDriven], Any]) -> Any:
+        self._worker.submit(question)
+        while not (answers := self._worker.answers(1.0)):
+            pass
+        if isinstance(answer := answers[0][1], Killed):
+            raise TargetError(f"the process that ran the target ended with {answer.text}")
+        return answer
+
+    @property
+    def enabled(self) -> tuple[str, ...]:
+        return tuple(self._ask(attrgetter("enabled")))
+
+    @property
+    def violation(self) -> str | None:
+        return cast(str | None, self._ask(attrgetter("violation")))
+
+    @property
+    def trace(self) -> Trace:
+        return cast(Trace, self._ask(attrgetter("trace")))
+
+    def take(self, *event_ids: str, args: object = None) -> None:
+        self._ask(methodcaller("take", *event_ids, args=args))
+
+    def state(self, node: str) -> Any:
+        return self._ask(methodcaller("state", node))
+
+    def close(self) -> None:
+        self._worker.__exit__()
+
+
+def _drive_here(
+    target: str | Target, options: PytestOptions, seed: int, bug: str, settings: Mapping[str, Any]
+) -> HandDriven:
     with contextlib.chdir(options.root):
         loaded = Project().load(target)
         subject = make_subject(loaded.target, configure(loaded.target, bug, settings))
     return HandDriven(Driver(subject, seed), subject.world)
 
 
+@confinable
 def recorded(path: Path, options: PytestOptions, target: str, expect: str) -> FailedTest | None:
     """Replay a trace as a regression test. Raise DemiError if it cannot be replayed at all.
 
@@ -301,7 +365,8 @@ def recorded(path: Path, options: PytestOptions, target: str, expect: str) -> Fa
         require(trace.header.hash_seed)
         project = Project(options.profile)
         # Not `Project.load_recorded`: a test must not depend on the findings of this machine.
-        loaded = load_recorded(trace.header.target, target, project.configuration)
+        with loading_recorded(trace.header):
+            loaded = load_recorded(trace.header.target, target, project.configuration)
         if expect == "violated":
             loaded = project.load_recorded(trace.header, loaded.spec)
             return _check_reproduces(loaded.target, trace, path if options.update else None)

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from demi import __version__
+from demi.confinement.scope import own_process
 from demi.console.messages import command, summary
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
@@ -227,6 +228,7 @@ class Remote:
         """What makes the subject, in a process that has the files in `folder`.  Raises UsageError."""
         from demi.scheduler.sources import differences
 
+        own_process()
         target = replace(
             load_code(self.code, folder, self.name, self.name).target, judged=self.judged
         )

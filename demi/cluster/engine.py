@@ -22,12 +22,14 @@ from concurrent.futures import CancelledError
 from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar
+from urllib.parse import urlsplit
 
 from distributed import Client, KilledWorker, Worker, WorkerPlugin, get_worker
 from distributed.core import rpc
 from distributed.security import Security
 
 from demi import __version__
+from demi.confinement.child import allow_endpoint
 from demi.core.errors import DemiError, EngineGone, UsageError
 from demi.interpose.python.process_setup import VARIABLE
 from demi.scheduler.workers import (
@@ -62,6 +64,7 @@ def connect(address: str) -> Any:
     logging.getLogger("distributed").setLevel(logging.CRITICAL)
     client: Any = Client  # it has few types
     try:
+        _allow_scheduler(address)
         asyncio.run(asyncio.wait_for(_scheduler(address), CONNECT_SECONDS))
         return client(address, timeout=CONNECT_SECONDS, set_as_default=False)
     except (OSError, ValueError, TypeError) as error:
@@ -71,6 +74,13 @@ def connect(address: str) -> Any:
             where="--on",
             remedy="demi cluster start begins one and prints its address",
         ) from None
+
+
+def _allow_scheduler(address: str) -> None:
+    """Let this process reach the scheduler although the target that it has loaded is confined."""
+    location = urlsplit(address if "://" in address else f"tcp://{address}")
+    if location.hostname and location.port:
+        allow_endpoint((location.hostname, location.port))
 
 
 async def _scheduler(address: str) -> None:

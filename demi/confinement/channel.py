@@ -82,8 +82,12 @@ def _answer(request: bytes) -> bytes:
     try:
         function, args, kwargs = pickle.loads(request)
         return pickle.dumps((None, function(*args, **kwargs)))
-    except Exception as error:
-        return pickle.dumps((error, None))
+    except (Exception, KeyboardInterrupt) as error:  # A callback may raise it to end a search.
+        try:
+            pickle.loads(answer := pickle.dumps((error, None)))
+        except Exception:
+            return pickle.dumps((RuntimeError(f"{type(error).__name__}: {error}"), None))
+        return answer
 
 
 def _store(descriptor: int, data: bytes) -> None:

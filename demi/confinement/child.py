@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from demi.confinement import channel, descriptors, landlock, seccomp
 from demi.confinement.blocked import BlockedLog
@@ -276,8 +276,23 @@ def _end_child(message: bytes) -> None:
 
 def allow_endpoint(endpoint: Endpoint) -> None:
     """Allow this confined process one more server, such as demi's own cluster. Raises OSError."""
-    if channel.has_supervisor():
-        channel.call_outside(_allow_endpoint, endpoint)
+    if not channel.has_supervisor():
+        return
+    channel.call_outside(_allow_endpoint, endpoint)
+    if isinstance(endpoint, tuple):
+        host, resolve = endpoint[0], socket.getaddrinfo
+
+        def getaddrinfo(name: Any, *args: Any, **kwargs: Any) -> Any:
+            """Have the supervisor look up this one name, since name servers are out of reach."""
+            if name == host:
+                return channel.call_outside(_look_up, name, args, kwargs)
+            return resolve(name, *args, **kwargs)
+
+        socket.getaddrinfo = getaddrinfo  # type: ignore[assignment]
+
+
+def _look_up(name: str, args: Any, kwargs: Any) -> Any:
+    return socket.getaddrinfo(name, *args, **kwargs)
 
 
 def _allow_endpoint(endpoint: Endpoint) -> None:

@@ -25,7 +25,7 @@ import traceback
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any, NoReturn, ParamSpec, TypeVar
 
 from demi.confinement import channel
@@ -59,6 +59,8 @@ class _Call:
     """Whether even a hand-written target is confined, since it turned out to use compiled network code."""
     runs_in_caller: bool = False
     """Whether a hand-written target runs in the caller's process, under audit hooks only."""
+    may_fork: bool = True
+    """If not, the need for a child raises ChildNeeded."""
     shared: dict[int, object] = field(default_factory=dict)
     """Objects that exist on both sides of the fork, by id."""
 
@@ -86,6 +88,10 @@ class _Finished(BaseException):
 
     def __init__(self, outcome: _Outcome) -> None:
         self.outcome = outcome
+
+
+class ChildNeeded(BaseException):
+    """Ends the block of `refusing_to_fork`."""
 
 
 class ChildTraceback(Exception):
@@ -137,10 +143,16 @@ def is_application_confined() -> bool:
     return _process.has_application and _process.missing is None
 
 
-def share(value: object) -> None:
-    """Let the result of the current call refer to an object that exists before the fork."""
+def share(record: Any) -> None:
+    """Let the result of the current call refer to a dataclass, and its fields, from before the fork."""
     if _thread.call is not None and not _thread.call.child:
-        _thread.call.shared[id(value)] = value
+        values = [record, *(getattr(record, field.name) for field in fields(record))]
+        _thread.call.shared.update({id(value): value for value in values})
+
+
+def is_shared(value: object) -> bool:
+    """Return whether the parent knows an object, so that it is sent by reference."""
+    return _thread.call is not None and id(value) in _thread.call.shared
 
 
 # ---- What a target needs
@@ -209,7 +221,10 @@ def _confine_application(escapes: Iterable[str]) -> tuple[bool, Restart | None]:
 
 
 def run_application(
-    load: Callable[[], Result | Restart], restart: Callable[[Restart], Result]
+    load: Callable[[], Result | Restart],
+    restart: Callable[[Restart], Result],
+    *,
+    restart_on_dial: bool = True,
 ) -> Result:
     """Load an application in a confined child, which then goes on with the operation.
 
@@ -221,7 +236,7 @@ def run_application(
     is_new_child, wish = _confine_application(())
     if wish is not None:
         return restart(wish)
-    _process.can_restart = is_new_child and "socket" not in _process.allowed
+    _process.can_restart = is_new_child and restart_on_dial and "socket" not in _process.allowed
     loaded = load()
     if not isinstance(loaded, Restart):
         return loaded
@@ -235,11 +250,6 @@ def request_restart(wish: Restart) -> None:
     """Go back to `run_application` in the parent. Where that is not possible, just return."""
     if _process.can_restart:
         _end_child(wish)
-
-
-def forbid_restart() -> None:
-    """Keep the application in this process whatever it dials, as a trace that was recorded so needs."""
-    _process.can_restart = False
 
 
 def can_restart() -> bool:
@@ -289,6 +299,8 @@ def _continue_in_child(policy: Policy) -> Restart | None:
     from demi.confinement import child
 
     call = None if _process.is_owned else _thread.call
+    if call is not None and not call.may_fork:
+        raise ChildNeeded
     ended = child.fork_confined(policy, (signal.SIGINT,) if call else child.ENDING_SIGNALS)
     if ended is None:
         if call is not None:
@@ -405,6 +417,16 @@ def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, R
         raise outcome.error
 
     return scoped
+
+
+@contextmanager
+def refusing_to_fork() -> Iterator[None]:
+    """Raise ChildNeeded where a target needs confinement, for callers whose result cannot be pickled."""
+    before, _thread.call = _thread.call, _Call(may_fork=False)
+    try:
+        yield
+    finally:
+        _thread.call = before
 
 
 def _attempt(call: _Call, operation: Callable[[], object]) -> _Outcome:

@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Any
 from demi.core.errors import NothingTested, TargetRequiredError, UnknownTargetError, UsageError
 from demi.core.events import External, Program
 from demi.core.target import RUNS, Target, configure, configure_recorded
+from demi.engine.applications import loading_recorded
+from demi.engine.confined import confined_call, remember_origin
 from demi.engine.events import HuntEvent, Listener, MinimizeProgress
 from demi.engine.loader import LoadedTarget, is_code, load_code, load_recorded
 from demi.engine.prepare import HuntMode, ViolationFilter, prepare_hunt
@@ -43,6 +45,7 @@ Report = Callable[[str, int], None]
 """Progress: what is being done, and how many runs or replays it has taken so far."""
 
 
+@confined_call
 def fuzz(
     target: Targets,
     *,
@@ -147,6 +150,7 @@ def fuzz(
     )
 
 
+@confined_call
 def explore(
     target: Targets,
     *,
@@ -234,6 +238,7 @@ def explore(
     )
 
 
+@confined_call
 def replay(
     run: Recorded,
     target: Targets | None = None,
@@ -274,7 +279,7 @@ def replay(
             f"only {happened} of {len(trace)} events could happen on {chosen.name};"
             " this order no longer tests anything, find and minimize the bug again",
             NothingTested,
-            stacklevel=2,
+            stacklevel=5,  # past the wrappers of `confined_call`
         )
     return followed
 
@@ -284,6 +289,7 @@ def tests_nothing(trace: Trace, again: Replay) -> bool:
     return again.violation is None and len(trace) - len(again.absent) < FEW * len(trace)
 
 
+@confined_call
 def minimize(
     run: Recorded,
     target: Targets | None = None,
@@ -313,6 +319,7 @@ def minimize(
     return _found(chosen, trace, minimized)
 
 
+@confined_call
 def load(path: str | Path, target: Targets | None = None) -> Run:
     """Read a trace file as a `Run`, without replaying it.
 
@@ -357,7 +364,10 @@ def _configured_targets() -> Configuration:
 def _load(target: Targets) -> tuple[Project, LoadedTarget]:
     is_name = isinstance(target, str | Path)
     project = Project(configuration=_configured_targets() if is_name else Configuration())
-    return project, project.load(target)
+    loaded = project.load(target)
+    if is_name:
+        remember_origin(loaded)
+    return project, loaded
 
 
 def _subject(target: Target, config: dict[str, Any]) -> Subject:
@@ -393,16 +403,23 @@ def _trace(run: Recorded, target: Targets | None) -> tuple[Trace, Target]:
     else:
         trace = loads("".join(f"{line}\n" for line in run).encode())
     name = trace.header.target
+    with loading_recorded(trace.header):
+        loaded = _load_recorded(name, target)
+    if not target or isinstance(target, str | Path):
+        remember_origin(loaded)
+    return trace, as_recorded(loaded.target, trace.header)
+
+
+def _load_recorded(name: str, target: Targets | None) -> LoadedTarget:
     if target:
         is_name = isinstance(target, str | Path)
         configuration = _configured_targets() if is_name else Configuration()
         # Reading a trace needs no particular hash seed; building its world checks it.
-        loaded = Project("", lambda seed: None, configuration).load(target)
-    elif is_code(name):  # a web application's trace is named `module:attribute`
-        loaded = load_code(name, Path.cwd(), name, name)
-    else:  # never `load_target`, which would run a name that looks like a command
-        loaded = load_recorded(name, "", _configured_targets())
-    return trace, as_recorded(loaded.target, trace.header)
+        return Project("", lambda seed: None, configuration).load(target)
+    if is_code(name):  # a web application's trace is named `module:attribute`
+        return load_code(name, Path.cwd(), name, name)
+    # Never `load_target`, which would run a name that looks like a command.
+    return load_recorded(name, "", _configured_targets())
 
 
 def _found(target: Target, trace: Trace, minimized: Trace | None) -> Found:

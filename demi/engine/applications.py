@@ -10,13 +10,20 @@ from __future__ import annotations
 import ast
 import re
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from demi.confinement.blocked import server_kind_named
 from demi.confinement.scope import Restart, run_application
 from demi.core.errors import TargetError
 from demi.core.target import Target
 from demi.engine.importing import guarded_import
+
+if TYPE_CHECKING:
+    from demi.trace.model import RunHeader
 
 COMPOSE_SUFFIXES = (".yaml", ".yml")
 _USUAL_NAMES = ("app", "application", "api")
@@ -62,6 +69,23 @@ def find_application_name(file: Path) -> str:
     return next((name for name in _USUAL_NAMES if name in names), "")
 
 
+_recorded: ContextVar[RunHeader | None] = ContextVar("recorded", default=None)
+
+
+@contextmanager
+def loading_recorded(header: RunHeader) -> Iterator[None]:
+    """Have an application loaded in the way in which a trace was recorded.
+
+    A search may have moved to demi's own database server only after a request had dialled one, which
+    loading alone would not find out again.
+    """
+    token = _recorded.set(header)
+    try:
+        yield
+    finally:
+        _recorded.reset(token)
+
+
 def load_application(module: str, attribute: str, folder: Path, spec: str) -> Target | None:
     """Build the target of a web application, or return None if the name is not one.
 
@@ -80,9 +104,10 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     file = next((candidate for candidate in candidates if candidate.is_file()), None)
     if file is None or _IMPORTS_DEMI.search(file.read_bytes()):
         return None
+    from demi.webapp.config import API, CLIENTS
     from demi.webapp.inprocess.discovery import inspect_app
     from demi.webapp.inprocess.target import target_of
-    from demi.webapp.multiprocess.command import own_python, served_application
+    from demi.webapp.multiprocess.command import WITH, own_python, served_application
 
     if module.endswith(".py"):
         folder, module = file.parent, file.stem
@@ -90,6 +115,8 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     if str(folder.resolve()) not in sys.path[:1]:
         sys.path.insert(0, str(folder.resolve()))
     import_spec = f"{module}:{attribute}"
+    recorded = _recorded.get()
+    was_in_process = recorded is not None and set(recorded.nodes) <= {API, *CLIENTS}
 
     def load_confined() -> Target | Restart:
         with guarded_import(spec):
@@ -106,7 +133,11 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
             dialed = tuple(sorted({*filter(None, map(server_kind_named, info.servers))}))
             if info.servers and served_application(import_spec, folder) is not None:
                 return Restart()
-            if dialed and served_application(import_spec, folder, servers=dialed) is not None:
+            if (
+                dialed
+                and not was_in_process
+                and served_application(import_spec, folder, servers=dialed) is not None
+            ):
                 return Restart(servers=dialed)
             return target_of(info)
 
@@ -125,5 +156,9 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
             )
         return served
 
-    loaded: Target | None = run_application(load_confined, load_as_processes)
+    if recorded is not None and (servers := str(recorded.config.get(WITH, ""))):
+        return load_as_processes(Restart(servers=tuple(servers.split(","))))
+    loaded: Target | None = run_application(
+        load_confined, load_as_processes, restart_on_dial=not was_in_process
+    )
     return loaded

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from demi.core.atomic_write import write
+from demi.core.atomic_write import remove, write
 from demi.core.errors import DivergenceError, UsageError, nearest
 from demi.core.events import INPUT_RAISED_PREFIX, External, Program
 from demi.core.formatting import plural
@@ -333,7 +333,7 @@ def save_checkpoint(
 
     if result.resume is None:
         if path is not None:
-            path.unlink(missing_ok=True)
+            remove(path)
         return None
     if path is None:
         if user_set_budget and result.ended not in (SearchEnd.INTERRUPTED, SearchEnd.GONE):

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from demi.core.atomic_write import remove
 from demi.core.errors import ExitCode
 from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
@@ -94,7 +95,7 @@ def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntF
         listener(event)
         if isinstance(event, KnownFindingSkipped):  # the store already has a trace of it
             for file in {event.finding.original_path, event.finding.path} - existing_files:
-                file.unlink(missing_ok=True)
+                remove(file)
 
     events = hunt(
         make_job(prepared),

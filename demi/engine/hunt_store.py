@@ -16,7 +16,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from demi.core.atomic_write import write
+from demi.core.atomic_write import remove, write
 from demi.core.errors import DemiError, UsageError
 from demi.engine.events import FindingMatch, Listener, Notice
 from demi.engine.references import rebase_target_path
@@ -169,7 +169,7 @@ class HuntStore:
         finally:
             if marker is not None:
                 with suppress(OSError):
-                    marker.unlink()
+                    remove(marker)
 
     def record(self, minimized: Trace, seed: int | None) -> FindingMatch | None:
         """Add a minimized trace to the finding that it matches, or to a new one.

@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from demi.core.atomic_write import remove
 from demi.core.errors import DemiError, TraceError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.invariant import same_bug
@@ -119,7 +120,7 @@ class ResultFile:
         path = self._partial if keeps_previous else self.path
         save(trace, path)
         if not keeps_previous:
-            self._partial.unlink(missing_ok=True)
+            remove(self._partial)
         return path
 
     def _has_same_origin(self, trace: Trace) -> bool:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import DemiError, TargetError, TargetRequiredError, UsageError, meant_keyword
 from demi.core.target import Bug, Target, as_target, configure, configure_recorded, find, names
+from demi.engine.applications import loading_recorded
 from demi.engine.loader import LoadedTarget, load_recorded, load_target
 from demi.engine.settings import Configuration, Settings, read_configuration
 from demi.interpose.python.process_setup import require
@@ -101,13 +102,14 @@ class Project:
         from demi.engine.references import stored_target
         from demi.scheduler.execute import as_recorded
 
-        try:
-            loaded = load_recorded(header.target, spec, self.configuration)
-        except TargetRequiredError:
-            stored = stored_target(self.store_folder(), header)
-            if not stored:
-                raise
-            loaded = load_target(stored, self.configuration)
+        with loading_recorded(header):
+            try:
+                loaded = load_recorded(header.target, spec, self.configuration)
+            except TargetRequiredError:
+                stored = stored_target(self.store_folder(), header)
+                if not stored:
+                    raise
+                loaded = load_target(stored, self.configuration)
         loaded = replace(loaded, target=as_recorded(loaded.target, header))
         self._ensure_hash_seed(loaded.target.hash_seed)
         return loaded
