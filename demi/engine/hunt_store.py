@@ -240,7 +240,13 @@ class HuntStore:
         from demi.scheduler.sources import code_of, differences, versions_of
         from demi.store.database import unfinished
 
-        found = self._read(lambda store: unfinished(store, self._purpose, seed))
+        # The checkpoint of an earlier release lacks the settings that were added since.
+        newer = self._prepared.loaded.target.since
+        config = {name: value for name, value in self._purpose.config.items() if name not in newer}
+        earlier = replace(self._purpose, config=config)
+        found = self._read(
+            lambda store: unfinished(store, self._purpose, seed) or unfinished(store, earlier, seed)
+        )
         if found is None:
             raise UsageError(
                 "no search with this target and these options was interrupted or killed",

@@ -238,7 +238,8 @@ class _RunGrader:
     def _describe_state(
         self, name: str, comparison: Comparison, expected: ServiceRun
     ) -> list[Difference]:
-        fields = comparison.differing_fields(name)
+        # The keys of a variable are often data, which would make its place too narrow to accept.
+        fields = [] if name.startswith(MEMORY) else comparison.differing_fields(name)
         if name.startswith(MEMORY):
             first, second = (_content(run, name) for run in (self._seen, expected))
             values = describe_value(first) or "nothing", describe_value(second) or "nothing"

@@ -139,6 +139,8 @@ class ScenarioRuns:
             values = [document.get(name, empty) for document in documents]
             if name.startswith(TABLE) and all(isinstance(rows, list) for rows in values):
                 values = _drop_common_rows(values)
+            elif name.startswith(MEMORY) and all(value == values[0] for value in values):
+                values = [None] * len(values)
             for document, value in zip(documents, values, strict=True):
                 document[name] = value
         return documents

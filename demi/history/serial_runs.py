@@ -8,6 +8,7 @@ from itertools import permutations
 from typing import Any
 
 from demi.history.serial import (
+    MEMORY,
     TABLE,
     HttpResult,
     Order,
@@ -40,6 +41,7 @@ class SequentialRuns:
         """How many runs the backend has made."""
         self._rows: dict[str, Any] = {}
         self._latest_tables: dict[str, list[Any]] = {}
+        self._latest_variables: dict[str, HttpResult] = {}
         self._runs = {
             key: {name: self.share_rows(ServiceRun.of(data)) for name, data in runs.items()}
             for key, runs in (recorded or {}).items()
@@ -70,9 +72,13 @@ class SequentialRuns:
 
     def share_rows(self, run: ServiceRun) -> ServiceRun:
         """Return the run with the shared object in place of each row."""
-        return replace(run, then=tuple(map(self._share_table, run.then)))
+        return replace(run, then=tuple(map(self._share_state, run.then)))
 
-    def _share_table(self, result: HttpResult) -> HttpResult:
+    def _share_state(self, result: HttpResult) -> HttpResult:
+        if result.operation.startswith(MEMORY):
+            if self._latest_variables.get(result.operation) != result:
+                self._latest_variables[result.operation] = result
+            return self._latest_variables[result.operation]
         if not result.operation.startswith(TABLE) or not isinstance(result.body, list):
             return result
         rows = self._latest_tables.get(result.operation)

@@ -4,7 +4,9 @@ API = "api"
 """The node of the application."""
 CLIENTS = ("c1", "c2", "c3")
 """The nodes that send requests. The first one also sends the setup requests and the final reads."""
-SETTINGS = {"login": "", "skip": "", "api": ""}
+FIRST, AT_ONCE, THEN = "first", "at once", "then"
+"""The parts of a scenario, as the inputs of stored traces name them."""
+SETTINGS = {"login": "", "skip": "", "api": "", "rules": 2}
 """The settings of every web target, with their defaults."""
 
 RULES = "rules"
@@ -14,3 +16,5 @@ GRADED_RULES = 2
 
 Under version 1, which traces without the setting have, any difference from all orders is a failure.
 """
+SINCE = {RULES: 1}
+"""The values of the settings that older traces lack."""

@@ -58,7 +58,6 @@ class WebChecker:
         accepted: The project's accepted anomalies, which the first version of the rules ignores.
         recorded: What `evidence` returned for an earlier checker.
         seeded: Whether the backend gives each request the same random stream in every run.
-        notify: Receives a sentence for everything that could not be compared.
     """
 
     def __init__(
@@ -69,11 +68,11 @@ class WebChecker:
         recorded: Mapping[str, Any] | None = None,
         *,
         seeded: bool = False,
-        notify: Callable[[str], None] = lambda text: None,
     ) -> None:
         self.run = run
         self._accepted = accepted
-        self._notify = notify
+        self.notify: Callable[[str], None] = lambda text: None
+        """Receives a sentence for everything that could not be compared."""
         self._checker = (
             GradedChecker(run, recorded, accepts=accepted.accepts, seeded=seeded)
             if rules >= GRADED_RULES
@@ -87,9 +86,9 @@ class WebChecker:
         anomaly = self._checker.check(scenario, seen)
         if self._checker.is_unsteady(scenario):
             names = " + ".join(sorted({request["operation"] for request in scenario.at_once}))
-            self._notify(f"{names} was not checked: equal sequential runs give different statuses.")
+            self.notify(f"{names} was not checked: equal sequential runs give different statuses.")
         for place in sorted(self._checker.ignored):
-            self._notify(
+            self.notify(
                 f"The numbers in {place} were not compared: they differ between equal sequential runs."
             )
         self._checker.ignored.clear()

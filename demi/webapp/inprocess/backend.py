@@ -13,9 +13,10 @@ from demi.history.serial import (
     ServiceRun,
     program_key,
 )
-from demi.webapp.config import CLIENTS
-from demi.webapp.inprocess.clients import AT_ONCE, FIRST, THEN, client_log, read_tables
+from demi.webapp.config import AT_ONCE, CLIENTS, FIRST
+from demi.webapp.inprocess.clients import positions_of, sequential_outcome
 from demi.webapp.inprocess.discovery import run_until_quiescent
+from demi.webapp.inprocess.effects import select_variant
 
 
 class InProcessBackend:
@@ -39,7 +40,9 @@ class InProcessBackend:
         world.reset(seed)
         run_until_quiescent(world)
         asked = [(FIRST, one.get("at", at), dict(one)) for at, one in enumerate(program.first)]
-        asked += [(AT_ONCE, at, dict(program.at_once[at])) for at in order]
+        positions = positions_of(program.at_once)
+        asked += [(AT_ONCE, positions[at], dict(program.at_once[at])) for at in order]
+        select_variant(world.hosts[1], how)
         calls = []
         if how == BACK_TO_BACK:
             self._input("hurry", {"requests": [list(one) for one in asked]})
@@ -50,12 +53,7 @@ class InProcessBackend:
                 calls.append(world.loop.threads.calls[0] - before)
         self.calls.setdefault(program_key(program), max(calls[len(program.first) :], default=0))
         self._input("read", {"requests": [dict(one) for one in program.then]})
-        heard = client_log(world.hosts[0])
-        rows = {(row[0], row[1]): row[3] for row in heard.rows}
-        first = tuple(rows[FIRST, one.get("at", at)] for at, one in enumerate(program.first))
-        at_once = tuple(rows.get((AT_ONCE, at)) for at in range(len(program.at_once)))
-        then = [rows[THEN, at] for at in range(len(program.then)) if (THEN, at) in rows]
-        return ServiceRun(first, at_once, (*then, *read_tables(world.hosts[0])))
+        return sequential_outcome(world.hosts[0], program)
 
     def close(self) -> None:
         """Give the world back; the next run makes another."""

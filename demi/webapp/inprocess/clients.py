@@ -6,109 +6,133 @@ The functions `ask`, `read` and `hurry` are inputs: their names and parameters a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from demi.core.invariant import View, Violation
 from demi.history.serial import (
-    TABLE,
     HttpResult,
     Scenario,
+    SerialRun,
     ServiceRequest,
     ServiceRun,
 )
+from demi.history.serial_invariant import Serial
 from demi.history.serial_report import refused_since
 from demi.importers.http_session import HttpSession
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import PORT
-from demi.webapp.config import API, CLIENTS
+from demi.webapp.accepted import AcceptedList
+from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST, THEN
+from demi.webapp.inprocess.effects import graded_run, request_headers, with_state, with_statements
+from demi.webapp.results import describe_request, with_location
+from demi.webapp.verdict import WebChecker
 
-FIRST, AT_ONCE, THEN = "first", "at once", "then"
+
+class Exchange(NamedTuple):
+    """One request of a run, and its result so far."""
+
+    part: str
+    position: int
+    request: ServiceRequest
+    result: HttpResult
+    client: str
+
+
+Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 @dataclass(slots=True)
 class ClientLog:
-    """What the clients of one run asked and were told."""
+    """What the clients of one run have sent and received."""
 
-    talk: HttpSession = field(default_factory=HttpSession)
-    rows: list[tuple[str, int, ServiceRequest, HttpResult, str]] = field(default_factory=list)
+    session: HttpSession = field(default_factory=HttpSession)
+    exchanges: list[Exchange] = field(default_factory=list)
     moment: int = 0
-    looked: int = 0  # the moment at which somebody began to look what there is
-    idle: dict[str, list[Any]] = field(
-        default_factory=dict
-    )  # client -> connections without a request
+    """A counter that orders the sending of requests and the arrival of responses."""
+    reads_began: int = 0
+    """The moment at which the final reads began, or 0."""
+    idle: dict[str, list[Connection]] = field(default_factory=dict)
+    """For each client, its open connections that carry no request."""
 
-    def now(self) -> int:
+    def next_moment(self) -> int:
+        """Advance the counter and return it."""
         self.moment += 1
         return self.moment
 
+    def results(self, part: str) -> dict[int, HttpResult]:
+        """Return the results of one part of the scenario by position."""
+        return {entry.position: entry.result for entry in self.exchanges if entry.part == part}
 
-_runs: WeakKeyDictionary[Any, ClientLog] = WeakKeyDictionary()
+
+_logs: WeakKeyDictionary[object, ClientLog] = WeakKeyDictionary()
 
 
 def client_log(host: Host) -> ClientLog:
-    found = _runs.get(host.loop)
-    if found is None:
-        found = _runs[host.loop] = ClientLog()
-    return found
+    """Return the log of the run that a host belongs to."""
+    if host.loop not in _logs:
+        _logs[host.loop] = ClientLog()
+    return _logs[host.loop]
 
 
 async def ask(host: Host, part: str, at: int, request: Any) -> None:
-    """A client sends a request.  at: its position in that part of the program."""
-    heard = client_log(host)
-    method, path, headers, body = heard.talk.ask(request)
-    shown = f"{method} {path}" + (f" {body.decode('utf-8', 'replace')}" if body else "")
-    row = len(heard.rows)
-    asked = HttpResult(request["operation"], 0, None, heard.now(), 0, shown)
-    heard.rows.append((part, at, request, asked, host.name))
-    status, said, data = await _sent(host, heard, method, path, headers, body)
-    answer = heard.talk.heard(request, status, said, data, at if part == FIRST else None)
-    told = replace(asked, status=status, body=answer, answered=heard.now())
-    heard.rows[row] = part, at, request, told, host.name
+    """Send the request that has the position `at` in a part of the scenario."""
+    log, index = client_log(host), len(client_log(host).exchanges)
+    method, path, headers, body = log.session.ask(request)
+    text = describe_request(method, path, body.decode("utf-8", "replace"))
+    result = HttpResult(request["operation"], 0, None, log.next_moment(), 0, text)
+    log.exchanges.append(Exchange(part, at, request, result, host.name))
+    headers |= request_headers(host, part, at)
+    status, fields, data = await _send(host, log, method, path, headers, body)
+    content = log.session.heard(request, status, fields, data, at if part == FIRST else None)
+    if graded_run(host) and "made" not in request:  # a recording has no header to compare with
+        content = with_location(content, fields)
+    result = replace(result, status=status, body=content, answered=log.next_moment())
+    log.exchanges[index] = log.exchanges[index]._replace(result=result)
 
 
 async def read(host: Host, requests: Any) -> None:
-    """A client looks at what there is, at the end."""
-    heard = client_log(host)
-    heard.looked = heard.now()
-    for at, request in enumerate(requests):
-        await ask(host, THEN, at, request)
+    """Send the final reads."""
+    log = client_log(host)
+    log.reads_began = log.next_moment()
+    for position, request in enumerate(requests):
+        await ask(host, THEN, position, request)
 
 
 async def hurry(host: Host, requests: Any) -> None:
-    """A client sends requests one after the other, each as soon as the last one is answered."""
-    for part, at, request in requests:
-        await ask(host, part, at, request)
+    """Send requests back to back, without waiting for the application's background work."""
+    for part, position, request in requests:
+        await ask(host, part, position, request)
 
 
-async def _sent(
-    host: Host, heard: ClientLog, method: str, path: str, headers: Mapping[str, str], body: bytes
+async def _send(
+    host: Host, log: ClientLog, method: str, path: str, headers: Mapping[str, str], body: bytes
 ) -> tuple[int, dict[str, str], bytes]:
-    """On a connection of the client that waits for no answer, else on a new one."""
+    """Send a request on an idle connection of the client, or else on a new one."""
     headers = {"host": "localhost", "content-length": str(len(body)), **headers}
-    lines = [f"{method} {path} HTTP/1.1", *(f"{k}: {v}" for k, v in headers.items()), "", ""]
-    text = "\r\n".join(lines).encode() + body
-    idle = heard.idle.setdefault(host.name, [])
+    fields = (f"{name}: {value}" for name, value in headers.items())
+    message = "\r\n".join([f"{method} {path} HTTP/1.1", *fields, "", ""]).encode() + body
+    idle = log.idle.setdefault(host.name, [])
     while True:
-        old = bool(idle)
-        line = idle.pop() if old else await asyncio.open_connection(API, PORT)
-        reader, writer = line
+        is_reused = bool(idle)
+        reader, writer = idle.pop() if is_reused else await asyncio.open_connection(API, PORT)
         try:
-            writer.write(text)
-            found = await _answer(reader)
+            writer.write(message)
+            response = await _read_response(reader)
         except (asyncio.IncompleteReadError, ConnectionError):
-            if not old:
+            if not is_reused:
                 raise
-            idle.clear()  # the service has closed it
+            idle.clear()  # the application has closed its idle connections
         else:
-            if found[1].get("connection", "").lower() != "close":
-                idle.append(line)
-            return found
+            if response[1].get("connection", "").lower() != "close":
+                idle.append((reader, writer))
+            return response
 
 
-async def _answer(reader: Any) -> tuple[int, dict[str, str], bytes]:
+async def _read_response(reader: asyncio.StreamReader) -> tuple[int, dict[str, str], bytes]:
     first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin1").split("\r\n")[:-2]
     headers: dict[str, str] = {}
     for line in lines:
@@ -127,12 +151,16 @@ async def _answer(reader: Any) -> tuple[int, dict[str, str], bytes]:
 
 
 class ClientAnswers:
-    """What invariants see of a client.  answers: the statuses that it was told."""
+    """What invariants see of a client. `answers` holds the statuses that it has received.
+
+    The names of this class and of its fields are part of the state digests in stored traces.
+    """
 
     def __init__(self, host: Host) -> None:
-        heard = _runs.get(host.loop)
-        told = [row[3].status for row in heard.rows if row[4] == host.name] if heard else []
-        self.answers = tuple(told)
+        exchanges = client_log(host).exchanges
+        self.answers = tuple(
+            entry.result.status for entry in exchanges if entry.client == host.name
+        )
         self._host = host
 
     def __eq__(self, other: object) -> bool:
@@ -141,42 +169,86 @@ class ClientAnswers:
     def __hash__(self) -> int:
         return hash(self.answers)
 
+    def notify(self, text: str) -> None:
+        """Add a notice to the world of this client."""
+        self._host.loop.notices.add(text)
+
     def told(self) -> tuple[Scenario, ServiceRun] | None:
-        """What was asked in the run and what was answered.
+        """Return the requests of the run and their outcome.
 
-        None before its end, and where what comes first was not over first, as in a run that is minimized.
+        The result is None before the final reads, and if the parts of the scenario overlap, as they can
+        in a run that is being minimized.
         """
-        heard = _runs.get(self._host.loop)
-        if heard is None or not heard.looked:
+        log = client_log(self._host)
+        if not log.reads_began:
             return None
-        parts: dict[str, list[Any]] = {FIRST: [], AT_ONCE: [], THEN: []}
-        for part, at, request, answer, _ in sorted(heard.rows, key=lambda row: row[:2]):
-            parts[part].append(({**request, "at": at} if part == FIRST else request, answer))
-        program = Scenario(*(tuple(one for one, _ in rows) for rows in parts.values()))
-        first, at_once, then = (tuple(answer for _, answer in rows) for rows in parts.values())
+        exchanges = sorted(log.exchanges, key=lambda entry: entry.position)
+        parts = [
+            [entry for entry in exchanges if entry.part == part] for part in (FIRST, AT_ONCE, THEN)
+        ]
+        setup, concurrent, reads = (tuple(entry.result for entry in part) for part in parts)
         moment = 0
-        for one in first:
-            if one.sent < moment or not one.answered:
+        for result in setup:
+            if result.sent < moment or not result.answered:
                 return None
-            moment = one.answered
-        if any(one.sent < moment or one.answered > heard.looked for one in at_once):
+            moment = result.answered
+        if any(result.sent < moment or result.answered > log.reads_began for result in concurrent):
             return None
-        if not all(one.answered for one in at_once):  # it may have been in the middle of something
-            return replace(program, then=()), ServiceRun(first, at_once, ())
-        return program, ServiceRun(first, at_once, (*then, *read_tables(self._host)))
+        positions = [entry.position for entry in parts[1]]
+        scenario = Scenario(
+            tuple({**entry.request, "at": entry.position} for entry in parts[0]),
+            tuple(entry.request for entry in parts[1]),
+            tuple(entry.request for entry in parts[2]),
+        )
+        if graded_run(self._host) and positions != [*range(len(positions))]:
+            # A request was removed, but the others must keep their random streams.
+            numbered = ({**entry.request, "at": entry.position} for entry in parts[1])
+            scenario = replace(scenario, at_once=tuple(numbered))
+        if not all(
+            result.answered for result in concurrent
+        ):  # it may hold a lock, so nothing is read
+            run = with_statements(ServiceRun(setup, concurrent, ()), self._host, positions)
+            return replace(scenario, then=()), run
+        return scenario, with_state(ServiceRun(setup, concurrent, reads), self._host, positions)
 
 
-def read_tables(host: Host) -> list[HttpResult]:
-    tables = host.loop.threads.databases.tables(0)  # of the service, which is the first host
-    return [HttpResult(f"{TABLE}{name}", 200, rows) for name, rows in tables.items()]
+def sequential_outcome(host: Host, scenario: Scenario) -> ServiceRun:
+    """Return the outcome of a sequential run that has ended."""
+    setup, concurrent, reads = map(client_log(host).results, (FIRST, AT_ONCE, THEN))
+    positions = positions_of(scenario.at_once)
+    responses = ServiceRun(
+        tuple(setup[position] for position in positions_of(scenario.first)),
+        tuple(map(concurrent.get, positions)),
+        tuple(reads.values()),
+    )
+    return with_state(responses, host, positions)
+
+
+def positions_of(requests: Sequence[ServiceRequest]) -> list[int]:
+    """Return the positions that requests had before any of them was removed."""
+    return [request.get("at", position) for position, request in enumerate(requests)]
 
 
 def observed_run(view: View) -> tuple[Scenario, ServiceRun] | None:
-    client: Any = view[CLIENTS[0]]
-    return client.told() if client else None
+    """Return the requests of a run and their outcome; see `ClientAnswers.told`."""
+    client = view[CLIENTS[0]]
+    observed: tuple[Scenario, ServiceRun] | None = client.told() if client else None
+    return observed
+
+
+def serial_invariant(backend: SerialRun, rules: int) -> Serial:
+    """Return the invariant that checks an in-process application against its sequential runs."""
+    checker = WebChecker(backend, rules, AcceptedList.load(Path.cwd()), seeded=True)
+
+    def observe(view: View) -> tuple[Scenario, ServiceRun] | None:
+        if client := view[CLIENTS[0]]:
+            checker.notify = client.notify
+        return observed_run(view)
+
+    return Serial(checker, observe)
 
 
 def explain_refusal(view: View, recorded: Violation) -> str:
-    """See `Profile.refused`."""
-    seen = observed_run(view)
-    return "" if seen is None else refused_since(recorded.detail.rows, seen[1])
+    """Say which request the application no longer accepts; see `Profile.refused`."""
+    observed = observed_run(view)
+    return "" if observed is None else refused_since(recorded.detail.rows, observed[1])

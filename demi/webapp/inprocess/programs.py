@@ -9,8 +9,7 @@ from demi.history.serial import (
     Scenario,
     ServiceRequest,
 )
-from demi.webapp.config import API, CLIENTS
-from demi.webapp.inprocess.clients import AT_ONCE, FIRST
+from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST
 
 
 def _asks(client: str, part: str, at: int, request: ServiceRequest) -> External:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from inspect import Parameter, Signature
+from pathlib import Path
 from typing import Any
 
 from demi.authoring.builder import TargetBuilder
@@ -19,8 +20,10 @@ from demi.core.target import LATE, Target
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import serve
 from demi.interpose.asyncio.sqlite import appear
-from demi.webapp.config import API, CLIENTS, SETTINGS
+from demi.webapp.config import API, CLIENTS, GRADED_RULES, RULES, SETTINGS, SINCE
 from demi.webapp.inprocess.discovery import STEPS_MAX, AppInfo, run_until_quiescent
+from demi.webapp.inprocess.effects import begin_graded_run
+from demi.webapp.outside.rules import load_rules
 
 LIFE_SECONDS = 60.0
 
@@ -34,6 +37,7 @@ def build_services(
 ) -> TargetBuilder:  # fmt: skip
     """The application and its clients.  when: seconds by which the run begins later."""
     settings = {**SETTINGS, **options.get("settings", {})}
+    stub_rules = load_rules(Path.cwd())
 
     def begin(host: Host) -> None:
         host.skew = when()
@@ -44,6 +48,8 @@ def build_services(
                 appear(path)
 
     async def api(host: Host, **config: Any) -> None:
+        if config[RULES] >= GRADED_RULES:
+            begin_graded_run(host, stub_rules)
         if prepare is not None:
             prepare(look.module(host), given=config)
         await serve(host, await look.made(host))
@@ -56,6 +62,7 @@ def build_services(
     vars(api)["__signature__"] = Signature(named)
     own: TargetOptions = {
         "steps": STEPS_MAX, "strategy": "random", **options, "settings": settings,
+        "since": {**SINCE, **options.get("since", {})},
         "weights": {**LATE, **options.get("weights", {})},
     }  # fmt: skip
     return services(

@@ -28,19 +28,17 @@ from demi.history.serial import (
     Scenario,
     program_key,
 )
-from demi.history.serial_checker import SerialChecker
 from demi.history.serial_invariant import Serial
 from demi.importers.openapi import read_document
-from demi.webapp.config import API, CLIENTS, SETTINGS
+from demi.webapp.config import API, AT_ONCE, CLIENTS, RULES, SETTINGS
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.clients import (
-    AT_ONCE,
     ClientAnswers,
     ask,
     explain_refusal,
     hurry,
-    observed_run,
     read,
+    serial_invariant,
 )
 from demi.webapp.inprocess.discovery import AppInfo, inspect_app, prepare_process
 from demi.webapp.inprocess.preemption_points import choose_preemption_points, overtake
@@ -107,7 +105,7 @@ class ApplicationBuilder(TargetBuilder):
         key = json.dumps(own, sort_keys=True)
         if key not in self._judges:
             self._open.append(self._runs(own))
-            self._judges[key] = Serial(SerialChecker(self._open[-1]), observed_run)
+            self._judges[key] = serial_invariant(self._open[-1], config[RULES])
         return self._judges[key]
 
     def _calls(self, config: Config, plan: Scenario) -> int:

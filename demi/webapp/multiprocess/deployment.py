@@ -37,7 +37,7 @@ from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server, split_command
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
-from demi.webapp.config import CLIENTS, SETTINGS
+from demi.webapp.config import CLIENTS, SETTINGS, SINCE
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
 from demi.webapp.multiprocess.recorded import ORDERS, RecordedSerialCheck, looks_into
 from demi.webapp.routes import not_tried
@@ -185,6 +185,7 @@ def deployment_target(
         invariants=lambda config: [RecordedSerialCheck(config.get(ORDERS, ""))],
         profile=lambda config: profile,
         defaults={**SETTINGS, **settings},
+        since=SINCE,
         unlisted=(ORDERS,),
         files=programs_in(project),
         scope=Scope(lambda config: not_tried(sockets_in(project)), lambda config, seed, runs: ""),

@@ -68,8 +68,8 @@ class Stub:
     def __init__(self, rules: Sequence[StubRule] = (), salt: str = "") -> None:
         self.messages: dict[str, list[dict[str, Any]]] = {}
         """The effects so far, by destination: `POST api.example.com`, or `mail`."""
-        self.answered: dict[str, str] = {}
-        """For each destination that was called, the location of its latest rule, or ""."""
+        self.default_destinations: set[str] = set()
+        """The destinations that were answered without a rule."""
         self.used_rules: set[str] = set()
         """The locations of the rules that have answered."""
         self._rules = rules
@@ -100,7 +100,6 @@ class Stub:
         rule = next((rule for rule in self._rules if rule.matches(method, host, path)), None)
         content = _decode_body(headers.get("content-type", ""), body)
         destination = f"{method} {host}"
-        self.answered[destination] = rule.location if rule else ""
         is_effect = method not in SAFE_METHODS and not _TOKEN_ENDPOINT.search(path)
         if is_effect if rule is None or rule.is_effect is None else rule.is_effect:
             query = {"query": dict(parse_qsl(parts.query))} if parts.query else {}
@@ -110,6 +109,7 @@ class Stub:
         # A read gives the same result each time, and so does a call with an idempotency key.
         new_id = self._make_id(url + key) if key or not is_effect else self._next_id(label)
         if rule is None:
+            self.default_destinations.add(destination)
             response = _default_response(path, content, new_id)
         else:
             self.used_rules.add(rule.location)
@@ -130,7 +130,7 @@ class Stub:
             for part in message.walk()
             if not part.is_multipart()
         ]
-        self.answered[MAIL] = ""
+        self.default_destinations.add(MAIL)
         self.messages.setdefault(MAIL, []).append(
             {
                 "from": sender,

@@ -1,0 +1,126 @@
+"""Control what an in-process application generates, and collect what its requests have done."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from demi.history.serial import (
+    MEMORY,
+    PLAIN,
+    RESEEDED,
+    HttpResult,
+    ServiceRun,
+    Statement,
+)
+from demi.interpose.asyncio.host import EPOCH, Host
+from demi.interpose.asyncio.outside import OutsidePeer
+from demi.interpose.asyncio.request_scope import REQUEST_HEADER
+from demi.webapp.config import AT_ONCE
+from demi.webapp.inprocess.memory import VALUES_MAX, read_variables
+from demi.webapp.outside.notices import describe_calls
+from demi.webapp.outside.peers import open_peer
+from demi.webapp.outside.stub import Stub, StubRule
+from demi.webapp.results import file_results, outgoing_results, table_results
+
+API_INDEX = 0
+PAUSE_SECONDS = 0.0137
+"""How far the clocks advance before each request of a variant, multiplied by the variant's number.
+
+Otherwise virtual time would stand still, and values that depend on elapsed time would look constant.
+"""
+
+
+@dataclass(slots=True)
+class GradedRun:
+    """What a run has in addition under the graded rules. It is the `outside` of the run's loop."""
+
+    api: Host
+    stub: Stub
+    started: float
+    """The application's wall clock when it started."""
+    variant: int = PLAIN
+
+    def __call__(self, host: str, port: int, label: str) -> OutsidePeer | None:
+        return open_peer(self.stub, host, port, label)
+
+
+def begin_graded_run(api: Host, rules: Sequence[StubRule]) -> None:
+    """Connect the application to a new stub. A restarted application keeps that of its run."""
+    run = graded_run(api)
+    if run is None:
+        api.loop.outside = GradedRun(api, Stub(rules), _wall_clock(api))
+    else:
+        run.api = api
+
+
+def graded_run(host: Host) -> GradedRun | None:
+    """Return the additions of a host's run, or None if it follows the first version of the rules."""
+    outside = host.loop.outside
+    return outside if isinstance(outside, GradedRun) else None
+
+
+def select_variant(host: Host, variant: int) -> None:
+    """Say which variant of a sequential run this is, before its first request."""
+    if run := graded_run(host):
+        run.variant = variant
+
+
+def request_headers(client: Host, part: str, position: int) -> dict[str, str]:
+    """Begin a request, and return the header that gives it a random stream of its own."""
+    run = graded_run(client)
+    if run is None:
+        return {}
+    if run.variant > PLAIN:
+        run.api.skew += PAUSE_SECONDS * run.variant
+        run.api.shift(PAUSE_SECONDS * run.variant)
+    return {REQUEST_HEADER: f"{part} {position}" + (" reseeded" if run.variant == RESEEDED else "")}
+
+
+def with_state(responses: ServiceRun, host: Host, positions: Sequence[int]) -> ServiceRun:
+    """Add to the responses of a run the tables, variables, files and messages that it has left."""
+    databases = host.loop.threads.databases
+    state = table_results(databases.tables(API_INDEX))
+    run = graded_run(host)
+    if run is None:
+        return replace(responses, then=(*responses.then, *state))
+    api = run.api
+    variables, too_large = read_variables(api.modules)
+    state += [HttpResult(MEMORY + name, 200, value) for name, value in variables.items()]
+    state += file_results({_relative(path): data for path, data in api.written_files().items()})
+    state += outgoing_results(run.stub.messages)
+    host.loop.notices.add(
+        *describe_calls(run.stub.default_destinations, run.stub.used_rules),
+        *(
+            f"The variable {name} was not compared: it has over {VALUES_MAX} values."
+            for name in too_large
+        ),
+    )
+    return replace(
+        with_statements(responses, host, positions),
+        then=(*responses.then, *state),
+        references=databases.foreign_keys(API_INDEX),
+        clock=(run.started, _wall_clock(api)),
+    )
+
+
+def with_statements(responses: ServiceRun, host: Host, positions: Sequence[int]) -> ServiceRun:
+    """Add to the responses of a run the SQL statements of the concurrent requests at some positions."""
+    indexes = {f"{AT_ONCE} {position}": index for index, position in enumerate(positions)}
+    statements = (
+        Statement(indexes[entry.request], entry.sql, entry.source)
+        for entry in host.loop.threads.databases.statements
+        if entry.request in indexes
+    )
+    return replace(responses, statements=tuple(statements))
+
+
+def _wall_clock(host: Host) -> float:
+    """Return a host's time without counting as a read of its clock."""
+    now: float = EPOCH + host.skew + host.clock.now
+    return now
+
+
+def _relative(path: str) -> str:
+    return path.removeprefix(os.getcwd() + os.sep)
