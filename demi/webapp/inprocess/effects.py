@@ -14,7 +14,7 @@ from demi.history.serial import (
     ServiceRun,
     Statement,
 )
-from demi.interpose.asyncio.host import EPOCH, Host
+from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.outside import OutsidePeer
 from demi.interpose.asyncio.request_scope import REQUEST_HEADER
 from demi.webapp.config import AT_ONCE
@@ -50,7 +50,7 @@ def begin_graded_run(api: Host, rules: Sequence[StubRule]) -> None:
     """Connect the application to a new stub. A restarted application keeps that of its run."""
     run = graded_run(api)
     if run is None:
-        api.loop.outside = GradedRun(api, Stub(rules), _wall_clock(api))
+        api.loop.outside = GradedRun(api, Stub(rules), api.seconds())
     else:
         run.api = api
 
@@ -101,7 +101,7 @@ def with_state(responses: ServiceRun, host: Host, positions: Sequence[int]) -> S
         with_statements(responses, host, positions),
         then=(*responses.then, *state),
         references=databases.foreign_keys(API_INDEX),
-        clock=(run.started, _wall_clock(api)),
+        clock=(run.started, api.seconds()),
     )
 
 
@@ -114,12 +114,6 @@ def with_statements(responses: ServiceRun, host: Host, positions: Sequence[int])
         if entry.request in indexes
     )
     return replace(responses, statements=tuple(statements))
-
-
-def _wall_clock(host: Host) -> float:
-    """Return a host's time without counting as a read of its clock."""
-    now: float = EPOCH + host.skew + host.clock.now
-    return now
 
 
 def _relative(path: str) -> str:
