@@ -10,7 +10,9 @@ Not here: the worlds (`nodes.py`, `programs.py`), each with what its inputs may 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
+from math import inf
 from typing import Any, Protocol, TypeVar, overload
 
 from demi.authoring.faults import ON_LINKS, OTHER_NAMES, Make, fitting, impossible
@@ -28,7 +30,7 @@ from demi.authoring.properties import (
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External
 from demi.core.invariant import Invariant, View
-from demi.core.target import Choice, Config, Conjecture, Profile, State, Target
+from demi.core.target import HANG_LIMIT, Choice, Config, Conjecture, Profile, State, Target
 from demi.core.world import World
 from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, without_models
 
@@ -49,6 +51,8 @@ class Adapter(Protocol):
     names: Sequence[str]
     faults: Mapping[str, Make]
     extras: Sequence[str]
+    unlisted: Sequence[str]
+    """The settings that its worlds understand although the target does not declare them."""
 
     def prepare(self, settings: Iterable[str]) -> None:
         """Find out which settings the nodes take.  Raises TargetError."""
@@ -254,8 +258,12 @@ class TargetBuilder:
     @overload
     def eventually(self, function: F, /) -> F: ...
     @overload
-    def eventually(self, /, *, name: str = "") -> Callable[[F], F]: ...
-    def eventually(self, function: Any = None, /, *, name: str = "") -> Any:
+    def eventually(
+        self, /, *, name: str = "", within: float = 0, events: int = 0
+    ) -> Callable[[F], F]: ...
+    def eventually(
+        self, function: Any = None, /, *, name: str = "", within: float = 0, events: int = 0
+    ) -> Any:
         """No run leaves the decorated function of the view unsatisfied for ever.
 
         It returns None while nothing is owed, and otherwise a text that says what is.  That is a violation
@@ -263,16 +271,22 @@ class TargetBuilder:
         that it can go round for ever (a livelock).  Fairness: a message that stays deliverable is delivered
         in the end, a timer that stays armed fires, and a restart or heal that stays possible comes; other
         inputs and faults need not.
-        """
-        return self._judge(function, name, 1, Obligation)
 
-    def leads_to(self, premise: Premise, *, name: str = "") -> Callable[[F], F]:
+        within, events: it is also a violation (a hang) to make no progress for so many virtual seconds, or
+        for so many events, counted from the end of the last fault.  Returning a new text is progress.
+        Without either, a search reports 30 seconds without progress as a possible hang.
+        """
+        return self._judge(function, name, 1, _obligation(None, within, events))
+
+    def leads_to(
+        self, premise: Premise, *, name: str = "", within: float = 0, events: int = 0
+    ) -> Callable[[F], F]:
         """Whenever `premise` of the view is true, the decorated function comes to return None, then or later.
 
         For the rest see `eventually`.
         """
         _check_premise(premise)
-        declare = self._judge(None, name, 1, lambda judge: Obligation(judge, premise))
+        declare = self._judge(None, name, 1, _obligation(premise, within, events))
         self._undecorated.append(premise)
 
         def decorate(function: F) -> F:
@@ -324,7 +338,10 @@ class TargetBuilder:
             doc, place = lines[0] if lines else title.replace("_", " "), place_of(function)
 
             def under(config: Config) -> Invariant:
-                return kind(Property(title, doc, partial(call, given=config), place))
+                made = kind(Property(title, doc, partial(call, given=config), place))
+                if HANG_LIMIT in config and isinstance(made, Obligation):
+                    return made.with_assumed_limit(_hang_limit(config[HANG_LIMIT]))
+                return made
 
             self._invariants.append(under)
             return function
@@ -432,7 +449,7 @@ class TargetBuilder:
             states=self._states,
             conjectures=tuple(self._conjectures),
             real=without_models if self._models else lambda config: None,
-            unlisted=("timers",),
+            unlisted=("timers", HANG_LIMIT, *self._adapter.unlisted),
         )
 
     def __demi_target__(self) -> Target:
@@ -465,6 +482,30 @@ class TargetBuilder:
                     remedy=nearest(str(name), self._adapter.names),
                 )
         return tuple(nodes) or tuple(self._adapter.names)
+
+
+def _obligation(
+    premise: Premise | None, within: object, events: object
+) -> Callable[[Property], Obligation]:
+    """Return what makes an obligation with these limits. Raise TargetError for a bad limit."""
+    if isinstance(within, bool) or not isinstance(within, int | float) or not 0 <= within < inf:
+        remedy = "give a number of virtual seconds, as in within=30"
+        raise TargetError(f"within={within!r}"[:200], where=user_line(), remedy=remedy)
+    if isinstance(events, bool) or not isinstance(events, int) or events < 0:
+        remedy = "give a whole number of events, as in events=1000"
+        raise TargetError(f"events={events!r}"[:200], where=user_line(), remedy=remedy)
+    return partial(Obligation, premise=premise, limit_seconds=within, limit_events=events)
+
+
+def _hang_limit(setting: object) -> float:
+    """Return the seconds that the setting `hang_limit` stands for. Raise TargetError if it is no number."""
+    with suppress(ValueError):
+        if 0 <= (seconds := float(str(setting))) < inf:
+            return seconds
+    raise TargetError(
+        f"{HANG_LIMIT}={setting!r} is no number of seconds"[:200],
+        remedy=f"as in --set {HANG_LIMIT}=120; 0 switches the limit off",
+    )
 
 
 def _always(invariant: Invariant) -> Callable[[Config], Invariant]:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
+from demi.authoring.progress import Stall, measure_stall
 from demi.authoring.properties import Judged
 from demi.core.events import FIRST_EXTERNAL
 from demi.core.invariant import (
+    HANG,
     Detail,
     Duty,
     Memory,
@@ -85,17 +88,43 @@ class Owed:
         return repr(self.snapshot())
 
 
+class _Open(NamedTuple):
+    """The memory of an open obligation that has a limit."""
+
+    past: Owed | tuple[()]
+    stall: Stall
+
+
 @dataclass(frozen=True, slots=True)
 class Obligation(Judged):
-    """Whenever `premise` is true (None: always), `judge` comes to say nothing, then or later.
+    """Whenever `premise` is true (always, if it is None), `judge` returns None then or later.
 
-    loops: watch for loops in the run; a search over states finds them in another way.
-    The memory is None while nothing is owed, and otherwise the states since then.
+    The memory is None exactly while nothing is owed.
     """
 
     premise: Callable[[View], bool] | None = None
     loops: bool = True
+    """Watch for loops in the run. A search over states finds them in another way."""
     local: bool = False
+    limit_seconds: float = 0.0
+    """The virtual seconds without progress after which it is violated; 0 for no limit."""
+    limit_events: int = 0
+    """The same in events, which also ends a loop of messages in which hardly any time passes."""
+    is_limit_assumed: bool = False
+    """The target did not state the limit, so exceeding it is only a possible violation."""
+    is_limit_deferred: bool = False
+    """Exceeding the limit is reported by `deferred_verdict` instead of `check`."""
+
+    def with_assumed_limit(self, seconds: float) -> Obligation:
+        """Return this obligation with a time limit, unless it has a limit of its own."""
+        if self.limit_seconds or self.limit_events:
+            return self
+        return replace(self, limit_seconds=seconds, is_limit_assumed=True)
+
+    def with_deferred_limit(self, seconds: float) -> Obligation:
+        """Like `with_assumed_limit`, but exceeding that limit does not end a run."""
+        limited = self.with_assumed_limit(seconds)
+        return replace(limited, is_limit_deferred=limited.is_limit_assumed)
 
     def start(self) -> Memory:
         return None
@@ -110,20 +139,49 @@ class Obligation(Judged):
         if view.quiescent():
             moment = view.moment(whole=False)
             if moment is None or not moment.due:
-                owed = self.judge.located(owed, view) or owed
-                return memory, _never(owed, DEADLOCK, "nothing more can happen")
+                return memory, self._verdict(view, owed, DEADLOCK, "nothing more can happen")
+        past, stall = memory if isinstance(memory, _Open) else (memory, None)
+        past, loop_steps = self._extend(past, view)
+        if loop_steps:
+            why = f"a fair run can repeat the last {loop_steps} steps for ever"
+            return memory, replace(self._verdict(view, owed, LIVELOCK, why), loop=loop_steps)
+        if not (self.limit_seconds or self.limit_events):
+            return past, None
+        stall = measure_stall(stall, owed.text, view.run_facts(), bool(self.limit_events))
+        hang = None if self.is_limit_deferred else self._hang(view, stall)
+        return _Open(past, stall), hang
+
+    def deferred_verdict(self, view: View, memory: Memory) -> Detail | None:
+        """Return the hang that the run is in now, if the limit is deferred and has been exceeded."""
+        is_due = self.is_limit_deferred and isinstance(memory, _Open)
+        return self._hang(view, memory.stall) if is_due else None
+
+    def _extend(self, past: Memory, view: View) -> tuple[Owed | tuple[()], int]:
+        """Return the states since something is owed, and the length of the loop that they close."""
         now = view.moment() if self.loops else None
         if now is None:
-            return (), None
-        outside = now.taken[0] >= FIRST_EXTERNAL  # need not come again, so no loop leads through it
-        past = memory if isinstance(memory, Owed) and not outside else Owed(Past(), 0)
-        past, steps = past.then(now)
-        if steps:
-            why = f"a fair run can repeat the last {steps} steps for ever"
-            owed = self.judge.located(owed, view) or owed
-            return memory, replace(_never(owed, LIVELOCK, why), loop=steps)
-        return past, None
+            return (), 0
+        # An external event need not come again, so no loop leads through it.
+        continues = isinstance(past, Owed) and now.taken[0] < FIRST_EXTERNAL
+        states: Owed = past if continues else Owed(Past(), 0)
+        return states.then(now)
 
+    def _hang(self, view: View, stall: Stall) -> Detail | None:
+        if 0 < self.limit_seconds <= stall.seconds:
+            span = f"{self.limit_seconds:g} virtual seconds"
+        elif 0 < self.limit_events <= stall.events:
+            span = f"{self.limit_events} events"
+        else:
+            return None
+        owed = self.judge.outstanding(view)
+        if owed is None:
+            return None
+        hang = self._verdict(view, owed, HANG, f"no progress for {span}")
+        if not self.is_limit_assumed:
+            return hang
+        condition = f"{span} without progress are a hang; eventually(within=SECONDS) states a limit"
+        return replace(hang, condition=condition)
 
-def _never(owed: Detail, how: str, why: str) -> Detail:
-    return replace(owed, text=f"{owed.text}; {why}", key=f"{owed.key}/{how}".strip("/"))
+    def _verdict(self, view: View, owed: Detail, how: str, why: str) -> Detail:
+        owed = self.judge.located(owed, view) or owed
+        return replace(owed, text=f"{owed.text}; {why}", key=f"{owed.key}/{how}".strip("/"))

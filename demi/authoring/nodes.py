@@ -66,6 +66,7 @@ class _Actors:
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | MESSAGES
     extras: Sequence[str] = ()
+    unlisted: Sequence[str] = ()
 
     def __init__(self, nodes: Mapping[str, Factory | None], options: dict[str, Any]) -> None:
         self.names: Sequence[str] = names_of(nodes, "the class of the node")
@@ -274,6 +275,7 @@ class _Services:
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | MESSAGES | SERVICES
     extras: Sequence[str] = ("host",)
+    unlisted: Sequence[str] = ()
 
     def __init__(
         self, nodes: Mapping[str, Main], isolate: tuple[str, ...], options: dict[str, Any],

@@ -37,6 +37,7 @@ from demi.interpose.threads.world import ThreadsWorld
 
 Main = str | Program | Callable[..., str | Program]
 Modules = Mapping[str, Any]
+SWITCHES, FREE_THREADED = "switches", "free_threaded"  # settings that override those of a Program
 
 
 class _Unchosen(str):
@@ -83,6 +84,7 @@ class _Programs:
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | PROGRAMS
     extras: Sequence[str] = ("program", "modules")
+    unlisted: Sequence[str] = (SWITCHES, FREE_THREADED)
 
     def __init__(
         self,
@@ -100,7 +102,7 @@ class _Programs:
         self._observers: dict[str, InputCall] = {}
 
     def prepare(self, settings: Iterable[str]) -> None:
-        known = list(settings)
+        known = self._declared = list(settings)
         for name, main in self._nodes.items():
             if main is None:
                 raise TargetError(
@@ -123,7 +125,7 @@ class _Programs:
         for name, main in self._nodes.items():
             call = self._calls.get(name)
             program = self._program(name, call(given=config) if call else main)
-            made[name] = copies.noted(name, program)
+            made[name] = copies.noted(name, self._with_preemption_settings(program, config))
         options = {name: config.get(name, value) for name, value in self._options.items()}
         return ThreadsWorld(
             made,
@@ -132,6 +134,20 @@ class _Programs:
             decoder=self._framing.get,
             **options,
         )
+
+    def _with_preemption_settings(self, program: Program, config: Config) -> Program:
+        """Apply `--set switches=...` and `--set free_threaded=true`, unless the target declares them."""
+        given = {
+            name: str(config[name])
+            for name in self.unlisted
+            if name in config.keys() - self._declared
+        }
+        modules = given.get(SWITCHES, "").replace(",", " ").split()
+        is_free = given.get(FREE_THREADED, str(program.free_threaded)).lower()
+        if is_free not in ("true", "false"):
+            raise TargetError(f"{FREE_THREADED}={is_free!r}"[:200], remedy="it is true or false")
+        switches = tuple(dict.fromkeys((*program.switches, *modules)))
+        return replace(program, switches=switches, free_threaded=is_free == "true")
 
     def _program(self, name: str, main: Any) -> Program:
         """A program, its file found beside the target.  Raises TargetError for anything else."""
@@ -268,6 +284,7 @@ class _Processes:
     pipeline = "deviations"
     faults: Mapping[str, Make] = ALL_WORLDS | PROCESSES
     extras: Sequence[str] = ()
+    unlisted: Sequence[str] = ()
 
     def __init__(
         self,

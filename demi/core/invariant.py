@@ -25,6 +25,8 @@ from demi.core.events import FIRST_EXTERNAL, Event
 
 CRASH = "crash"
 """The name of the built-in invariant that no handler raises."""
+HANG = "hang"
+"""Ends the fingerprint of an obligation that has made no progress within its limit."""
 
 
 class Severity(StrEnum):
@@ -278,6 +280,42 @@ class NodeView:
         )
 
 
+class Fault(NamedTuple):
+    """A fault that is in force, as listed by `View.faults`."""
+
+    kind: str
+    """`crash`, `cut`, `pause`, `delay` and so on."""
+    nodes: tuple[str, ...]
+    until: float
+    """The virtual time at which it ends by itself; infinite if it needs a repair."""
+    is_final: bool = False
+    """It is a crash that no restart will follow."""
+
+
+class RunFacts(Protocol):
+    """What the scheduler knows about the run that a view shows."""
+
+    steps: int
+
+    def now(self) -> float:
+        """Return the virtual time in seconds: that of the latest clock, if each node has one."""
+
+    def faults(self) -> Sequence[Fault]:
+        """Return the faults that are in force."""
+
+    def steps_since_fault(self) -> int:
+        """Return how many steps have been taken since a fault last began or was repaired."""
+
+    def printed(self, node: int) -> list[str]:
+        """Return the lines that a node has printed."""
+
+    def enabled(self) -> Sequence[Event]:
+        """Return the events that may happen now."""
+
+    def due(self, timer: Event) -> float:
+        """Return the virtual time at which an armed timer is due."""
+
+
 class View:
     """What invariants see of a world; one persistent object per run, valid until the next step.
 
@@ -285,10 +323,38 @@ class View:
     step may have changed; before the first step, of all.  Worlds inherit it.
     """
 
-    __slots__ = ()
+    __slots__ = ("facts",)
 
     names: Sequence[str]
     touched: Sequence[int]
+    facts: RunFacts
+    """Set by the session that runs the world."""
+
+    def run_facts(self) -> RunFacts:
+        """Return the facts of the run. They change with every step, so every step is then checked."""
+        if not hasattr(self, "facts"):
+            raise TargetError("this view belongs to no run, so it has no time, faults or output")
+        self.ask_every_step()
+        return self.facts
+
+    @property
+    def now(self) -> float:
+        """The virtual seconds since the run began."""
+        return self.run_facts().now()
+
+    @property
+    def events(self) -> int:
+        """The number of events that have happened."""
+        return self.run_facts().steps
+
+    @property
+    def faults(self) -> Sequence[Fault]:
+        """The faults that are in force: crashes, cuts, pauses, delays and failing disks."""
+        return self.run_facts().faults()
+
+    def printed(self, name: str) -> list[str]:
+        """Return every line that a node has printed or logged, including those before a restart."""
+        return self.run_facts().printed(self.names.index(self[name].name))
 
     def state(self, node: int) -> Any:
         """What the target's `observe` says of a node now; None while it is down or not started."""
@@ -383,6 +449,9 @@ class ViewWrapper(View):
 
     def state(self, node: int) -> Any:
         return self._view.state(node)
+
+    def run_facts(self) -> RunFacts:
+        return self._view.run_facts()
 
     def finished_nodes(self) -> Collection[int]:
         return self._view.finished_nodes()

@@ -28,6 +28,9 @@ Config = Mapping[str, Any]
 _EMPTY: Mapping[str, Any] = MappingProxyType({})
 
 
+HANG_LIMIT = "hang_limit"
+"""The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
+
 RUNS = 1000  # of a hunt, where nothing says otherwise
 Portrait = Callable[[Any], Any]
 """Of a node that is up: an immutable value in which node names appear as plain strings.

@@ -87,6 +87,8 @@ class Step(msgspec.Struct, eq=False):
     """The exception that the handler raised."""
     log: Sequence[str] = ()
     """The lines that the node logged."""
+    boot_logs: Sequence[Sequence[str]] = ()
+    """In the step that starts all nodes: the lines of `log`, by node."""
     involved: Sequence[int] = ()
     """The indexes of other nodes that the step read or changed."""
     wide: bool = False

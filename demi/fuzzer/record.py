@@ -16,12 +16,14 @@ from multiprocessing.connection import Connection
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, Kind, Program, parse_id
 from demi.core.invariant import CRASH, Detail, Verdict, Violation
+from demi.core.target import HANG_LIMIT
 from demi.core.world import Step, World
+from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, needs_hang_limit
 from demi.fuzzer.plan import FuzzPlan, drawn, program_of
 from demi.fuzzer.results import FoundRun
 from demi.fuzzer.run import KEY, ends_process, one_run
 from demi.interpose.python.process_setup import begin_worker
-from demi.scheduler.execute import Recording, Subject, usual_causes
+from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.replay import replay, unrepeatable
 from demi.scheduler.strategies.mixed import weights_in
@@ -41,6 +43,11 @@ def record_run(
     with drawn(subject, plan, number) as (own, its):
         recording = Recording(own)
         outcome = one_run(own, its, number, recording)
+        if needs_hang_limit(own, outcome.violation):
+            # The trace must state the limit, so that a replay and the minimizer apply it, too.
+            limit = {HANG_LIMIT: f"{DEFAULT_HANG_SECONDS:g}"}
+            with with_config(subject, dict(sorted((subject.config | limit).items()))) as limited:
+                return record_run(limited, plan, number, look)
         trace = recording.trace(outcome, plan.seed + number, plan.strategy)
         classes = _classes(trace, program_of(own, its, number))
         weights = weights_in(its.profile, its.strategy, plan.seed + number, classes)
@@ -80,7 +87,9 @@ def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
         trace = record_run(subject, plan, found.number)
         seen = trace.violation
         if seen == found.violation or (
-            seen is not None and not exact and seen.fingerprint == found.violation.fingerprint
+            seen is not None
+            and (not exact or needs_hang_limit(subject, found.violation))
+            and seen.fingerprint == found.violation.fingerprint
         ):
             return trace
     shown = seen.fingerprint if seen else "no violation"

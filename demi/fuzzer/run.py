@@ -28,6 +28,7 @@ from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.world import Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, in_sample
+from demi.fuzzer.hangs import look_for_hang, session_with_hang_limit
 from demi.fuzzer.plan import FuzzPlan, drawn, matches, program_of
 from demi.fuzzer.results import (
     NOTHING,
@@ -338,7 +339,17 @@ def one_run(
     seed = plan.seed + number
     program = program or program_of(subject, plan, number)
     strategy = strategy_for_run(subject.world, plan, seed, program, shape_of(subject, plan))
-    return execute(subject, strategy, seed, program=program, steps=plan.steps, observer=observer)
+    session = session_with_hang_limit(subject, seed)
+    outcome = execute(
+        subject,
+        strategy,
+        seed,
+        program=program,
+        steps=plan.steps,
+        observer=observer,
+        session=session,
+    )
+    return look_for_hang(subject, session, outcome, observer)
 
 
 def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:

@@ -520,3 +520,19 @@ def test_the_content_of_an_event_is_that_of_its_own_run() -> None:
     world.take(first)
     world.restore(other)
     assert world.payload(first) == ["said", "two"]
+
+
+def test_a_checkpoint_that_is_restored_after_a_reset_knows_the_names_of_its_timers() -> None:
+    class Alarm(Node):
+        def on_start(self, ctx: Any) -> None:
+            ctx.set_timer("first", 1.0)
+
+        def on_timer(self, ctx: Any, name: str) -> None:
+            ctx.set_timer("second", 1.0)
+
+    world = ActorWorld({"n": Alarm})
+    world.step(world.enabled()[0])
+    saved = world.checkpoint()
+    world.reset(0)
+    world.restore(saved)
+    assert world.label(world.enabled()[0]) == "second"

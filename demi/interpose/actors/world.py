@@ -107,6 +107,7 @@ class ActorWorld(ActorState, ActorsInside):
         self.network = make_network(network, self.events, len(self.names), lossy)
         self.push, self._take = self.network.push, self.network.take
         self._silence = self.network.save()  # before anything was sent
+        self._timer_names: dict[int, str] = {}  # They outlive a reset, as checkpoints do.
         self.reset(0)
 
     # ---- the life of a run
@@ -124,7 +125,6 @@ class ActorWorld(ActorState, ActorsInside):
         self._marks: list[bytes | None] = [None] * count  # the same for `digest`
         self._armed: Armed = {}
         self._armings: dict[tuple[int, int], int] = {}
-        self._timer_names: dict[int, str] = {}
         self._late: dict[tuple[int, int], tuple[int, int]] = {}
         self._clocks = [0.0] * count
         self.cut: frozenset[tuple[int, int]] = frozenset()
@@ -142,7 +142,11 @@ class ActorWorld(ActorState, ActorsInside):
         self._outside = ActorFaults(self)
         if self._autostart:
             for node in range(count):
+                known = len(step.log)
                 self.start(node, "on_start")
+                if len(step.log) > known:
+                    quiet = [()] * (node - len(step.boot_logs))
+                    step.boot_logs = [*step.boot_logs, *quiet, step.log[known:]]
         self._view.touched = range(count)
         return step
 

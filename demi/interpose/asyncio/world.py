@@ -207,9 +207,12 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         )
         self._outside = HostFaults(self, "a service", self.wires)
         self._begin(BOOT)
+        step = self.current
         for node in range(count):
+            known = len(step.log)
             self.boot(node)
             self._finish(node)
+            step.boot_logs = [*step.boot_logs, step.log[known:]]
         self._view.touched = range(count)
         return self.current
 

@@ -101,6 +101,19 @@ class ConnectedWorld(Lifecycle):
         )  # fmt: skip
         self.net.whole = self.seed % 2 == 1
 
+    def boot(self, node: int) -> None:
+        """Start the program of a node."""
+        raise NotImplementedError
+
+    def _boot_all(self) -> list[list[str]]:
+        """Start all nodes, and return the lines that each has logged."""
+        logs = []
+        for node in range(len(self.names)):
+            known = len(self._log)
+            self.boot(node)
+            logs.append(self._log[known:])
+        return logs
+
     def follow(self, rules: Rules) -> None:
         """Have the machine of these rules, from the next reset on."""
         self.rules = rules

@@ -164,8 +164,7 @@ class ProcessWorld(ProcessLifecycle):
         self._aimed = []
         self.finished = set()
         self._outside = AimedFaults(self, self.net, self._aimed)
-        for node in range(len(self.names)):
-            self.boot(node)
+        step.boot_logs = self._boot_all()
         self._view = None
         step.log = tuple(self._log)
         self._log.clear()

@@ -148,10 +148,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         forget_descriptors()
         for host, image in zip(self.kernel.hosts, self._images, strict=True):
             host.up, host.disk = True, None if image.program.files else Disk(date)
-        for node in range(len(self.names)):
-            self.boot(node)
-        self._view = None
         step = self.current
+        step.boot_logs = self._boot_all()
+        self._view = None
         step.log = tuple(self._log)
         return step
 

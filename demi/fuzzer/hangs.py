@@ -1,0 +1,158 @@
+"""Find out whether an obligation that is still open at the end of a run would stay open.
+
+A heartbeat or a polling loop keeps a hung system from ever becoming quiescent. So a run that reaches
+its step limit with an open obligation continues in a fair order, without new inputs or faults, until
+the obligation is met or has made no progress for its time limit.
+
+An obligation that states no limit is given `DEFAULT_HANG_SECONDS`. That limit is applied only at the
+end of a run, so that it never hides a certain violation which the run would have reached later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Protocol, runtime_checkable
+
+from demi.core.events import FIRST_EXTERNAL, Event, Kind
+from demi.core.invariant import HANG, Detail, Invariant, Memory, View, Violation
+from demi.core.target import HANG_LIMIT
+from demi.core.world import Step, World, due_of
+from demi.interpose.network.model import is_continuation
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.outcome import ExitReason, Observer, Outcome
+from demi.scheduler.run_log import is_repair
+from demi.scheduler.session import Session
+
+DEFAULT_HANG_SECONDS = 30.0
+MAX_EXTRA_STEPS = 5000
+"""How far a run is continued for a limit in seconds. A limit in events adds its own number."""
+PACE_CHECK_STEPS = 200
+"""After so many extra steps, a run is given up if its clock is too slow to reach the limit."""
+MAX_LIMITS_WAITED = 4
+"""An obligation that keeps progressing is followed for so many times its time limit."""
+
+
+@runtime_checkable
+class HangCheck(Protocol):
+    """An invariant that waits for something: an `Obligation` of `demi.authoring`."""
+
+    @property
+    def limit_seconds(self) -> float: ...
+    @property
+    def limit_events(self) -> int: ...
+    def with_deferred_limit(self, seconds: float) -> Invariant: ...
+    def deferred_verdict(self, view: View, memory: Memory) -> Detail | None: ...
+
+
+def is_hang_check(invariant: Invariant) -> bool:
+    """Return whether an invariant is a `HangCheck`; `isinstance` would cost more than a short run."""
+    return hasattr(invariant, "deferred_verdict")
+
+
+def session_with_hang_limit(subject: Subject, seed: int) -> Session:
+    """Return a session whose obligations all have a limit, unless the user has set `hang_limit`."""
+    if HANG_LIMIT in subject.config or not any(map(is_hang_check, subject.invariants)):
+        return subject.session(seed)
+    invariants = [
+        invariant.with_deferred_limit(DEFAULT_HANG_SECONDS)
+        if is_hang_check(invariant) and isinstance(invariant, HangCheck)
+        else invariant
+        for invariant in subject.invariants
+    ]
+    return Session(subject.world, invariants, seed)
+
+
+def needs_hang_limit(subject: Subject, violation: Violation | None) -> bool:
+    """Return whether a violation is a hang under the default limit, which the settings lack.
+
+    Under that setting the run ends as soon as the limit is exceeded, and so sooner than it did.
+    """
+    if violation is None or HANG_LIMIT in subject.config or not violation.detail.key.endswith(HANG):
+        return False
+    return any(
+        isinstance(check, HangCheck) and not (check.limit_seconds or check.limit_events)
+        for check in subject.invariants
+        if check.name == violation.invariant
+    )
+
+
+def look_for_hang(
+    subject: Subject, session: Session, outcome: Outcome, observer: Observer | None
+) -> Outcome:
+    """Return the outcome of a run that is over, or the hang that it ends in."""
+    checks = {
+        index: invariant
+        for index, invariant in enumerate(session.invariants)
+        if is_hang_check(invariant) and isinstance(invariant, HangCheck)
+    }
+    if outcome.violation is not None or not checks:
+        return outcome
+    if outcome.reason is ExitReason.STEPS:
+        strategy = _FairContinuation(session, checks)
+        longer = execute(subject, strategy, session.seed, observer=observer, session=session)
+        if longer.violation is not None:
+            return longer
+        outcome = replace(outcome, steps=session.steps)
+    violation = _deferred_violation(session, checks)
+    return Outcome(ExitReason.VIOLATION, session.steps, violation) if violation else outcome
+
+
+def _deferred_violation(session: Session, checks: dict[int, HangCheck]) -> Violation | None:
+    for index, check in checks.items():
+        detail = check.deferred_verdict(session.view, session.memory[index])
+        if detail is not None:
+            return Violation(session.invariants[index].name, detail, session.steps - 1)
+    return None
+
+
+class _FairContinuation:
+    """Repairs all faults, then takes the longest-waiting message or thread, or the earliest timer."""
+
+    name = "fair"
+    offers = False
+
+    def __init__(self, session: Session, checks: dict[int, HangCheck]) -> None:
+        self._session, self._checks = session, checks
+        self._first_step, self._start_time = session.steps, session.log.now()
+        self._first_seen: dict[Event, int] = {}
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        return True
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        session, world = self._session, self._session.world
+        is_open = [
+            check for index, check in self._checks.items() if session.memory[index] is not None
+        ]
+        if not any(map(self._can_reach_limit, is_open)) or _deferred_violation(
+            session, self._checks
+        ):
+            return None
+        timers, others = [], []
+        for event in enabled:
+            if event[0] >= FIRST_EXTERNAL:
+                if is_repair(world.external(event)):
+                    return event
+            elif event[0] == Kind.TIMER and not is_continuation(event):
+                timers.append(event)
+            else:
+                others.append(event)
+        if timers:
+            earliest = min(timers, key=lambda timer: due_of(world, timer))
+            if not others or due_of(world, earliest) <= session.log.now():
+                others.append(earliest)
+        for event in others:
+            self._first_seen.setdefault(event, session.steps)
+        return min(others, key=self._first_seen.__getitem__, default=None)
+
+    def _can_reach_limit(self, check: HangCheck) -> bool:
+        steps = self._session.steps - self._first_step
+        seconds, limit = self._session.log.now() - self._start_time, check.limit_seconds
+        if steps < 2 * check.limit_events:
+            return True
+        is_too_slow = steps >= PACE_CHECK_STEPS and seconds * MAX_EXTRA_STEPS < limit * steps
+        return steps < MAX_EXTRA_STEPS and seconds < MAX_LIMITS_WAITED * limit and not is_too_slow
+
+    def draw(self, kind: str, bound: int) -> int:
+        return 0

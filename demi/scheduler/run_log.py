@@ -1,0 +1,134 @@
+"""Keep what invariants may ask about a run so far: its time, its faults and what nodes have printed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from math import inf
+from typing import NamedTuple
+
+from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, External, Kind
+from demi.core.invariant import Fault
+from demi.core.world import SECONDS, Step, World, due_of, node_time_of
+from demi.interpose.network.faults import PAUSE, PAUSES, RESUME
+
+_DISK_WORKS = "disk_works"
+
+
+class LogEntry(NamedTuple):
+    """A step that had an external event or output. Entries form a list that checkpoints can share."""
+
+    previous: LogEntry | None
+    node: int
+    lines: Sequence[str]
+    faults: tuple[Fault, ...]
+    """The faults that were in force after the step."""
+    last_fault_step: int
+    """The number of steps after which a fault last began or was repaired."""
+
+
+_EMPTY = LogEntry(None, -1, (), (), -2)
+
+
+class RunLog:
+    """Implements `RunFacts` for one session."""
+
+    __slots__ = ("_world", "entry", "steps")
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self.entry = _EMPTY
+        self.steps = 0
+
+    def start(self, boot: Step) -> None:
+        """Begin a new run."""
+        self.entry, self.steps = _EMPTY, 0
+        for node, lines in enumerate(boot.boot_logs):
+            if lines:
+                self.entry = _EMPTY._replace(previous=self.entry, node=node, lines=lines)
+
+    def add(self, step: Step) -> None:
+        """Note a step that has printed something or was an external event."""
+        entry, event = self.entry, step.event
+        faults, last_fault_step = entry.faults, entry.last_fault_step
+        if event[0] >= FIRST_EXTERNAL and is_fault(external := self._world.external(event)):
+            faults, last_fault_step = _faults_after(faults, external, self.now()), self.steps
+        elif not step.log:
+            return
+        self.entry = LogEntry(entry, event[1], step.log, faults, last_fault_step)
+
+    def now(self) -> float:
+        world = self._world
+        return max(node_time_of(world, node) for node in range(len(world.names)))
+
+    def faults(self) -> Sequence[Fault]:
+        faults = self.entry.faults
+        return faults and [fault for fault in faults if fault.until > self.now()]
+
+    def steps_since_fault(self) -> int:
+        return self.steps - self.entry.last_fault_step
+
+    def printed(self, node: int) -> list[str]:
+        chunks = []
+        entry: LogEntry | None = self.entry
+        while entry is not None:
+            if entry.node == node:
+                chunks.append(entry.lines)
+            entry = entry.previous
+        return [line for chunk in reversed(chunks) for line in chunk]
+
+    def enabled(self) -> Sequence[Event]:
+        return self._world.enabled()
+
+    def due(self, timer: Event) -> float:
+        return due_of(self._world, timer)
+
+
+@cache
+def fault_labels() -> frozenset[str]:
+    """Return the labels of the inputs that are faults or repairs."""
+    # Imported here because a search of actors needs these modules for nothing else.
+    from demi.interpose.network.service_faults import SERVICE
+    from demi.machine.disk import CRASHES
+    from demi.machine.synced import DISK_FAULTS
+
+    return frozenset((*CRASHES, *DISK_FAULTS, *SERVICE, *PAUSES, "skew"))
+
+
+def is_fault(external: External) -> bool:
+    """Return whether an external event disturbs the system or ends a disturbance."""
+    if external.kind != Kind.INJECT:
+        return True
+    if external.label == INTERRUPT:
+        return isinstance(external.args, dict) and SECONDS in external.args
+    return external.label in fault_labels()
+
+
+def is_repair(external: External) -> bool:
+    """Return whether an external event ends a fault."""
+    return external.kind in (Kind.RESTART, Kind.HEAL) or external.label in (RESUME, _DISK_WORKS)
+
+
+def _faults_after(faults: tuple[Fault, ...], external: External, now: float) -> tuple[Fault, ...]:
+    """Return the faults that are in force after a fault or a repair."""
+    from demi.machine.disk import CRASHES
+    from demi.machine.synced import DISK_FAULTS
+
+    name, nodes = external.label or external.kind.name.lower(), external.nodes
+    crashes = ("crash", *CRASHES)
+    ended = {"restart": crashes, "heal": ("cut",), RESUME: (PAUSE,), _DISK_WORKS: DISK_FAULTS}
+    if name in ended or name in crashes:
+        kinds = ended.get(name, (PAUSE,))  # A crash ends a pause.
+        both_ways = (nodes,) if external.one_way else (nodes, nodes[::-1])
+        faults = tuple(
+            fault for fault in faults if not (fault.kind in kinds and fault.nodes in both_ways)
+        )
+    if name in ended:
+        return faults
+    seconds = external.args.get(SECONDS) if isinstance(external.args, dict) else None
+    if name != "skew" and isinstance(seconds, int | float):
+        return *faults, Fault(name, nodes, now + seconds)
+    if name in (*crashes, "cut", PAUSE, *DISK_FAULTS):
+        # A crash that was drawn together with its restart has a group.
+        return *faults, Fault(name, nodes, inf, is_final=name in crashes and not external.group)
+    return faults

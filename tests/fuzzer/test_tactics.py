@@ -1,0 +1,212 @@
+"""The default search preempts threads by place, and lets timeouts race with responses."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+import demi
+from demi.core.errors import TargetError
+from demi.core.invariant import Severity
+from demi.interpose.processes.launch import missing
+
+needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+
+TOGETHER = """
+import threading
+def together(*jobs):
+    threads = [threading.Thread(target=job) for job in jobs]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+"""
+BEHIND_A_LOOP = """
+stock, sold = {"lamp": 1}, []
+def order():
+    for price in range(200):
+        total = price
+    if stock["lamp"] > 0:
+        stock["lamp"] = stock["lamp"] - 1
+        sold.append(total)
+def main():
+    together(order, order)
+    assert len(sold) == 1
+"""
+FIVE_WRITERS = """
+width = height = 0
+def resize():
+    global width, height
+    width = 640
+    height = 480
+def draw():
+    assert (width, height) in ((0, 0), (640, 480))
+def main():
+    together(*[resize] * 5, draw)
+"""
+BEHIND_A_RELEASE = """
+lock, current = threading.Lock(), [{"open": True}]
+def write():
+    with lock:
+        file = current[0]
+    assert file["open"]
+def rotate():
+    with lock:
+        current[0]["open"], current[0] = False, {"open": True}
+def main():
+    together(write, rotate)
+"""
+AUGMENTED = """
+class Counter:
+    hits = 0
+    def hit(self):
+        self.hits += 1
+def main():
+    counter = Counter()
+    together(counter.hit, counter.hit)
+    assert counter.hits == 2
+"""
+
+
+def program(folder, source, **options):
+    (folder / "racing.py").write_text(TOGETHER + source)
+    return demi.programs("race", {"app": demi.Program(f"{folder}/racing.py:main", **options)})
+
+
+def interrupts(run):
+    return [entry.msg for entry in run.trace if entry.id.startswith("ext:interrupt")]
+
+
+def test_a_race_behind_a_loop_is_found_at_its_place(tmp_path):
+    target = program(tmp_path, BEHIND_A_LOOP, switches=("racing",))
+    (found,) = demi.fuzz(target, runs=60).violations
+    assert interrupts(found.best) == [{"at": "racing.order+4"}]
+    assert any("racing.py:15" in line for entry in found.best.trace for line in entry.log)
+
+
+def test_any_number_of_threads_can_wait_at_one_place(tmp_path):
+    target = program(tmp_path, FIVE_WRITERS, switches=("racing",))
+    (found,) = demi.fuzz(target, runs=100).violations
+    assert len(interrupts(found.best)) >= 5
+
+
+def test_a_thread_is_preempted_after_releasing_a_lock_without_switches(tmp_path):
+    (found,) = demi.fuzz(program(tmp_path, BEHIND_A_RELEASE), runs=100).violations
+    assert interrupts(found.best) == [{"at": "racing.write+1 release"}]
+
+
+def test_an_augmented_assignment_is_divided_only_on_request(tmp_path):
+    target = program(tmp_path, AUGMENTED)
+    assert not demi.fuzz(target, runs=60, settings={"switches": "racing"})
+    settings = {"switches": "racing", "free_threaded": "true"}
+    (found,) = demi.fuzz(target, runs=60, settings=settings).violations
+    assert "GIL" in found.best.violation.detail.text
+    with pytest.raises(TargetError, match="switches"):
+        demi.Program("racing.py:main", free_threaded=True)
+
+
+def test_one_seed_finds_the_same_run_with_any_number_of_workers_and_on_its_own(tmp_path):
+    target = program(tmp_path, FIVE_WRITERS, switches=("racing",))
+    (alone,), (shared,) = (
+        demi.fuzz(target, runs=200, seed=5, workers=count, minimize=False).violations
+        for count in (1, 2)
+    )
+    (again,) = demi.fuzz(target, runs=1, seed=alone.seed, minimize=False).violations
+    assert alone.run.events == shared.run.events == again.run.events
+
+
+ECHO = """
+import contextlib, socket, sys
+def serve():
+    peer = socket.create_server(("", 700)).accept()[0]
+    with contextlib.suppress(OSError):
+        for line in peer.makefile("rb"):
+            peer.sendall(line)
+def ask():
+    link = socket.create_connection(("server", 700))
+    link.settimeout(2)
+    for word in (b"one\\n", b"two\\n"):
+        link.sendall(word)
+        try:
+            assert link.recv(4) == word, "the answer to another question"
+        except TimeoutError:
+            pass
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()
+"""
+
+
+def echo(runtime, folder, **options):
+    (folder / "echo.py").write_text(ECHO)
+    if runtime == "programs":
+        nodes = {"server": f"{folder}/echo.py:serve", "client": f"{folder}/echo.py:ask"}
+        return demi.programs("echo", nodes, **options)
+    command = f"{sys.executable} -S {folder}/echo.py"
+    nodes = {
+        "server": demi.Server(f"{command} serve", ends=True),
+        "client": demi.Server(f"{command} ask", ends=True),
+    }
+    return demi.processes("echo", nodes, **options)
+
+
+@pytest.mark.parametrize("runtime", ["programs", pytest.param("processes", marks=needs_processes)])
+def test_a_timeout_races_with_a_response_as_far_as_the_target_allows(runtime, tmp_path):
+    def search(runs=30, **options):
+        hunt = demi.fuzz(echo(runtime, tmp_path, **options), runs=runs, strict=True)
+        return [found.best.violation.severity for found in hunt.violations]
+
+    assert search() == [Severity.POSSIBLE]
+    assert search(timers="bounded(3)") == [Severity.FAILURE]
+    assert search(runs=13, timers="ordered") == []
+
+
+POLLERS = """
+import os, signal, time
+time.sleep(0.1 if os.fork() else 0.15)
+for job in range(3):
+    time.sleep(1)
+    if not os.path.exists(f"taken{job}"):
+        with open(f"taken{job}", "a") as file:
+            file.write("x")
+        if os.path.getsize(f"taken{job}") > 1:
+            print("twice", flush=True)
+signal.pause()
+"""
+
+
+@needs_processes
+def test_a_step_that_a_timer_begins_is_preempted():
+    server = demi.Server(f"{sys.executable} -S poll.py", files={"poll.py": POLLERS}, fatal="twice")
+    target = demi.processes("jobs", {"box": server}, timers="ordered", steps=12)
+    (found,) = demi.fuzz(target, runs=30).violations
+    assert interrupts(found.best) == [{"at": "openat taken#"}]
+
+
+HANDOVER = """
+import asyncio
+async def main():
+    reader, writer = await asyncio.open_connection("server", 700)
+    writer.write(b"one\\n")
+    reading = asyncio.create_task(reader.readline())
+    try:
+        async with asyncio.timeout(0.5):
+            await asyncio.shield(reading)
+    except TimeoutError:
+        print("lost" if reading.done() else "late", flush=True)
+    await asyncio.Event().wait()
+asyncio.run(main())
+"""
+
+
+@needs_processes
+@pytest.mark.slow
+def test_a_timeout_expires_between_two_turns_of_the_event_loop_of_a_process(tmp_path):
+    (tmp_path / "echo.py").write_text(ECHO)
+    nodes = {
+        "server": f"{sys.executable} -S {tmp_path}/echo.py serve",
+        "client": demi.Server([sys.executable, "-S", "-c", HANDOVER], fatal="lost"),
+    }
+    (found,) = demi.fuzz(demi.processes("turns", nodes), runs=60, strict=True).violations
+    assert found.best.violation.severity is Severity.POSSIBLE
+    assert [set(args) for args in interrupts(found.best)] == [{"turns", "seconds"}]
