@@ -10,7 +10,7 @@ end of a run, so that it never hides a certain violation which the run would hav
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol, runtime_checkable
 
@@ -98,7 +98,7 @@ def look_for_hang(
     return Outcome(ExitReason.VIOLATION, session.steps, violation) if violation else outcome
 
 
-def _deferred_violation(session: Session, checks: dict[int, HangCheck]) -> Violation | None:
+def _deferred_violation(session: Session, checks: Mapping[int, HangCheck]) -> Violation | None:
     for index, check in checks.items():
         detail = check.deferred_verdict(session.view, session.memory[index])
         if detail is not None:
@@ -112,7 +112,7 @@ class _FairContinuation:
     name = "fair"
     offers = False
 
-    def __init__(self, session: Session, checks: dict[int, HangCheck]) -> None:
+    def __init__(self, session: Session, checks: Mapping[int, HangCheck]) -> None:
         self._session, self._checks = session, checks
         self._first_step, self._start_time = session.steps, session.log.now()
         self._first_seen: dict[Event, int] = {}

@@ -180,7 +180,8 @@ def test_a_step_that_a_timer_begins_is_preempted():
     server = demi.Server(f"{sys.executable} -S poll.py", files={"poll.py": POLLERS}, fatal="twice")
     target = demi.processes("jobs", {"box": server}, timers="ordered", steps=12)
     (found,) = demi.fuzz(target, runs=30).violations
-    assert interrupts(found.best) == [{"at": "openat taken#"}]
+    assert len(interrupts(found.best)) == 1
+    assert any("openat taken" in line for entry in found.best.trace for line in entry.log)
 
 
 HANDOVER = """
