@@ -27,6 +27,24 @@ _FLOATS = _WORDS + 4 * len(_SHORT)
 _STATES = _FLOATS + 10 * 8
 _SSE = _STATES + 4 * 8
 _REST = _SSE + 16 * 16 + 4
+_UPPER = _REST + 3 * 8  # the upper halves of the AVX registers come last
+_XSAVE_FEATURES, _XSAVE_UPPER, _UPPER_SIZE, _AVX_BIT = 512, 576, 16 * 16, 4
+_LANES = {
+    "v4_float": ("ieee_single", 4),
+    "v2_double": ("ieee_double", 2),
+    "v16_int8": ("int8", 16),
+    "v8_int16": ("int16", 8),
+    "v4_int32": ("int32", 4),
+    "v2_int64": ("int64", 2),
+}
+_VECTOR_TYPE = (
+    "".join(
+        f'<vector id="{name}" type="{kind}" count="{n}"/>' for name, (kind, n) in _LANES.items()
+    )
+    + '<union id="vec128">'
+    + "".join(f'<field name="{name}" type="{name}"/>' for name in _LANES)
+    + '<field name="uint128" type="uint128"/></union>'
+)
 
 
 def description() -> str:
@@ -46,11 +64,12 @@ def description() -> str:
         + rows("eflags cs ss ds es fs gs", 32, "int32")
         + rows(" ".join(f"st{n}" for n in numbered[:8]), 80, "i387_ext")
         + rows("fctrl fstat ftag fiseg fioff foseg fooff fop", 32, "int", "float"),
-        "sse": '<vector id="v16i8" type="int8" count="16"/>'
-        + rows(" ".join(f"xmm{n}" for n in numbered), 128, "v16i8")
+        "sse": _VECTOR_TYPE
+        + rows(" ".join(f"xmm{n}" for n in numbered), 128, "vec128")
         + rows("mxcsr", 32, "int", "vector"),
         "linux": rows("orig_rax", 64, "int"),
         "segments": rows("fs_base gs_base", 64, "int"),
+        "avx": rows(" ".join(f"ymm{n}h" for n in numbered), 128, "uint128"),
     }  # fmt: skip
     body = "".join(
         f'<feature name="org.gnu.gdb.i386.{name}">{registers}</feature>'
@@ -73,7 +92,27 @@ def floats_of(thread: Thread) -> bytes:
     """The floating-point and vector registers, as `packed` takes them."""
     buffer = ctypes.create_string_buffer(_FLOATING_SIZE)
     libc().ptrace(_GETFPREGS, thread.machine.tid, None, ctypes.addressof(buffer))
-    return buffer.raw
+    state = extended(thread)
+    in_use = len(state) >= _XSAVE_UPPER + _UPPER_SIZE and state[_XSAVE_FEATURES] & _AVX_BIT
+    upper = state[_XSAVE_UPPER : _XSAVE_UPPER + _UPPER_SIZE] if in_use else bytes(_UPPER_SIZE)
+    return buffer.raw + upper
+
+
+def _full_tag_word(floats: bytes) -> int:
+    """Expand the kernel's one bit per x87 register to the two bits that gdb shows as `$ftag`."""
+    top, word = floats[3] >> 3 & 7, 0
+    for register in range(8):
+        start = _STACK_OF_FLOATS + 16 * ((register - top) % 8)
+        value = int.from_bytes(floats[start : start + 10], "little")
+        exponent, is_normalized = value >> 64 & 0x7FFF, value >> 63 & 1
+        if not floats[4] >> register & 1:
+            tag = 3  # empty
+        elif not value & (1 << 79) - 1:
+            tag = 1  # zero
+        else:
+            tag = 0 if 0 < exponent < 0x7FFF and is_normalized else 2  # valid, or special
+        word |= tag << 2 * register
+    return word
 
 
 def packed(regs: Sequence[int], floats: bytes) -> bytes:
@@ -83,11 +122,13 @@ def packed(regs: Sequence[int], floats: bytes) -> bytes:
             *(int(regs[n]).to_bytes(8, "little") for n in _GENERAL),
             *((int(regs[n]) & 0xFFFFFFFF).to_bytes(4, "little") for n in _SHORT),
             *(floats[at : at + 10] for at in range(_STACK_OF_FLOATS, _VECTORS, 16)),
-            *(floats[at : at + 2] + b"\0\0" for at in (0, 2, 4)),
+            *(floats[at : at + 2] + b"\0\0" for at in (0, 2)),
+            _full_tag_word(floats).to_bytes(4, "little"),
             bytes(16),
             floats[6:8] + b"\0\0",
             floats[_VECTORS : _VECTORS + 256] + floats[_CONTROL : _CONTROL + 4],
             *(int(regs[n]).to_bytes(8, "little") for n in (NR, *_BASES)),
+            floats[_FLOATING_SIZE:],
         ]
     )
 
@@ -108,6 +149,13 @@ def put_registers(thread: Thread, data: bytes) -> None:
         floats[_VECTORS : _VECTORS + 256] = data[_SSE : _SSE + 256]
         floats[_CONTROL : _CONTROL + 4] = data[_SSE + 256 : _SSE + 260]
         put_register_set(thread, _FLOATING, bytes(floats))
+    upper = data[_UPPER : _UPPER + _UPPER_SIZE]
+    if len(upper) == _UPPER_SIZE and upper != floats_of(thread)[_FLOATING_SIZE:]:
+        state = bytearray(extended(thread))
+        if len(state) >= _XSAVE_UPPER + _UPPER_SIZE:
+            state[_XSAVE_FEATURES] |= _AVX_BIT
+            state[_XSAVE_UPPER : _XSAVE_UPPER + _UPPER_SIZE] = upper
+            put_extended(thread, bytes(state))
 
 
 def extended(thread: Thread) -> bytes:

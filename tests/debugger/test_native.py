@@ -336,3 +336,10 @@ def say(text):
     done = run_demi(words, tmp_path, dict(os.environ), 60)
     assert (done.returncode, done.stdout) == (2, "")
     assert 'No line 999 in file "accounts.c"' in done.stderr
+
+
+@needs_gdb
+def test_gdb_shows_floating_point_and_vector_registers(subject: Subject) -> None:
+    commands = ["p/x $ftag", "p sizeof($xmm0.v2_double)", "p sizeof($ymm0)"]
+    text = native.asked(subject, recorded(subject, ("g 1",)), Visit(1, "n"), commands, end=False)
+    assert all(f"= {value}\n" in text + "\n" for value in ("0xffff", 16, 32)), text

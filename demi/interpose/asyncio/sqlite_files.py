@@ -20,7 +20,7 @@ from contextlib import closing
 from typing import NamedTuple, TypeVar
 from urllib.parse import parse_qsl, quote, unquote
 
-from demi.core.errors import DemiError, TargetError
+from demi.core.errors import DemiError, EnvironmentFailure, TargetError
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.host_threads import HostThread
 from demi.interpose.asyncio.sqlite_rows import (
@@ -61,7 +61,7 @@ def real_disk() -> Iterator[None]:
 
 def storage_error(error: Exception) -> DemiError:
     """Return the error for a failure to read or write demi's own copy of a database."""
-    return TargetError(
+    return EnvironmentFailure(
         f"demi cannot store its temporary copy of the application's database: {error}",
         where=os.path.dirname(_process_folder[0]) if _process_folder else "",
         remedy="free some space there, or set TMPDIR to another folder",
@@ -116,7 +116,7 @@ def _take_snapshot(path: str) -> InitialDatabase:
         )
     size = sum(size for size, _ in _file_states(path).values())
     if size > MAX_DATABASE_BYTES:
-        raise TargetError(
+        raise EnvironmentFailure(
             f"the SQLite database has {size >> 20} MB, and every run would have to copy it",
             where=path,
             remedy=f"use a database of at most {MAX_DATABASE_BYTES >> 20} MB, or move this one away",

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.core.errors import TargetError
+from demi.core.errors import EnvironmentFailure
 from demi.interpose.asyncio import sqlite_files
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.request_scope import enter_request
@@ -249,7 +249,7 @@ def catching_everything():
 
 def test_an_oversized_database_ends_the_run_although_the_program_catches_it(monkeypatch):
     monkeypatch.setattr(sqlite_files, "MAX_DATABASE_BYTES", 100)
-    with pytest.raises(TargetError) as raised, run(catching_everything):
+    with pytest.raises(EnvironmentFailure) as raised, run(catching_everything):
         pass
     assert raised.value.where.endswith("real.db")
 
@@ -259,7 +259,10 @@ def test_a_full_temporary_folder_ends_the_run(monkeypatch):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(shutil, "copyfile", full)
-    with pytest.raises(TargetError, match=os.strerror(errno.ENOSPC)), run(catching_everything):
+    with (
+        pytest.raises(EnvironmentFailure, match=os.strerror(errno.ENOSPC)),
+        run(catching_everything),
+    ):
         pass
 
 
