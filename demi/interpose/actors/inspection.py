@@ -12,7 +12,7 @@ from demi.interpose.node_view import CachingView
 from demi.interpose.python.inspection import WithoutTasks
 
 _VIEW = CachingView.state.__code__.co_filename
-_CALLERS = _VIEW, os.path.join(os.path.dirname(_VIEW), "world.py")
+_CALLERS = _VIEW, os.path.join(os.path.dirname(__file__), "world.py")
 
 
 class ActorsInside(WithoutTasks):
