@@ -317,7 +317,7 @@ def add(item: Item):
         sqlite3.connect("items.db").close()
 """
     with subject_of(HEAD + alone, tmp_path, monkeypatch) as (subject, _):
-        assert subject.target.scope.before(subject.config) == []  # it succeeds
+        assert len(subject.target.scope.before(subject.config)) == 1  # it succeeds
 
 
 def test_a_run_begins_with_the_tables_of_the_project_and_leaves_them(tmp_path, monkeypatch):
@@ -354,7 +354,7 @@ def test_a_client_that_waits_for_an_answer_asks_on_another_connection(tmp_path, 
     [
         ("import nothing_like_it", "app", "No module named 'nothing_like_it'"),
         ("import os\nPORT = int(os.getenv('NO_SUCH_PORT'))", "app", "the variable NO_SUCH_PORT"),
-        (HEAD, "app", "no request changes anything"),
+        (HEAD, "app", "no operation that could be raced"),
         (HEAD, "api", "shop.main has no api"),
         (HEAD, "Item", "Item in shop.main is no target"),
     ],
@@ -400,7 +400,7 @@ async def news(socket): pass
 @pytest.mark.parametrize(
     ("source", "said"),
     [
-        (CLOSED, "no request that changes something succeeds: POST /items 401"),
+        (CLOSED, "no request that changes something succeeds: POST /items got 401"),
         (CHANCE, "so nothing is said of: POST /items 200 or 500"),
         (SOCKET, "WebSockets are not tried: /news"),
     ],
@@ -408,7 +408,7 @@ async def news(socket): pass
 def test_what_a_hunt_cannot_judge_is_said_before(source, said, tmp_path, monkeypatch):
     with subject_of(HEAD + source, tmp_path, monkeypatch) as (subject, _):
         try:
-            (told,) = subject.target.scope.before(subject.config)
+            *_, told = subject.target.scope.before(subject.config)
         except TargetError as error:
             told = error.what
     assert said in told

@@ -43,7 +43,7 @@ def to_data(result: HuntResult) -> dict[str, Any]:
             "restless": activity.restless, "chose": activity.chose, "failed": activity.failed,
             "empty": activity.empty, "words": activity.words, "waited": activity.waited,
             "replies": [[*one, count] for one, count in activity.replies.items()],
-            "out_of_reach": activity.out_of_reach,
+            "out_of_reach": activity.out_of_reach, "funnel": activity.funnel,
         },
     }  # fmt: skip
 
@@ -72,6 +72,7 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
                 dict(activity.get("empty", {})), dict(activity.get("words", {})),
                 {Reply(*one): int(count) for *one, count in activity.get("replies", ())},
                 dict(activity.get("out_of_reach", {})), float(activity.get("waited", 0)),
+                funnel=dict(activity.get("funnel", {})),
             ),
         )  # fmt: skip
     except (KeyError, TypeError, ValueError) as error:

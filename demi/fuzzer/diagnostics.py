@@ -153,6 +153,8 @@ class RunStats:
     replies: dict[Reply, int] = field(default_factory=dict)
     out_of_reach: dict[str, int] = field(default_factory=dict)
     waited: float = 0
+    funnel: dict[str, int] = field(default_factory=dict)
+    """How far the operations of a web application came; see `demi/webapp/funnel.py` for the keys."""
 
     @property
     def blind(self) -> Inconclusive | None:
@@ -314,7 +316,7 @@ class RunStats:
             (self.vacuous, other.vacuous), (self.silent, other.silent),
             (self.owed, other.owed), (self.answers, other.answers), (self.empty, other.empty),
             (self.words, other.words), (self.replies, other.replies),
-            (self.out_of_reach, other.out_of_reach),
+            (self.out_of_reach, other.out_of_reach), (self.funnel, other.funnel),
         ):  # fmt: skip
             _add(mine, theirs)
         for state, first in other.states.items():

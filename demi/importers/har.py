@@ -23,9 +23,10 @@ from urllib.parse import parse_qsl, urlsplit
 from demi.core.errors import TraceError
 from demi.history.request_history import AnsweredRequest
 from demi.history.serial import HttpResult
-from demi.importers.http_session import NAMED, WORD, HttpSession, WordPlace, words
+from demi.importers.http_session import WORD, HttpSession, WordPlace, words
 from demi.importers.json_formats import read_json
 from demi.importers.recording import ImportedRecording, Notes, reason
+from demi.importers.references import NAMED
 from demi.importers.spans import SERVER, Span, messages
 
 _BEGIN = re.compile(r'\s*\{\s*"log"\s*:\s*\{')

@@ -1,13 +1,14 @@
-"""Requests as they are sent, and what their answers say for later ones.
+"""Turn the requests of a scenario into HTTP messages, and remember what later requests need.
 
-`$0.item_id` in a path or a body stands for what the answer to the first request has by that name, or by the
-name that is most like it; where the answer does not say it, the list that is asked for next does, or what was
-asked.  `$.code=ann` stands for the first `code` that any answer has, and for `ann` where none does.
+A request is a JSON object, which traces store. Besides `operation`, `method` and `path` it may have:
 
-A recorded request is sent as it was, `$` and all, but for the words that its key `made` names: each stands at
-one `WordPlace` of the request, and an answer had made it up at another.
+- `headers`, `cookies`, `host` and `body`, in which values may be references (`references.py`);
+- `form`, the encoding of a body that is not plain JSON, and `files`, its fields that are uploads;
+- `user`, the number of the user who sends it, and `login` if its response logs that user in;
+- `page`, `submit`, `follow` and `csrf`, with which the user acts as a browser (`browser.py`);
+- `made` if it was recorded. It is then sent as it was, except for the words that the server had generated.
 
-Not here: sending, as each kind of client does that in its own way.
+Each backend has its own way of sending the messages.
 """
 
 from __future__ import annotations
@@ -20,84 +21,54 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from demi.history.serial import ServiceRequest
+from demi.importers.browser import Browser
+from demi.importers.references import Responses
 
-NAMED = re.compile(r"(?:^|_)(id|uuid|pk|code|key|slug|number)$|[a-z]I[dD]$|^id_")
-"""Names of fields by which things are known."""
-
+WORD = r"[\w.~+-]+"
+BOUNDARY = "part-of-a-form"
+MULTIPART = "multipart/form-data"
 
 WordPlace = Sequence[Any]
-"""Where a word stands: keys and indexes down to a text or number, and which word of it is meant.
+"""The keys and indexes that lead to a string or number, followed by the index of a word in it.
 
-In a request it begins with `path`, `headers` or `body`; in what was answered with the number of the request,
-and then `headers` or `body`."""
+In a request it begins with `path`, `headers` or `body`. In responses it begins with the number of the
+request, followed by `headers` or `body`."""
 
 
 def words(text: str) -> list[str]:
-    """What may be a name of something in a text, in a link or in a header."""
+    """Return the parts of a text, link or header that may be identifiers."""
     return re.findall(WORD, text)
 
 
 def word_at(value: Any, place: WordPlace) -> str | None:
-    """The word that stands there; None where nothing does."""
-    *path, nth = place
+    """Return the word at a place, or None if there is none."""
+    *path, index = place
     for step in path:
         try:
             value = value[step]
         except (KeyError, IndexError, TypeError):
             return None
     found = [] if value is None or isinstance(value, bool) else words(str(value))
-    return found[nth] if nth < len(found) else None
-
-
-WORD = r"[\w.~+-]+"
+    return found[index] if index < len(found) else None
 
 
 @dataclass(slots=True)
 class HttpSession:
-    """What the clients of one run have been told, which later requests refer to.  Sends nothing itself.
+    """What the clients of one run know from the responses to its setup requests."""
 
-    Who logs in does so among the first requests, for all clients.  `user` of a request: which of several
-    sends it, 0 for the first.
-    """
-
-    _answers: dict[int, tuple[Any, Any]] = field(
-        default_factory=dict
-    )  # number -> (asked, answered)
-    _headers: dict[int, dict[str, str]] = field(default_factory=dict)  # by user
-    _said: dict[int, Mapping[str, Any]] = field(default_factory=dict)  # to recorded requests
+    _responses: Responses = field(default_factory=Responses)
+    _browsers: dict[int, Browser] = field(default_factory=dict)
+    _recorded: dict[int, Mapping[str, Any]] = field(default_factory=dict)
 
     def ask(self, request: ServiceRequest) -> tuple[str, str, dict[str, str], bytes]:
-        """Method, path, headers and body, with all references filled in."""
-        if "made" in request:
-            request = self._repeated(request)
-            headers, path = dict(request["headers"]), request["path"]
-            body: Any = request.get("body")
-        else:
-            headers = {
-                "accept": "application/json",
-                **{
-                    name: str(one) for name, one in self._filled(request.get("headers", {})).items()
-                },
-                **self._headers.get(request.get("user", 0), {}),
-            }
-            if "host" in request:
-                headers["host"] = request["host"]
-            path, body = self._filled(request["path"]), self._filled(request.get("body"))
-        path = quote(str(path), safe="/?&=%+:@,;$!*'()~")
+        """Return the method, path, headers and body of a request, with its references resolved."""
+        request = self._repeat(request) if "made" in request else self._complete(request)
+        headers = dict(request["headers"])
+        path = quote(str(request["path"]), safe="/?&=%+:@,;$!*'()~")
         if "body" not in request:
             return request["method"], path, headers, b""
-        form = request.get("form")
-        if form == "multipart":
-            headers["content-type"] = f"multipart/form-data; boundary={BOUNDARY}"
-            return request["method"], path, headers, _parts(body, request.get("files", ()))
-        if form == "urlencoded":
-            headers["content-type"] = "application/x-www-form-urlencoded"
-            return request["method"], path, headers, urlencode(body, doseq=True).encode()
-        if form:
-            headers["content-type"] = form
-            return request["method"], path, headers, str(body).encode()
-        headers["content-type"] = "application/json"
-        return request["method"], path, headers, json.dumps(body).encode()
+        headers["content-type"], body = _encode_body(request)
+        return request["method"], path, headers, body
 
     def heard(
         self,
@@ -107,187 +78,74 @@ class HttpSession:
         body: bytes,
         number: int | None = None,
     ) -> Any:
-        """The content of an answer.  number: of the request among the first ones, None for any other."""
+        """Record a response and return its content. `number` is the position of a setup request."""
         try:
-            answer = json.loads(body) if body else None
+            content = json.loads(body) if body else None
         except ValueError:
-            answer = body.decode("utf-8", "replace")
+            content = body.decode("utf-8", "replace")
         if 300 <= status < 400:
-            answer = {"location": headers.get("location", "")}
+            content = {"location": headers.get("location", "")}
         if number is not None and "made" in request:
-            self._said[number] = {"headers": headers, "body": answer}
+            self._recorded[number] = {"headers": headers, "body": content}
         elif number is not None:
-            asked = {name: self._filled(request.get(name)) for name in ("path", "body")}
-            self._answers[number] = {**request, **asked}, answer
-            own = self._headers.setdefault(request.get("user", 0), {})
-            if "set-cookie" in headers:
-                own["cookie"] = "; ".join(
-                    one.partition(";")[0].strip() for one in headers["set-cookie"].split("\n")
-                )
-            token = _token(answer) if request.get("login") else ""
-            if token:
-                own["authorization"] = f"Bearer {token}"
-        return answer
+            sent = self._complete(request)
+            self._browser(request).record(sent, headers, content)
+            if request.get("page") and isinstance(content, str) and status < 400:
+                content = None  # only the browser needs the markup, which would fill the trace
+            self._responses.exchanges[number] = {"body": None, **sent}, content
+        return content
 
-    def _repeated(self, request: ServiceRequest) -> ServiceRequest:
-        """With what this service has made up in the place of what the recorded one had."""
-        made: Any = json.loads(json.dumps(request))
-        for (*path, last, nth), source in request["made"]:
-            word = word_at(self._said, source)
+    def _browser(self, request: ServiceRequest) -> Browser:
+        return self._browsers.setdefault(request.get("user", 0), Browser())
+
+    def _complete(self, request: ServiceRequest) -> ServiceRequest:
+        """Resolve the references of a generated request, and add what its user's browser would."""
+        parts = ("path", "body", "headers", "cookies")
+        resolved = {
+            name: self._responses.resolve(request[name]) for name in parts if name in request
+        }
+        return self._browser(request).complete({**request, **resolved})
+
+    def _repeat(self, request: ServiceRequest) -> ServiceRequest:
+        """Replace the words that the recorded server generated by those of this one."""
+        repeated: Any = json.loads(json.dumps(request))
+        for (*path, last, index), source in request["made"]:
+            word = word_at(self._recorded, source)
             if word is None:
-                continue  # the service answers otherwise here, and then the recorded word is as good as any
-            owner = made
+                continue  # this server responds differently, so the recorded word is as good as any
+            owner = repeated
             for step in path:
                 owner = owner[step]
             old = owner[last]
             if isinstance(old, str):
-                places = [match.span() for match in re.finditer(WORD, old)]
-                begin, end = places[nth]
+                begin, end = [match.span() for match in re.finditer(WORD, old)][index]
                 owner[last] = f"{old[:begin]}{word}{old[end:]}"
             else:
                 owner[last] = int(word) if word.isdecimal() else word
-        return dict(made)
-
-    def _filled(self, value: Any) -> Any:
-        if isinstance(value, dict):
-            return {name: self._filled(one) for name, one in value.items()}
-        if isinstance(value, list):
-            return [self._filled(one) for one in value]
-        if not isinstance(value, str) or "$" not in value:
-            return value
-        whole = re.fullmatch(_REFERENCE, value)
-        if whole:
-            return self._found(int(whole[1]), whole[2])
-        value = re.sub(_ANY, lambda match: str(self._first(match[1], match[2])), value)
-        return re.sub(_REFERENCE, lambda match: str(self._found(int(match[1]), match[2])), value)
-
-    def _first(self, name: str, other: str) -> Any:
-        """The first field of exactly that name in an answer, else in what was asked."""
-        for part in (1, 0):
-            for number in sorted(self._answers):
-                said = self._answers[number][part]
-                found = _looked_up(said if part else said.get("body"), name, True)
-                if found is not None:
-                    return found
-        return other
-
-    def _found(self, number: int, name: str) -> Any:
-        """What an answer has by that name, else what the list behind it has, else what was asked; else 1."""
-        asked, answer = self._answers.get(number, ({}, None))
-        after, behind = self._answers.get(number + 1, ({}, None))
-        listed = None
-        if after.get("method") == "GET" and after["path"].rstrip("/") == asked["path"].rstrip("/"):
-            listed = _row(behind, asked["body"])
-        template = asked.get("operation", "").partition(" ")[2]
-        given = path_values(template, asked.get("path", ""))
-        if not isinstance(answer, dict | list):  # `true`, or a number that is no such name
-            said = _looked_up(asked.get("body"), name, True) or given.get(name)
-            if said is not None:
-                return said
-        if (isinstance(answer, int) and not isinstance(answer, bool)) or (
-            isinstance(answer, str) and listed is None and _ID.fullmatch(answer)
-        ):
-            return answer
-        places = [answer, listed, asked.get("body"), given]
-        for exact in (True, False):
-            for place in places:
-                found = _looked_up(place, name, exact)
-                if found is not None:
-                    return found
-        return 1
+        return dict(repeated)
 
 
-_ID = re.compile(r"(?=.*\d)[\w-]{1,40}")  # a whole answer that is one
-_REFERENCE = r"\$(\d+)\.(\w+)"
-_ANY = r"\$\.(\w+)=([^/?&]*)"
-BOUNDARY = "part-of-a-form"
+def _encode_body(request: ServiceRequest) -> tuple[str, bytes]:
+    body, encoding = request["body"], request.get("form") or "application/json"
+    if encoding in (MULTIPART, "multipart"):
+        files = request.get("files", ())
+        if encoding == "multipart":  # recordings and older traces have one part per field
+            body = {
+                name: value[:1] if name in files and isinstance(value, list) else [value]
+                for name, value in body.items()
+            }
+        return f"{MULTIPART}; boundary={BOUNDARY}", _multipart(body, files)
+    if encoding == "urlencoded":
+        return "application/x-www-form-urlencoded", urlencode(body, doseq=True).encode()
+    return encoding, (json.dumps(body) if "json" in encoding else str(body)).encode()
 
 
-def path_values(template: str, path: str) -> dict[str, str]:
-    """What a path has in the places of the parameters of its template."""
-    pairs = zip(template.split("/"), path.partition("?")[0].split("/"), strict=False)
-    return {one[1:].partition(":")[0].rstrip("}"): said for one, said in pairs if one[:1] == "{"}
-
-
-def _parts(body: Mapping[str, Any], files: Sequence[str]) -> bytes:
+def _multipart(body: Mapping[str, Any], files: Sequence[str]) -> bytes:
     lines = []
-    for name, value in body.items():
-        part = f'content-disposition: form-data; name="{name}"'
+    for name, values in body.items():
+        header = f'content-disposition: form-data; name="{name}"'
         if name in files:
-            part += f'; filename="{name}.txt"\r\ncontent-type: text/plain'
-        said = value[0] if name in files and isinstance(value, list) else value
-        lines += [f"--{BOUNDARY}", part, "", str(said)]
+            header += f'; filename="{name}.txt"\r\ncontent-type: text/plain'
+        for value in values if isinstance(values, list) else [values]:
+            lines += [f"--{BOUNDARY}", header, "", str(value)]
     return "\r\n".join([*lines, f"--{BOUNDARY}--", ""]).encode()
-
-
-def _token(answer: Any) -> str:
-    """What an answer to a login has to be sent with later requests."""
-    if isinstance(answer, str):
-        return answer if re.fullmatch(r"[\w.~+/=-]{16,}", answer) else ""
-    for name, value in answer.items() if isinstance(answer, dict) else ():
-        if (
-            isinstance(value, str)
-            and "token" in name.lower()
-            and "type" not in name
-            and "refresh" not in name
-        ):
-            return value
-        if isinstance(value, dict) and _token(value):
-            return _token(value)
-    return ""
-
-
-def _row(listed: Any, asked: Any) -> Any:
-    """The row of a list that is most like what was asked for, the last one of those."""
-    while isinstance(listed, dict):
-        listed = next((one for one in listed.values() if isinstance(one, list)), None)
-    rows = [one for one in listed or () if isinstance(one, dict)]
-    like = asked if isinstance(asked, dict) else {}
-    return max(
-        reversed(rows),
-        key=lambda row: sum(row.get(name) == value for name, value in like.items()),
-        default=None,
-    )
-
-
-def _rank(name: str, wanted: str) -> int:
-    """How likely a field is what a parameter of another name means; 9 for not at all."""
-    word = re.sub(NAMED, "", wanted).lower()
-    tests = (
-        name in ("id", "_id", "uuid", "pk"),
-        re.search(r"_id$|I[dD]$", name) is not None and word[:4] in name.lower(),
-        re.search(r"_id$|I[dD]$", name) is not None,
-        name in wanted or wanted in name,
-        NAMED.search(name) is not None or name.endswith(("code", "number")),
-        name in ("name", "username", "title"),
-    )
-    return next((at for at, one in enumerate(tests) if one), 9)
-
-
-def _looked_up(answer: Any, name: str, exact: bool) -> Any:
-    """The value of a field by that name; or, where it may be another, of the one most like it."""
-    for _ in range(3):
-        if isinstance(answer, list):
-            answer = answer[-1] if answer else None
-        if not isinstance(answer, dict):
-            return None
-        plain = {
-            key: one for key, one in answer.items() if isinstance(one, int | str) and one != ""
-        }
-        if name in plain:
-            return plain[name]
-        if not exact:
-            alike = sorted(
-                (_rank(key, name), at, key) for at, key in enumerate(plain) if _rank(key, name) < 9
-            )
-            if alike:
-                return plain[alike[0][2]]
-            links = [
-                one
-                for one in plain.values()
-                if isinstance(one, str) and re.match(r"(https?://[^/]+)?/\S+$", one)
-            ]
-            if links:
-                return links[0].rstrip("/").rsplit("/", 1)[-1]
-        answer = next((one for one in answer.values() if isinstance(one, dict | list)), None)
-    return None

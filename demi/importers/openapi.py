@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 from demi.core.errors import TraceError
 from demi.core.text_files import read_text
@@ -55,7 +56,7 @@ def read_openapi(path: Path, text: str) -> Api | None:
 
 
 def _content(path: Path, text: str) -> Mapping[str, Any] | None:
-    if path.suffix.lower() in (".yaml", ".yml"):
+    if is_yaml(path):
         content = _yaml(path, text)
     elif _SIGN.search(text):
         content = _json(path, text)
@@ -77,9 +78,18 @@ def _content(path: Path, text: str) -> Mapping[str, Any] | None:
 
 
 def read_document(path: Path) -> Any:
-    """What a document says, in JSON or YAML.  Raises TraceError with the line of what is wrong."""
-    text = read_text(path)
-    return _yaml(path, text) if path.suffix.lower() in (".yaml", ".yml") else _json(path, text)
+    """Read a JSON or YAML file. Raises TraceError with the line of a syntax error."""
+    return parse_document(path, read_text(path))
+
+
+def parse_document(path: Path, text: str) -> Any:
+    """Parse a JSON or YAML file. Raises TraceError with the line of a syntax error."""
+    return _yaml(path, text) if is_yaml(path) else _json(path, text)
+
+
+def is_yaml(path: Path) -> bool:
+    """Is the file named like a YAML file?"""
+    return path.suffix.lower() in (".yaml", ".yml")
 
 
 def _json(path: Path, text: str) -> Any:
@@ -236,8 +246,30 @@ def base_of(document: Mapping[str, Any], usual: bool = False) -> str:
 
 def at_reference(document: Mapping[str, Any], reference: str) -> Any:
     """What a `$ref` names in this document; None for nothing, or for another file."""
-    found: Any = document if reference.startswith("#/") else None
-    for word in reference.removeprefix("#/").split("/"):
-        name = word.replace("~1", "/").replace("~0", "~")
-        found = found.get(name) if isinstance(found, dict) else None
-    return found
+    return at_pointer(document, unquote(reference[1:])) if reference.startswith("#/") else None
+
+
+def pointer_steps(pointer: str) -> list[str]:
+    """Split a JSON pointer such as `/data/0/id` into keys and indexes."""
+    return [step.replace("~1", "/").replace("~0", "~") for step in pointer.split("/")[1:]]
+
+
+def at_pointer(value: Any, pointer: str) -> Any:
+    """Return what a JSON pointer names in a value, or None."""
+    for step in pointer_steps(pointer):
+        if isinstance(value, list) and step.isdecimal() and int(step) < len(value):
+            value = value[int(step)]
+        else:
+            value = value.get(step) if isinstance(value, Mapping) else None
+    return value
+
+
+def resolve(document: Mapping[str, Any], value: Any) -> Mapping[str, Any]:
+    """Follow `$ref`s to an object, keeping the keywords beside them. Anything else gives an empty one."""
+    followed: list[str] = []
+    while isinstance(value, Mapping) and isinstance(reference := value.get("$ref"), str):
+        target = None if reference in followed else at_reference(document, reference)
+        followed.append(reference)
+        siblings = {key: entry for key, entry in value.items() if key != "$ref"}
+        value = {**target, **siblings} if isinstance(target, Mapping) else siblings
+    return value if isinstance(value, Mapping) else {}

@@ -8,6 +8,8 @@ FIRST, AT_ONCE, THEN = "first", "at once", "then"
 """The parts of a scenario, as the inputs of stored traces name them."""
 SETTINGS = {"login": "", "skip": "", "api": "", "rules": 2}
 """The settings of every web target, with their defaults."""
+REQUEST_SETTINGS = ("header", "host")
+"""Further settings for generating requests. A configuration has them only if the user gave them."""
 
 RULES = "rules"
 """The setting that says by which rules a run is executed and checked, so that old traces replay."""

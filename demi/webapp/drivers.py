@@ -10,6 +10,7 @@ from demi.core.target import Config, Scope
 from demi.fuzzer.driver import DefaultDriver, RecheckResult
 from demi.fuzzer.plan import FuzzPlan
 from demi.scheduler.execute import Subject
+from demi.webapp.funnel import Funnel
 
 if TYPE_CHECKING:
     from demi.fuzzer.results import Block, HuntResult
@@ -17,15 +18,25 @@ if TYPE_CHECKING:
     from demi.scheduler.workers import TaskEngine
     from demi.trace.model import Trace
 
-EVERY_PAIR = (
-    "each two requests at once of which one changes something, at every place of one switch"
-)
 
-
-class InProcessDriver(DefaultDriver):
-    """Searches an application inside demi's process, where the seed selects the scenario."""
+class WebDriver(DefaultDriver):
+    """Reports how far the operations of a web application came."""
 
     runs_on_cluster = False
+
+    def describe_coverage(
+        self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
+    ) -> str:
+        funnel = Funnel.of(result.activity.funnel)
+        return funnel.describe_coverage() if funnel else ""
+
+    def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
+        funnel = Funnel.of(result.activity.funnel)
+        return funnel.describe_operations() if funnel else ()
+
+
+class InProcessDriver(WebDriver):
+    """Searches an application inside demi's process, where the seed selects the scenario."""
 
     def __init__(self, scope: Scope) -> None:
         self._scope = scope
@@ -36,19 +47,24 @@ class InProcessDriver(DefaultDriver):
     def describe_plan(self, config: Config) -> Sequence[str]:
         return self._scope.before(config)
 
-    def describe_coverage(
-        self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
-    ) -> str:
-        return self._scope.after(config, plan.seed, result.runs)
+    def make_workers(
+        self, subject: Subject, plan: FuzzPlan, count: int, *, keep: int, single_pass: bool
+    ) -> TaskEngine[RunSpan, Block] | None:
+        from demi.scheduler.workers import Workers
+        from demi.webapp.inprocess.search import ApplicationScope, InProcessSearch
+
+        scope = self._scope
+        if not isinstance(scope, ApplicationScope):
+            return None
+        return Workers(count, lambda: InProcessSearch(subject, scope, plan, keep))
 
 
-class MultiprocessDriver(DefaultDriver):
+class MultiprocessDriver(WebDriver):
     """Searches an application that runs as processes, which are started once for many runs."""
 
     minimizes_findings = True  # in the started system, where an attempt costs milliseconds
     replays_old_seeds = False
     seeds_select_runs = False
-    runs_on_cluster = False
     recheck_replaces_replay = True  # a trace holds the sequential results of the old code
 
     def __init__(self, scope: Scope | None) -> None:
@@ -86,10 +102,3 @@ class MultiprocessDriver(DefaultDriver):
         recorded = trace.violation
         rejected = refused_since(recorded.detail.rows, run) if recorded and run else ""
         return RecheckResult(seen, tried, rejected)
-
-    def describe_coverage(
-        self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
-    ) -> str:
-        if not result.timed_out and result.runs < run_limit:
-            return EVERY_PAIR
-        return self._scope.after(config, plan.seed, result.runs) if self._scope else ""

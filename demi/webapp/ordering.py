@@ -1,36 +1,229 @@
-"""Decide which scenario each run of an in-process search tests, and describe what the runs covered."""
+"""Decide which scenario each run of a search tests, so that the budget goes where requests conflict.
+
+1. Each operation is probed and raced against itself, which is where most races are.
+2. The pairs whose statements conflict twice follow, those on rarely used tables first.
+3. From then on, these pairs come again with other values, and every fourth scenario is one of the other
+   pairs. None is dropped, because requests may also share memory or files.
+
+The order depends only on sequential runs, so every worker process computes the same one.
+"""
 
 from __future__ import annotations
 
-from demi.history.serial import (
-    Scenario,
-)
-from demi.webapp.scenarios import Planner
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import count, islice
+
+from demi.history.serial import Scenario
+from demi.webapp.accesses import Access, count_conflicts
+from demi.webapp.probing import Outcome, Prober
+from demi.webapp.requests.operations import ApiOperation
+from demi.webapp.scenarios import Pair, Relation, build_scenario
 
 SCHEDULES_PER_SCENARIO = 4
-"""Consecutive runs that test the same scenario."""
+"""Consecutive in-process runs that test a scenario whose requests may conflict."""
 SEED_PERIOD = 1 << 16
-"""Seeds from one start of the list of pairs to the next, which draws other values."""
+"""Seeds after which the order begins again, with other values."""
+LIKELY_PER_OTHER = 3
+VARIANTS_PER_PASS = 6
+"""A pair is tested plain and prepared, then with varied values, then with a third request."""
 
 
-def scenario_for_seed(planner: Planner, seed: int) -> tuple[Scenario, int]:
-    """Return the scenario that a seed tests, and how many earlier seeds tested the same pair."""
-    draws, number = divmod(seed, SEED_PERIOD)
-    scenario = planner.plan(number // SCHEDULES_PER_SCENARIO, draws)
-    turn = number // (SCHEDULES_PER_SCENARIO * 2 * planner.pairs)
-    return scenario, turn * SCHEDULES_PER_SCENARIO + number % SCHEDULES_PER_SCENARIO
+@dataclass(frozen=True, slots=True)
+class Visit:
+    """One scenario in the order."""
+
+    pair: Pair
+    variant: int
+    schedules: int
+    """How many runs it gets where each run is one schedule."""
 
 
-def describe_coverage(planner: Planner, runs: int, each: int) -> str:
-    """What so many runs cover.  each: of these, how many of a pair serial runs judge before the next turn."""
-    whole = 2 * planner.pairs * SCHEDULES_PER_SCENARIO
-    if runs < whole:
-        many = runs // (2 * SCHEDULES_PER_SCENARIO)
-        return f"{many} of {planner.pairs} pairs of requests at once; -n {whole} tries each"
-    many = len(planner.changes) + len(planner.reads)
-    said = (
-        f"each two of {many} requests of which one changes something"
-        if many > 1
-        else "its one request twice"
-    )
-    return f"{said}, at once, in {runs // whole * each} runs each"
+class Ordering:
+    """The endless sequence of the scenarios of one application, computed as far as it is needed."""
+
+    def __init__(self, prober: Prober) -> None:
+        self.prober, self.catalog = prober, prober.catalog
+        self.pass_length = 0
+        """The visits after which every pair has been tested; 0 until the sequence has come that far."""
+        self._visits: list[Visit] = []
+        self._first_runs: list[int] = []
+        self._earlier_runs: list[int] = []
+        self._runs_by_pair = Counter[Pair]()
+        self._sequence = self._generate()
+
+    def visit(self, index: int) -> Visit:
+        """Return the n-th visit."""
+        while len(self._visits) <= index:
+            visit = next(self._sequence)
+            last = self._visits[-1].schedules if self._visits else 0
+            self._first_runs.append(sum(self._first_runs[-1:]) + last)
+            self._earlier_runs.append(self._runs_by_pair[visit.pair])
+            self._runs_by_pair[visit.pair] += visit.schedules
+            self._visits.append(visit)
+        return self._visits[index]
+
+    def scenario(self, index: int, draws: int = 0) -> Scenario:
+        """Return the scenario of the n-th visit."""
+        visit = self.visit(index)
+        return build_scenario(self.catalog, visit.pair, visit.variant, draws)
+
+    def index_of_run(self, number: int) -> int:
+        """Return the visit to which a run belongs, where each run is one schedule."""
+        while not self._visits or self._first_runs[-1] + self._visits[-1].schedules <= number:
+            self.visit(len(self._visits))
+        return bisect_right(self._first_runs, number) - 1
+
+    def scenario_for_seed(self, seed: int) -> tuple[Scenario, int]:
+        """Return the scenario that a seed tests, and how many earlier seeds tested the same pair."""
+        draws, number = divmod(seed, SEED_PERIOD)
+        index = self.index_of_run(number)
+        return self.scenario(index, draws), self._earlier_runs[index] + number - self._first_runs[
+            index
+        ]
+
+    def operations(self) -> list[ApiOperation]:
+        """Return the operations in the order in which they are probed: creation first, reads last."""
+        return [
+            *sorted(self.catalog.writers, key=lambda writer: writer.path.count("{")),
+            *self.catalog.readers,
+        ]
+
+    def _generate(self) -> Iterator[Visit]:
+        likely: list[Pair] = []
+        for operation in self.operations():
+            probe, pair = self.prober.probe(operation), Pair(operation, operation)
+            if self._may_conflict(operation, operation):
+                likely.append(pair)
+                yield Visit(pair, probe.variant, SCHEDULES_PER_SCENARIO)
+                yield Visit(pair, probe.variant ^ 1, SCHEDULES_PER_SCENARIO)
+            else:  # one run, so that the search reports progress and checks its time between probes
+                yield Visit(pair, probe.variant, 1)
+        for operation in [
+            pair.first for pair in likely if pair.first.method in ("POST", "PUT", "PATCH")
+        ]:
+            probe = self.prober.probe(operation)
+            limit = None if probe.outcome == Outcome.FAILED else self.prober.find_limit(operation)
+            likely += [limit] if limit else []
+            yield Visit(
+                limit or Pair(operation, operation),
+                probe.variant,
+                2 * SCHEDULES_PER_SCENARIO if limit else 1,
+            )
+        for pair in self._rank_conflicting_pairs():
+            likely.append(pair)
+            yield from (Visit(pair, variant, SCHEDULES_PER_SCENARIO) for variant in (0, 1))
+        yield from self._repeat(likely)
+
+    def _repeat(self, likely: list[Pair]) -> Iterator[Visit]:
+        """Alternate between further variants of the likely pairs and all other pairs."""
+        known = set(likely)
+
+        def revisit_likely() -> Iterator[Visit]:
+            for variant in count(2, 2) if likely else ():
+                for pair in likely:
+                    yield from (
+                        Visit(pair, variant + odd, SCHEDULES_PER_SCENARIO) for odd in (0, 1)
+                    )
+
+        def visit_others(variant: int) -> Iterator[Visit]:
+            pairs = (pair for pair in self._all_pairs() if pair not in known)
+            return (Visit(pair, variant, SCHEDULES_PER_SCENARIO) for pair in pairs)
+
+        again, owed = revisit_likely(), len(likely) * (VARIANTS_PER_PASS - 2)
+        for variant in count():
+            for other in visit_others(variant):
+                yield other
+                share = min(LIKELY_PER_OTHER, owed) if not self.pass_length else LIKELY_PER_OTHER
+                yield from islice(again, share)
+                owed = max(owed - share, 0)
+            yield from islice(again, owed or 2 * len(likely) * bool(self.pass_length))
+            owed, self.pass_length = 0, self.pass_length or len(self._visits)
+
+    def _accesses(self, operation: ApiOperation) -> list[Access]:
+        accesses = self.prober.probe(operation).accesses
+        return [access for access in accesses if self.prober.is_data(access.table)]
+
+    def _is_opaque(self, operation: ApiOperation) -> bool:
+        """May it keep state where no statement shows it?"""
+        probe = self.prober.probe(operation)
+        if operation.method == "GET":
+            return not self.prober.sees_database and "{" in operation.path  # it may count visitors
+        return probe.outcome != Outcome.FAILED and not any(
+            access.writes for access in self._accesses(operation)
+        )
+
+    def _may_conflict(self, first: ApiOperation, second: ApiOperation) -> bool:
+        probe = self.prober.probe(first)
+        if first is second and self._is_opaque(first):
+            return not (probe.accesses and self.catalog.is_page(first))
+        return (
+            probe.outcome != Outcome.FAILED
+            and count_conflicts(self._accesses(first), self._accesses(second)) > 1
+        )
+
+    def _rank_conflicting_pairs(self) -> list[Pair]:
+        if not self.prober.sees_database:
+            return [pair for pair in self._all_pairs() if pair.relation != Relation.IDENTICAL]
+        users: dict[str, list[ApiOperation]] = defaultdict(list)
+        positions = {operation: index for index, operation in enumerate(self.operations())}
+        for operation in positions:
+            for table in dict.fromkeys(access.table for access in self._accesses(operation)):
+                users[table].append(operation)
+        scores = Counter[tuple[ApiOperation, ApiOperation]]()
+        writers = [
+            operation
+            for operation in positions
+            if self.prober.probe(operation).outcome == Outcome.WROTE
+        ]
+        is_writer = set(writers)
+        for writer in writers:
+            for table in dict.fromkeys(
+                access.table for access in self._accesses(writer) if access.writes
+            ):
+                for other in users[table]:
+                    in_order = other not in is_writer or positions[writer] <= positions[other]
+                    scores[(writer, other) if in_order else (other, writer)] += (
+                        1000 // len(users[table]) + 1
+                    )
+        ranked = sorted(
+            scores,
+            key=lambda pair: (pair[1] not in is_writer, pair[0] is not pair[1], -scores[pair]),
+        )
+        ranked += [(entry, entry) for entry in self.catalog.writers if self._is_opaque(entry)]
+        return [
+            pair
+            for first, second in ranked
+            if self._may_conflict(first, second)
+            for pair in self._pairs_of(first, second)
+            if pair.relation != Relation.IDENTICAL
+        ]
+
+    def _all_pairs(self) -> Iterator[Pair]:
+        """Yield each operation with itself, then the pairs with a writer, those on one resource first."""
+        operations = self.operations()
+        wrote = {entry for entry in operations if self.prober.probe(entry).outcome == Outcome.WROTE}
+        writers = [entry for entry in operations if entry.method != "GET" or entry in wrote]
+        readers = [entry for entry in operations if entry.method == "GET" and entry not in wrote]
+        for writer in writers or readers:
+            yield from self._pairs_of(writer, writer)
+        for same_resource in (True, False):
+            for index, writer in enumerate(writers):
+                for other in (*writers[index + 1 :], *readers):
+                    if (writer.resource == other.resource) == same_resource:
+                        yield Pair(writer, other, Relation.DIFFERENT)
+
+    def _pairs_of(self, first: ApiOperation, second: ApiOperation) -> Iterator[Pair]:
+        if first is not second:
+            yield Pair(first, second, Relation.DIFFERENT)
+            return
+        yield Pair(first, first)
+        if (
+            self.catalog.login_for(first) is not None
+            and len(self.catalog.authentication.given_users) != 1
+        ):
+            yield Pair(first, first, Relation.TWO_USERS)
+        if first.schema is not None or self.catalog.style_of(first).fill:
+            yield Pair(first, first, Relation.DIFFERENT)

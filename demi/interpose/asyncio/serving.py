@@ -116,8 +116,14 @@ FAILED: Reply = (500, [("content-type", "text/plain")], b"Internal Server Error"
 _TITLE = re.compile(rb"<title>(.*?)</title>", re.S | re.I)
 
 
+error_listeners: list[Callable[[BaseException], None]] = []
+"""Each is called with every exception that an application lets through to its server."""
+
+
 def _noted(error: BaseException) -> None:
     """A request has failed: say so beside the step."""
+    for listener in error_listeners:
+        listener(error)
     host = HOST.get()
     if host is not None:
         host.note(f"{type(error).__name__}: {' '.join(str(error).split())}"[:200])

@@ -391,9 +391,9 @@ def _check_thread(connection: SqliteConnection) -> None:
         )
 
 
-def _log(sql: str) -> None:
+def _log(sql: str, changed: bool = False) -> None:
     if (databases := _databases_of(HOST.get())) is not None:
-        databases.statements.append(Statement(request_label(), sql, application_line()))
+        databases.statements.append(Statement(request_label(), sql, application_line(), changed))
 
 
 def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: Any) -> Any:
@@ -410,10 +410,11 @@ def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: A
         call = partial(_run_redirected, connection, call)
     elif keyword == "PRAGMA" and is_busy_timeout(sql):
         sql = _apply_busy_timeout(connection, sql, databases.rules)
+    changes_before = connection.total_changes
     try:
         result = _retry_while_locked(connection, databases, keyword, call, sql, *args)
     finally:
-        _log(written_sql)
+        _log(written_sql, connection.total_changes != changes_before)
     connection._has_read = connection.in_transaction and (
         connection._has_read or keyword not in _NOT_READING
     )

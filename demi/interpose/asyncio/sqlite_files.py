@@ -50,6 +50,8 @@ class Statement(NamedTuple):
     sql: str
     source: str
     """The innermost line of the application's own code, as `relative/file.py:12`, or ""."""
+    changed: bool = False
+    """It inserted, updated or deleted at least one row."""
 
 
 @contextlib.contextmanager
@@ -224,6 +226,11 @@ class RunDatabases:
         self._copies: dict[tuple[int, str], _Copy] = {}
         self._announced: set[tuple[int, str]] = set()
         self._in_memory: list[tuple[int, weakref.ref[sqlite3.Connection]]] = []
+
+    @property
+    def folder(self) -> str:
+        """The folder on the real disk that holds the run's copies."""
+        return self._folder
 
     def redirect(self, host: Host, name: str, *, opened: bool = True) -> str:
         """Return the URI to open in place of a file name or `file:` URI that a host has given.

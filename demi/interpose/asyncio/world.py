@@ -216,6 +216,10 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self._view.touched = range(count)
         return self.current
 
+    def continue_in_fork(self) -> None:
+        """Prepare a forked copy of this process to go on with the current run."""
+        self._watch.start_after_fork()
+
     def by_turns(self, interruptions: Sequence[int]) -> None:
         """For the rest of the run each turn of a node is an event, until so many events came between them."""
         self._interruptions = interruptions

@@ -9,14 +9,18 @@ from demi.core.events import External, Kind
 from demi.history.serial import (
     BACK_TO_BACK,
     CLOCK_SHIFT_SECONDS,
+    PLAIN,
     Scenario,
     ServiceRun,
     program_key,
 )
+from demi.webapp.accesses import sql_accesses
 from demi.webapp.config import AT_ONCE, CLIENTS, FIRST
+from demi.webapp.exceptions import collect_exceptions
 from demi.webapp.inprocess.clients import positions_of, sequential_outcome
 from demi.webapp.inprocess.discovery import run_until_quiescent
 from demi.webapp.inprocess.effects import select_variant
+from demi.webapp.probing import Observation
 
 
 class InProcessBackend:
@@ -30,15 +34,34 @@ class InProcessBackend:
         self._later = 0.0
         self._make = make
         self._world: Any = None
+        self._statements_before = 0
+        self._exceptions: list[str] = []
 
     def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        seed = max(how, 0)
-        self._later = seed * CLOCK_SHIFT_SECONDS
+        return self._run(program, order, how)
+
+    def observe(self, scenario: Scenario) -> Observation:
+        """Run a scenario, and tell what the application did for its concurrent request."""
+        with collect_exceptions() as self._exceptions:
+            run = self._run(scenario, tuple(range(len(scenario.at_once))), PLAIN)
+        statements = self._world.loop.threads.databases.statements[self._statements_before :]
+        accesses = (
+            access for entry in statements for access in sql_accesses(entry.sql, entry.changed)
+        )
+        return Observation(run, tuple(accesses), next(iter(self._exceptions), ""))
+
+    def _begin(self, seed: int) -> Any:
+        """Return a world in which the application has just started."""
         if self._world is None:
             self._world = self._make(lambda: self._later)
-        world = self._world
-        world.reset(seed)
-        run_until_quiescent(world)
+        self._world.reset(seed)
+        run_until_quiescent(self._world)
+        return self._world
+
+    def _run(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
+        seed = max(how, 0)
+        self._later = seed * CLOCK_SHIFT_SECONDS
+        world = self._world = self._begin(seed)
         asked = [(FIRST, one.get("at", at), dict(one)) for at, one in enumerate(program.first)]
         positions = positions_of(program.at_once)
         asked += [(AT_ONCE, positions[at], dict(program.at_once[at])) for at in order]
@@ -49,11 +72,17 @@ class InProcessBackend:
         else:
             for part, at, request in asked:
                 before = world.loop.threads.calls[0]
+                self._statements_before = len(world.loop.threads.databases.statements)
+                self._exceptions.clear()
                 self._input("ask", {"part": part, "at": at, "request": request})
                 calls.append(world.loop.threads.calls[0] - before)
         self.calls.setdefault(program_key(program), max(calls[len(program.first) :], default=0))
         self._input("read", {"requests": [dict(one) for one in program.then]})
         return sequential_outcome(world.hosts[0], program)
+
+    def forget_world(self) -> None:
+        """Leave, in a new worker process, the parent's world and its database files to the parent."""
+        self._world = None
 
     def close(self) -> None:
         """Give the world back; the next run makes another."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import importlib
 import inspect
-import json
 import os
 import re
 import sys
@@ -26,13 +25,16 @@ from demi.core.events import FIRST_EXTERNAL
 from demi.core.invariant import Failure
 from demi.interpose.asyncio.host import HOST, Host, Service
 from demi.interpose.asyncio.libraries import adapt
-from demi.interpose.asyncio.serving import as_served, kind_of
+from demi.interpose.asyncio.serving import WSGI, as_served, kind_of
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.python.sandbox import refuse_unprotected_clients
+from demi.scheduler.outcome import Observer
+from demi.webapp.django_login import with_test_login
 from demi.webapp.inprocess.schema import make_tables, objects_of
-from demi.webapp.routes import document_of, web_sockets
+from demi.webapp.routes import TEST_LOGIN, document_of, web_sockets
 
 SHARED = ("sqlmodel",)  # packages that keep a registry of the program's classes
+SMALL_MODULES_MAX, SMALL_PATHS_MAX = 20, 20
 IMPORT_SECONDS = 60.0  # of a program with large packages, on a busy machine
 _SERVERS = {"uvicorn": "run", "aiohttp.web": "run_app", "flask": "Flask.run"}
 
@@ -54,10 +56,13 @@ class AppInfo:
     databases: Mapping[str, bytes] = field(default_factory=dict)
     file: str = ""
     sockets: tuple[str, ...] = ()
+    is_large: bool = False
+    """Importing it for each run would cost more than the run, so runs are made in forks."""
 
     async def made(self, host: Host) -> Any:
         """The application itself, the host's own copy."""
-        return as_served(await _attribute(self.module(host), self.place.partition(":")[2]))
+        app = as_served(await _attribute(self.module(host), self.place.partition(":")[2]))
+        return with_test_login(app) if TEST_LOGIN in self.document and kind_of(app) == WSGI else app
 
     def module(self, host: Host) -> ModuleType:
         """The module that has it, the host's own copy."""
@@ -114,13 +119,16 @@ def inspect_app(place: str) -> AppInfo | None:
             if not kind_of(app):
                 found.append(None)
                 return
-            document = json.loads(json.dumps(document_of(app), default=str))
+            document = await host.loop.threads.submit(host, document_of, app)
             roots = () if type(app).__module__.startswith("django") else _own(name, before)
             await host.loop.threads.submit(host, make_tables, app)
             databases = host.loop.threads.databases.contents()
             file = sys.modules[name].__file__ or ""
             sockets = tuple(web_sockets(getattr(app, "routes", None) or ()))
-            found.append(AppInfo(place, roots, document, _servers(roots), databases, file, sockets))
+            is_large = bool(roots) and _is_large(roots, document)
+            found.append(
+                AppInfo(place, roots, document, _servers(roots), databases, file, sockets, is_large)
+            )
         except Exception as error:
             failed.append(error)
 
@@ -146,16 +154,31 @@ def inspect_app(place: str) -> AppInfo | None:
 STEPS_MAX = 5000  # until a system at rest; more is one that never is
 
 
-def run_until_quiescent(world: AsyncioWorld) -> Failure | None:
+def run_until_quiescent(world: AsyncioWorld, observer: Observer | None = None) -> Failure | None:
     """All happens that can, in the order of its names, until a host fails."""
     for _ in range(STEPS_MAX):
         enabled = world.enabled()
         if not enabled or enabled[0][0] >= FIRST_EXTERNAL:
             return None
-        failure = world.step(enabled[0]).failure
-        if failure is not None:
-            return failure
+        event = enabled[0]
+        if observer is not None:
+            observer.before(event, enabled)
+        step = world.step(event)
+        if observer is not None:
+            observer.after(step)
+        if step.failure is not None:
+            return step.failure
     return None
+
+
+def _is_large(roots: tuple[str, ...], document: Mapping[str, Any]) -> bool:
+    """The size decides, and not a measured time, so that one seed always gives the same runs."""
+    own = [
+        name
+        for name in sys.modules.copy()
+        if name.partition(".")[0] in roots and name.partition(".")[0] not in SHARED
+    ]
+    return len(own) > SMALL_MODULES_MAX or len(document["paths"]) > SMALL_PATHS_MAX
 
 
 def _own(name: str, before: set[str]) -> tuple[str, ...]:

@@ -16,12 +16,14 @@ from demi.authoring.nodes import services
 from demi.authoring.options import TargetOptions
 from demi.confinement.scope import describe_missing_protection
 from demi.core.errors import TargetError
+from demi.core.invariant import Failure
 from demi.core.target import LATE, Target
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import serve
 from demi.interpose.asyncio.sqlite import appear
+from demi.interpose.asyncio.world import AsyncioWorld
 from demi.webapp.config import API, CLIENTS, GRADED_RULES, RULES, SETTINGS, SINCE
-from demi.webapp.inprocess.discovery import STEPS_MAX, AppInfo, run_until_quiescent
+from demi.webapp.inprocess.discovery import IMPORT_SECONDS, STEPS_MAX, AppInfo, run_until_quiescent
 from demi.webapp.inprocess.effects import begin_graded_run
 from demi.webapp.outside.rules import load_rules
 
@@ -65,26 +67,35 @@ def build_services(
         "since": {**SINCE, **options.get("since", {})},
         "weights": {**LATE, **options.get("weights", {})},
     }  # fmt: skip
+    slow_start: dict[str, Any] = {"step_seconds": IMPORT_SECONDS} if look.is_large else {}
     return services(
         name or look.place.partition(":")[0], {API: api, **dict.fromkeys(CLIENTS, client)},
         isolate=look.roots, prepare=begin, threads=True, databases=look.databases, clients=CLIENTS,
-        life=LIFE_SECONDS, **own,
+        life=LIFE_SECONDS, **own, **slow_start,
     )  # fmt: skip
 
 
 def check_start(look: AppInfo, target: Target) -> None:
-    """Raises TargetError where the application does not come to serve."""
+    """Raise TargetError if the application does not come to serve."""
     world: Any = target.make(dict(target.defaults))
     try:
-        said = [*world.current.log]
-        failure = world.current.failure or run_until_quiescent(world)
-        host = world.hosts[0]
-        if host is None or host.state is None:
-            why = failure.message if failure else next(reversed(said), "its start does not end")
-            raise TargetError(
-                f"the application does not start: {why}"[:300],
-                where=look.place,
-                remedy="start it by itself first; it may need a variable, a file or another service",
-            )
+        raise_unless_serving(world, world.current.failure or run_until_quiescent(world), look.place)
     finally:
         world.close()
+
+
+def raise_unless_serving(world: AsyncioWorld, failure: Failure | None, place: str) -> None:
+    """Raise TargetError if the application of a quiescent world is not listening."""
+    host = world.hosts[0]
+    if host is None or host.state is None:
+        failure = failure or world.current.failure
+        why = (
+            failure.message
+            if failure
+            else next(reversed(world.current.log), "its start does not end")
+        )
+        raise TargetError(
+            f"the application does not start: {why}"[:300],
+            where=place,
+            remedy="start it by itself first; it may need a variable, a file or another service",
+        )

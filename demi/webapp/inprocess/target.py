@@ -7,10 +7,10 @@ concurrently, and `demi.Serial` compares the outcome with sequential runs of the
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from dataclasses import replace
-from functools import cache, cached_property, partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Unpack
 
@@ -21,7 +21,7 @@ from demi.confinement.scope import confinable
 from demi.core.errors import TargetError, user_frame, user_line
 from demi.core.events import External, Item, Program
 from demi.core.invariant import Invariant
-from demi.core.target import Config, Profile, Scope, Target
+from demi.core.target import Config, Profile, Target
 from demi.core.world import World
 from demi.history.serial import (
     PLAIN,
@@ -29,8 +29,8 @@ from demi.history.serial import (
     program_key,
 )
 from demi.history.serial_invariant import Serial
-from demi.importers.openapi import read_document
-from demi.webapp.config import API, AT_ONCE, CLIENTS, RULES, SETTINGS
+from demi.webapp.config import API, AT_ONCE, CLIENTS, REQUEST_SETTINGS, RULES, SETTINGS
+from demi.webapp.funnel import EARLY_RUNS, describe_start
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.clients import (
     ClientAnswers,
@@ -41,18 +41,15 @@ from demi.webapp.inprocess.clients import (
     serial_invariant,
 )
 from demi.webapp.inprocess.discovery import AppInfo, inspect_app, prepare_process
+from demi.webapp.inprocess.forked_backend import ForkedBackend
 from demi.webapp.inprocess.preemption_points import choose_preemption_points, overtake
 from demi.webapp.inprocess.programs import as_program, asked_again
+from demi.webapp.inprocess.search import ApplicationScope
 from demi.webapp.inprocess.startup import Prepare, build_services, check_start
-from demi.webapp.ordering import (
-    SCHEDULES_PER_SCENARIO,
-    SEED_PERIOD,
-    describe_coverage,
-    scenario_for_seed,
-)
-from demi.webapp.precheck import check_requests_individually
+from demi.webapp.ordering import SEED_PERIOD, Ordering
+from demi.webapp.probing import Prober
 from demi.webapp.routes import not_tried
-from demi.webapp.scenarios import Planner, users_of
+from demi.webapp.scenarios import read_catalog
 
 
 def _declare(builder: TargetBuilder) -> None:
@@ -84,9 +81,9 @@ class ApplicationBuilder(TargetBuilder):
         _declare(self)
         self._choices[:] = added
         self._judges: dict[str, Serial] = {}
-        self._open: list[InProcessBackend] = []
+        self._backends: dict[str, InProcessBackend] = {}
+        self._orderings: dict[str, Ordering] = {}
         self._worlds = 0  # whose end closes those
-        self._planner = cache(self._read)
 
     def check(self, *invariants: Invariant) -> None:
         """Add invariants that are objects, such as `demi.Serial()`.  Raises TargetError for anything else."""
@@ -101,12 +98,13 @@ class ApplicationBuilder(TargetBuilder):
         return super()._make(config)
 
     def _serial(self, config: Config) -> Serial:
-        own = {name: config[name] for name in self._settings}
-        key = json.dumps(own, sort_keys=True)
+        key = self._key(config)
         if key not in self._judges:
-            self._open.append(self._runs(own))
-            self._judges[key] = serial_invariant(self._open[-1], config[RULES])
+            self._judges[key] = serial_invariant(self._backend(config), config[RULES])
         return self._judges[key]
+
+    def _key(self, config: Config) -> str:
+        return json.dumps([config.get(name) for name in (*self._settings, *REQUEST_SETTINGS)])
 
     def _calls(self, config: Config, plan: Scenario) -> int:
         """How many calls a request makes at most, behind which its thread may stop."""
@@ -119,28 +117,32 @@ class ApplicationBuilder(TargetBuilder):
         most: int = judge.run.calls[program_key(program)]
         return most
 
-    def _runs(self, config: Config) -> InProcessBackend:
+    def _backend(self, config: Config) -> InProcessBackend:
         def world(when: Callable[[], float]) -> Any:
             prepare_process(self._look)
             builder = self._serve(when)
             _declare(builder)
             return builder.target.make({name: config[name] for name in self._settings})
 
-        return InProcessBackend(world)
+        key, look = self._key(config), self._look
+        if key not in self._backends:
+            self._backends[key] = (
+                ForkedBackend(world, look.place) if look.is_large else InProcessBackend(world)
+            )
+        return self._backends[key]
 
-    def _read(self, login: str, skip: str, api: str) -> Planner:
-        own = {**self._look.document, "servers": ()}  # its paths are those of its routes
-        document = read_document(Path(api)) if api else own
-        return Planner(document, users=users_of(login), skip=skip)
-
-    def _asks(self, config: Config) -> Planner:
-        return self._planner(config["login"], config["skip"], config["api"])
+    def _ordering(self, config: Config) -> Ordering:
+        key = self._key(config)
+        if key not in self._orderings:
+            catalog = read_catalog(config, self._look.document)
+            self._orderings[key] = Ordering(Prober(catalog, self._backend(config).observe))
+        return self._orderings[key]
 
     def _profile(self, config: Config) -> Profile:
-        planner, mixed = self._asks(config), bool(self._choices)
+        ordering, mixed = self._ordering(config), bool(self._choices)
 
         def program(seed: int) -> Program:
-            plan, nth = scenario_for_seed(planner, seed)
+            plan, nth = ordering.scenario_for_seed(seed)
             if mixed:  # the others are not judged by serial runs
                 nth //= 2
             return as_program(plan, choose_preemption_points(nth, self._calls(config, plan), seed))
@@ -172,38 +174,59 @@ class ApplicationBuilder(TargetBuilder):
     def target(self) -> Target:
         """The frozen form.  Raises TargetError where the application does not come to serve."""
         plain = super().target
-        check_start(self._look, plain)
-        each = SCHEDULES_PER_SCENARIO if self._choices else 2 * SCHEDULES_PER_SCENARIO
-        scope = Scope(
-            lambda config: [
-                *self._precheck(config),
-                *not_tried(self._look.sockets),
-            ],
-            lambda config, seed, runs: describe_coverage(self._asks(config), runs, each),
+        if not self._look.is_large:  # a large one is checked when its template starts
+            check_start(self._look, plain)
+        scope = ApplicationScope(
+            self._describe_start,
+            lambda config, seed, runs: "",
             SEED_PERIOD,
+            ordering=self._ordering,
+            backend=self._backend,
         )
 
         def make(config: Config) -> Any:
-            world: Any = plain.make(config)
+            world: Any = plain.make(
+                {name: value for name, value in config.items() if name not in unlisted}
+            )
             self._worlds += 1
             world.closes_too.append(self._closed)
+            if isinstance(backend := self._backend(config), ForkedBackend):
+                backend.offer_world(world)
             return world
 
-        # what matters are requests, and their order
-        files = (self._look.file,)
-        return replace(plain, make=make, pipeline="deviations", scope=scope, files=files)
+        unlisted = tuple(name for name in REQUEST_SETTINGS if name not in self._settings)
+        return replace(
+            plain,
+            make=make,
+            pipeline="deviations",  # what matters are requests, and their order
+            scope=scope,
+            files=(self._look.file,),
+            unlisted=(*plain.unlisted, *unlisted),
+        )
 
-    def _precheck(self, config: Config) -> list[str]:
-        with closing(self._runs(config)) as backend:
-            return check_requests_individually(backend, self._asks(config))
+    def _describe_start(self, config: Config) -> list[str]:
+        look, backend = self._look, self._backend(config)
+        files = ", ".join(sorted(os.path.relpath(path) for path in look.databases))
+        mode = "the application runs inside demi" + (f", on copies of {files}" if files else "")
+        try:
+            runs_max = (
+                0 if look.is_large or len(look.document["paths"]) > EARLY_RUNS else EARLY_RUNS
+            )
+            first, *notes = describe_start(self._ordering(config), backend, runs_max)
+        finally:
+            if not (
+                look.is_large and self._worlds
+            ):  # workers inherit a template, but no other world
+                backend.close()
+        return [f"{mode}; {first}", *notes, *not_tried(look.sockets)]
 
     def _closed(self) -> None:
         self._worlds -= 1
         self._close()
 
     def _close(self) -> None:
-        for runs in self._open:
-            runs.close()
+        for backend in self._backends.values():
+            backend.close()
 
 
 def target_of(look: AppInfo) -> Target:

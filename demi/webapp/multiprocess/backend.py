@@ -144,6 +144,10 @@ class ProcessBackend:
             made.append(External(Kind.INJECT, (node,), label, dict(args), nth))
         self.world.offer(made)
 
+    def service_output(self) -> Sequence[str]:
+        """Return the lines that the application has printed, as a list that grows."""
+        return self._lines(self._stack.service)
+
     def _lines(self, node: str) -> list[str]:
         lines: list[str] = self.world.speech[self.world.index[node]].lines
         return lines

@@ -32,12 +32,12 @@ from demi.core.errors import EnvironmentFailure, TargetError
 from demi.core.events import External, Kind, valid_node_name
 from demi.core.target import Choice, Config, Profile, Scope, Target
 from demi.core.world import World
-from demi.importers.openapi import read_document
+from demi.importers.api_document import read_api_document
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server, split_command
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
-from demi.webapp.config import CLIENTS, SETTINGS, SINCE
+from demi.webapp.config import CLIENTS, REQUEST_SETTINGS, SETTINGS, SINCE
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
 from demi.webapp.multiprocess.recorded import ORDERS, RecordedSerialCheck, looks_into
 from demi.webapp.routes import not_tried
@@ -186,7 +186,7 @@ def deployment_target(
         profile=lambda config: profile,
         defaults={**SETTINGS, **settings},
         since=SINCE,
-        unlisted=(ORDERS,),
+        unlisted=(ORDERS, *REQUEST_SETTINGS),
         files=programs_in(project),
         scope=Scope(lambda config: not_tried(sockets_in(project)), lambda config, seed, runs: ""),
         pipeline="deviations",
@@ -198,7 +198,7 @@ def _documented(stack: Deployment, config: Config) -> Deployment:
     """The stack with the document that a setting names."""
     if not config.get("api"):
         return stack
-    return replace(stack, document=read_document(Path(config["api"])))
+    return replace(stack, document=read_api_document(Path(config["api"]), config.get("host", "")))
 
 
 def ask(request: dict[str, Any]) -> dict[str, Any]:

@@ -17,6 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 from demi.core.errors import DemiError, TargetError
 from demi.core.invariant import Violation
@@ -34,14 +35,17 @@ from demi.scheduler.replay import replay
 from demi.scheduler.strategies.switch import Switch
 from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import CHOSEN, Trace
+from demi.webapp.funnel import FunnelRecorder, describe_start
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.document import find_document
+from demi.webapp.multiprocess.observation import observe
 from demi.webapp.multiprocess.recorded import ORDERS
-from demi.webapp.scenarios import Planner, users_of
+from demi.webapp.ordering import Ordering
+from demi.webapp.probing import Prober
+from demi.webapp.scenarios import read_catalog
 
 MAX_SWITCH_DEPTH = 60  # events of a request before a switch; what is longer waits for something
-TURNS = 2  # of all pairs: in the second, something was done to the same thing before
 DRAWS = 4  # of values for two requests, until one of them succeeds
 ALIKE = 3  # places that are tried after a start because the same happens there
 NEAR = 0, -1, 1  # and those that have about the same number
@@ -91,21 +95,23 @@ class ServiceHunt:
         self._judge = SerialChecker(self._system.serial)
         self._once, self._started = once, 0
         self._settled = dict[str, Violation | None]()  # what was confirmed, or did not show again
-        self._planner: Planner | None = None
+        self._ordering: Ordering | None = None
 
     def __call__(self, span: RunSpan) -> Block:
         """As `fuzzer.fill_block`."""
         began = time.monotonic()
         block = Block(span.first, span.last, span.first)
         try:
-            planner = self._ready()
-            block.whole = planner.pairs * TURNS if self._once else 0
+            ordering = self._ready()
             for number in range(span.first, span.last):
+                ordering.visit(number)
+                block.whole = ordering.pass_length if self._once else 0
                 if len(block.found) >= self._keep or (block.whole and number >= block.whole):
                     break
                 if number > span.first and time.monotonic() - began > span.seconds:
                     break
-                self._run(planner, number, block)
+                self._run(ordering, number, block)
+                block.activity.append((number, self._funnel.record(number)))
                 block.done = number + 1
         except DemiError as error:
             block.error = error
@@ -113,25 +119,22 @@ class ServiceHunt:
         block.seconds = time.monotonic() - began
         return block
 
-    def _ready(self) -> Planner:
-        """Start the system if it is not there, and know what can be asked."""
-        if self._planner is None:
+    def _ready(self) -> Ordering:
+        """Start the system if it is not running, find its operations, and log in."""
+        if self._ordering is None:
             self._start()
             document = find_document(self._system, self._stack)
-            if document is None:
-                raise TargetError(
-                    "the application has no OpenAPI document at the usual places",
-                    remedy="give it one: --api openapi.json",
-                )
-            users = users_of(str(self._config.get("login", "")))
-            self._planner = Planner(document, users=users, skip=str(self._config.get("skip", "")))
+            catalog = read_catalog({**self._config, "api": ""}, document)
             self._system.keep()
-        return self._planner
+            self._ordering = Ordering(Prober(catalog, partial(observe, self._system, self._start)))
+            self._funnel = FunnelRecorder(self._ordering)
+            self._system.world.notices.add(*describe_start(self._ordering, self._system.serial, 0))
+        return self._ordering
 
     def _start(self) -> None:
         self._system.start()
         self._started = self._system.steps
-        if self._planner is not None:
+        if self._ordering is not None:
             self._system.keep()
 
     def again(self, program: Scenario) -> tuple[Violation | None, ServiceRun | None, int]:
@@ -153,10 +156,10 @@ class ServiceHunt:
 
     # ---- one program
 
-    def _run(self, planner: Planner, number: int, block: Block) -> None:
+    def _run(self, ordering: Ordering, number: int, block: Block) -> None:
         """A program, and what came of it; where the system itself fails, another one goes on."""
         for draws in range(DRAWS):
-            program = planner.plan(number, draws)
+            program = ordering.scenario(number, draws)
             try:
                 if self._tried(program, number, block, draws == DRAWS - 1):
                     return

@@ -74,7 +74,9 @@ def test_a_starlette_application_with_hosts_and_parsed_bodies(tmp_path, monkeypa
     }
     target = load_target("notes_app:app", read_configuration(tmp_path)).target
     assert target.scope is not None
-    assert target.scope.before(dict(target.defaults)) == []  # no request fails alone
+    ordering = target.scope.ordering(dict(target.defaults))
+    target.scope.before(dict(target.defaults))
+    assert [probe.outcome for probe in ordering.prober.probes.values()] == ["accepted"] * 2
 
 
 TABLES = "CREATE TABLE coupons (code TEXT PRIMARY KEY, cents INTEGER)"

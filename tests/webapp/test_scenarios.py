@@ -8,8 +8,11 @@ import re
 import pytest
 
 from demi.core.errors import TargetError
+from demi.importers.html_forms import PASSWORD
 from demi.importers.http_session import HttpSession
-from demi.webapp.scenarios import PASSWORD, Planner, users_of
+from demi.webapp.requests.catalog import Catalog
+from demi.webapp.requests.login import users_of
+from demi.webapp.scenarios import Pair, Relation, build_scenario
 
 TEXT, NUMBER = {"type": "string"}, {"type": "integer"}
 
@@ -65,30 +68,26 @@ LOGIN = {
 }
 
 
+def scenarios(document, name, relation=Relation.IDENTICAL, variants=range(4), **options):
+    """The scenarios of one operation beside itself."""
+    catalog = Catalog(document, **options)
+    pair = Pair(catalog.by_name[name], catalog.by_name[name], relation)
+    return [build_scenario(catalog, pair, variant) for variant in variants]
+
+
 def told(requests):
     return [f"{one['method']} {one['path']}" for one in requests]
 
 
-def test_each_two_requests_come_once_and_what_they_need_comes_first():
-    planner = Planner(SHOP)
-    plans = [planner.plan(number) for number in range(2 * planner.pairs)]
-    pairs = {tuple(sorted(one["operation"] for one in plan.at_once)) for plan in plans}
-    assert planner.pairs == 22
-    assert len(pairs) == 19  # three with a body come beside themselves with two bodies
-    buys = next(plan for plan in plans if plan.at_once[0]["operation"].endswith("/buy"))
+def test_what_a_request_needs_comes_first():
+    buys = scenarios(SHOP, "POST /items/{item_id}/buy")[0]
     assert told(buys.first) == ["POST /items"]
     assert told(buys.at_once) == ["POST /items/$0.item_id/buy"] * 2
     assert told(buys.then) == ["GET /items", "GET /items/$0.item_id"]
 
 
 def test_a_transfer_goes_between_two_accounts_in_both_directions():
-    planner = Planner(SHOP)
-    plans = [planner.plan(number) for number in range(4 * planner.pairs)]
-    two = [
-        plan
-        for plan in plans
-        if [one["operation"] for one in plan.at_once] == ["POST /transfers"] * 2
-    ]
+    two = scenarios(SHOP, "POST /transfers", Relation.DIFFERENT)
     ends = {
         tuple(
             one["body"][name].split(".")[0]
@@ -105,13 +104,8 @@ def test_ends_of_a_transfer_are_things_whatever_they_are_called(source, target):
     ends = {source: NUMBER, target: NUMBER, "amount": {"type": "integer", "exclusiveMinimum": 0}}
     accounts = {"post": body(balance={"type": "integer", "minimum": 0, "default": 0})}
     accounts["post"]["requestBody"]["content"]["application/json"]["schema"]["required"] = []
-    planner = Planner({"paths": {"/accounts": accounts, "/transfers": {"post": body(**ends)}}})
-    (plan,) = (
-        plan
-        for plan in map(planner.plan, range(0, 2 * planner.pairs, 2))
-        if [one["operation"] for one in plan.at_once] == ["POST /transfers"] * 2
-        and plan.at_once[0] == plan.at_once[1]
-    )
+    document = {"paths": {"/accounts": accounts, "/transfers": {"post": body(**ends)}}}
+    plan = scenarios(document, "POST /transfers")[0]
     assert [one["body"] for one in plan.first] == [{"balance": 1}] * 2
     asked = plan.at_once[0]["body"]
     asked = [asked[source], asked[target]]
@@ -119,8 +113,7 @@ def test_ends_of_a_transfer_are_things_whatever_they_are_called(source, target):
 
 
 def test_who_needs_a_user_registers_and_logs_in():
-    planner = Planner(LOGIN)
-    plan = next(one for one in map(planner.plan, range(9)) if one.at_once[0]["path"] == "/notes")
+    plan = scenarios(LOGIN, "POST /notes")[0]
     assert told(plan.first) == ["POST /users", "POST /token"]
     assert plan.first[0]["body"] == {"email": "ann@example.com", "password": PASSWORD}
     talk = HttpSession()
@@ -131,14 +124,13 @@ def test_who_needs_a_user_registers_and_logs_in():
         )
     assert sent[3] == b"username=ann%40example.com&password=" + PASSWORD.encode()
     assert talk.ask(plan.at_once[0])[2]["authorization"] == "Bearer " + "t" * 20
-    given = Planner(LOGIN, users=[("bob", "1234")]).plan(0)
+    given = scenarios(LOGIN, "POST /notes", users=[("bob", "1234")])[0]
     assert [one["body"] for one in given.first] == [{"username": "bob", "password": "1234"}]
 
 
 def test_who_gets_something_from_a_user_is_another_one():
     login = {**LOGIN["paths"], "/send": {"post": {**body(to=TEXT), "security": [{"oauth": []}]}}}
-    planner = Planner({**LOGIN, "paths": login})
-    plan, *others = [plan for one, all in planner.alone() if one.path == "/send" for plan in all]
+    plan, *others = scenarios({**LOGIN, "paths": login}, "POST /send")
     assert [one["body"]["email"] for one in plan.first if one["path"] == "/users"] == [
         "ann@example.com", "bob@example.com",
     ]  # fmt: skip
@@ -146,9 +138,7 @@ def test_who_gets_something_from_a_user_is_another_one():
 
 
 def test_two_users_ask_for_the_same():
-    planner = Planner(LOGIN)
-    plans = [planner.plan(number) for number in range(2 * planner.pairs)]
-    two = next(one for one in plans if one.at_once[1].get("user"))
+    two = scenarios(LOGIN, "POST /notes", Relation.TWO_USERS)[0]
     assert told(two.first)[:4] == ["POST /users", "POST /token"] * 2
     assert two.first[2]["body"]["email"] == "bob@example.com"
     talk = HttpSession()
@@ -157,9 +147,9 @@ def test_two_users_ask_for_the_same():
         talk.heard(one, 200, {}, json.dumps(answer).encode(), number)
     sent = [talk.ask(one)[2]["authorization"] for one in two.at_once]
     assert sent == ["Bearer token-of-0-user", "Bearer token-of-1-user"]
-    known = Planner(LOGIN, users=users_of("root:a b ann:c:d"))
-    assert {one.get("user", 0) for one in known.plan(1).at_once} == {1}
-    assert [one["body"]["password"] for one in known.plan(1).first[:2]] == ["a b", "c:d"]
+    known = scenarios(LOGIN, "POST /notes", users=users_of("root:a b ann:c:d"))[1]
+    assert {one.get("user", 0) for one in known.at_once} == {1}
+    assert [one["body"]["password"] for one in known.first[:2]] == ["a b", "c:d"]
 
 
 def test_a_path_begins_with_that_of_the_server_and_a_file_is_sent_as_one():
@@ -167,8 +157,8 @@ def test_a_path_begins_with_that_of_the_server_and_a_file_is_sent_as_one():
         "picture": {"type": "string", "format": "binary"}, "name": {"type": "string"}},
         "required": ["picture", "name"]}}}}  # fmt: skip
     servers = [{"url": "{how}://x.org/{v}", "variables": {"v": {"default": "v2"}}}]
-    planner = Planner({"servers": servers, "paths": {"/pictures": {"post": {"requestBody": body}}}})
-    (request, _) = planner.plan(0).at_once
+    document = {"servers": servers, "paths": {"/pictures": {"post": {"requestBody": body}}}}
+    (request, _) = scenarios(document, "POST /v2/pictures")[0].at_once
     _, path, headers, content = HttpSession().ask(request)
     assert path == "/v2/pictures"
     assert headers["content-type"].startswith("multipart/form-data")
@@ -235,9 +225,9 @@ def api(*operations):
     ],
 )  # fmt: skip
 def test_a_path_names_what_an_earlier_request_made(operations, first, at_once, answer, sent):
-    planner = Planner(api(*operations, f"POST {at_once}"))
-    plans = [planner.plan(number) for number in range(0, 40 * planner.pairs, 2)]
-    plans = [one for one in plans if one.at_once[0]["operation"] == f"POST {at_once}"]
+    plans = scenarios(
+        api(*operations, f"POST {at_once}"), f"POST {at_once}", variants=range(0, 40, 2)
+    )
     told = set()
     for plan in plans:
         talk = HttpSession()
@@ -260,11 +250,9 @@ def test_headers_that_a_request_needs_are_sent():
 
     headers = [header("X-User-Id", required=True), header("Idempotency-Key"), header("X-Trace")]
     pay = {"post": {**body(amount=NUMBER), "parameters": headers}}
-    planner = Planner({"paths": {"/users": {"post": body(name=TEXT)}, "/pay": pay}})
-    plans = [planner.plan(number) for number in range(2 * planner.pairs)]
-    asked = [one.at_once for one in plans if one.at_once[0]["path"] == "/pay"]
-    twice = next(two for two in asked if two[0] == two[1])
-    others = next(two for two in asked if two[1]["path"] == "/pay" and two[0] != two[1])
+    document = {"paths": {"/users": {"post": body(name=TEXT)}, "/pay": pay}}
+    twice = scenarios(document, "POST /pay")[0].at_once
+    others = scenarios(document, "POST /pay", Relation.DIFFERENT)[0].at_once
     keys = [one["headers"]["idempotency-key"] for one in (*twice, *others)]
     assert keys[0] == keys[1] and keys[2] != keys[3]
     talk = HttpSession()
@@ -277,8 +265,9 @@ def test_headers_that_a_request_needs_are_sent():
 
 def test_a_code_in_a_body_is_that_of_the_thing_which_has_one():
     operations = "POST /carts customer -> id", "POST /coupons code", "POST /vouchers code"
-    planner = Planner(api(*operations, "POST /carts/{cart_id}/coupon code"))
-    plans = [plan for one, programs in planner.alone() if one.last == "coupon" for plan in programs]
+    plans = scenarios(
+        api(*operations, "POST /carts/{cart_id}/coupon code"), "POST /carts/{cart_id}/coupon"
+    )
     for plan in plans:
         place, field = plan.at_once[0]["body"]["code"].split(".")
         maker = plan.first[int(place[1:])]
@@ -287,19 +276,35 @@ def test_a_code_in_a_body_is_that_of_the_thing_which_has_one():
 
 
 def test_each_request_that_says_a_name_has_its_turn():
-    planner = Planner(api("POST /users name", "POST /items name", "POST /buy/{name}"))
-    plans = [plan for one, programs in planner.alone() if one.last == "buy" for plan in programs]
+    plans = scenarios(
+        api("POST /users name", "POST /items name", "POST /buy/{name}"), "POST /buy/{name}"
+    )
     assert {plan.first[0]["path"] for plan in plans} == {"/users", "/items"}
 
 
 def test_what_requests_at_once_have_made_is_read_by_its_name():
-    planner = Planner(api("POST /join username", "GET /profile/{username}", "GET /badge/{number}"))
-    plan = planner.plan(0)  # the same user joins twice
+    document = api("POST /join username", "GET /profile/{username}", "GET /badge/{number}")
+    plan = scenarios(document, "POST /join")[0]
     name = plan.at_once[0]["body"]["username"]
     assert plan.at_once == (plan.at_once[0],) * 2
     assert f"GET /profile/{name}" in told(plan.then)
 
 
-def test_a_service_that_only_reads_has_no_races():
-    with pytest.raises(TargetError, match=r"no request changes anything.*GET /a"):
-        Planner({"paths": {"/a": {"get": {}}}})
+def test_no_route_is_dropped_without_a_reason():
+    operations = (
+        "POST /tokens/spend",
+        "POST /password/reset",
+        "POST /login username password",
+        "POST /logout",
+    )
+    catalog = Catalog(
+        api(*operations, "GET /docs", "GET /healthchecks", "DELETE /all"), skip="DELETE"
+    )
+    raced = {operation.name for operation in (*catalog.writers, *catalog.readers)}
+    assert raced == {"POST /tokens/spend", "POST /password/reset", "GET /healthchecks"}
+    assert set(catalog.left_out) == {"POST /login", "POST /logout", "GET /docs", "DELETE /all"}
+
+
+def test_a_document_without_operations_is_refused():
+    with pytest.raises(TargetError):
+        Catalog({"paths": {"/docs": {"get": {}}}})

@@ -1,0 +1,389 @@
+"""Infer the fields of a request from the handler that reads them.
+
+A handler names its fields where it uses them, as in `data["title"]`. The body is followed into the project's
+other functions, and form and serializer classes list their fields themselves. Types are guessed from names;
+probing corrects the guesses that the application complains about.
+
+Like `routes.py`, this module runs in the application's interpreter and imports only the standard library.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import re
+import sys
+import textwrap
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
+from types import FunctionType
+from typing import Any
+
+DEPTH_MAX = 3  # of functions to which a body is passed on
+_BODIES = {"json", "get_json", "data", "form", "POST", "values", "post", "text", "body", "loads"}
+_FORMS = {"form", "POST", "post"}
+_REQUEST = re.compile(r"(self\.)?\w*(request|req)(\.(state|scope))?")
+_QUERIES = {"args", "query", "query_params", "GET", "rel_url"}
+_INTEGER_NAME = re.compile(
+    r"price|amount|balance|quantity|qty|count|stock|left|seats|capacity|value|year|age|rating|number|points"
+    r"|score|size|limit|total|stars|duration|_id$|^id$"
+)
+_NUMBERS = {"int": "integer", "float": "number", "bool": "boolean"}
+_BOOLEAN_NAME = re.compile(r"^(is|has)_|^(read|done|active|complete|completed|available)$")
+
+
+@dataclass(slots=True)
+class RequestFields:
+    """What a handler reads from its request."""
+
+    application_source: str = ""
+    body: dict[str, Any] = field(default_factory=dict)
+    """The schema of each field."""
+    optional: set[str] = field(default_factory=set)
+    query: dict[str, Any] = field(default_factory=dict)
+    is_form: bool = False
+    has_body: bool = False
+
+
+def read_view_class(owner: Any, options: Mapping[str, Any], found: RequestFields) -> None:
+    """Add the fields of the serializer, form or model that a Django view names."""
+    for name in ("serializer_class", "form_class", "model"):
+        named = options.get(name) or getattr(owner, name, None)
+        if isinstance(named, type):
+            found.is_form |= name != "serializer_class"
+            read_form_class(named, found, getattr(owner, "fields", None))
+            return
+
+
+def read_form_class(form: Any, found: RequestFields, only: Any = None) -> bool:
+    """Add the fields of a Django form or model, or of a serializer. Return False for another class."""
+    fields = getattr(form, "base_fields", None) or getattr(form, "_declared_fields", None) or {}
+    if hasattr(form, "get_fields") and not hasattr(form, "base_fields"):
+        with suppress(Exception):  # a serializer may need a request; its declared fields remain
+            fields = form().get_fields()
+    elif hasattr(form, "_meta") and not fields:
+        columns = getattr(vars(form).get("_meta"), "fields", ())
+        fields = {
+            column.name: column
+            for column in columns
+            if only in (None, "__all__") or column.name in only
+        }
+    for name, declared in fields.items():
+        if not any(
+            getattr(declared, flag, False) for flag in ("read_only", "primary_key", "dump_only")
+        ):
+            found.body[name] = _field_schema(name, declared)
+            if getattr(declared, "required", True) is False or getattr(declared, "blank", False):
+                found.optional.add(name)
+    return bool(fields)
+
+
+_SCHEMA_BY_CLASS_NAME: dict[str, dict[str, str]] = {
+    "Integer": {"type": "integer"},
+    "Decimal": {"type": "number"},
+    "Float": {"type": "number"},
+    "Boolean": {"type": "boolean"},
+    "Email": {"type": "string", "format": "email"},
+    "DateTime": {"type": "string", "format": "date-time"},
+    "Date": {"type": "string", "format": "date"},
+    "Time": {"type": "string", "format": "clock"},
+    "URL": {"type": "string", "format": "uri"},
+    "UUID": {"type": "string", "format": "uuid"},
+    "File": {"type": "string", "format": "binary"},
+    "Image": {"type": "string", "format": "binary"},
+    "Dict": {"type": "object"},
+    "JSON": {"type": "object"},
+}
+
+
+def _field_schema(name: str, declared: Any) -> dict[str, Any]:
+    lineage = " ".join(base.__name__ for base in type(declared).__mro__)
+    if re.search(
+        "Foreign|Related|ModelChoice", lineage
+    ):  # reading their `choices` would run a query
+        many = re.search("Many|Multiple", lineage) is not None
+        key = {"type": "integer", "x-id": f"{name.removesuffix('s' * many).removesuffix('_id')}_id"}
+        return {"type": "array", "items": key} if many else key
+    if (child := getattr(declared, "child", None)) is not None and "List" in lineage:
+        return {"type": "array", "items": _field_schema(name, child)}
+    nested = RequestFields()
+    if "Serializer" in lineage and read_form_class(type(declared), nested):
+        return body_schema(nested)
+    if choices := list(getattr(declared, "choices", None) or ())[:4]:
+        keys = [choice[0] if isinstance(choice, list | tuple) else choice for choice in choices]
+        enum = {"enum": [key for key in keys if key not in ("", None)] or [""]}
+        return {"type": "array", "items": enum} if "Multiple" in lineage else enum
+    schema = next(
+        (entry for part, entry in _SCHEMA_BY_CLASS_NAME.items() if part in lineage),
+        {"type": "string"},
+    )
+    limits = {
+        "minimum": "min_value",
+        "maximum": "max_value",
+        "minLength": "min_length",
+        "maxLength": "max_length",
+    }
+    values = {key: getattr(declared, attribute, None) for key, attribute in limits.items()}
+    return {**schema, **{key: value for key, value in values.items() if isinstance(value, int)}}
+
+
+def body_schema(found: RequestFields) -> dict[str, Any]:
+    """Return the JSON Schema of the fields of a body."""
+    required = [name for name in found.body if name not in found.optional]
+    return {"type": "object", "properties": found.body, "required": required}
+
+
+def guess_schema(name: str) -> dict[str, Any]:
+    """Return the schema that the name of a field suggests."""
+    if _BOOLEAN_NAME.search(name):
+        return {"type": "boolean"}
+    return {"type": "integer"} if _INTEGER_NAME.search(name) else {"type": "string"}
+
+
+_NUMERIC_DECLARATION = re.compile(
+    r"\b(\w+)\b\W?\s*(?::\s*(?:Mapped\[)?(?:int|float|Decimal)\b"
+    r"|=\s*[\w.]*\((?:[\w.]*\.)?(?:\w*Integer|Numeric|Float)\b|=\s*[\w.]*(?:Integer|Decimal|Float)Field"
+    r"|(?i:\s(?:integer|int|bigint|smallint|real|numeric|decimal|float))\b)"
+)
+"""`left: int`, `left = Column(Integer)`, `left = models.IntegerField`, `left INTEGER`."""
+
+
+@lru_cache(maxsize=1)
+def numeric_names(source: str) -> frozenset[str]:
+    """Return the names that a project's tables and annotations declare as numbers."""
+    hint = re.compile(r"int|float|decimal|numeric|real", re.I)
+    lines = filter(hint.search, source.splitlines())
+    return frozenset(name for line in lines for name in _NUMERIC_DECLARATION.findall(line))
+
+
+def application_source(handler: Any) -> str:
+    """Return the source of the loaded modules of the project that defines a handler."""
+    plain = inspect.unwrap(handler)
+    name = str(getattr(plain, "__module__", ""))
+    file = getattr(sys.modules.get(name), "__file__", None)
+    if file is None or "site-packages" in file:
+        return ""
+    parents = Path(file).parents
+    folder = parents[min(name.count(".") + (Path(file).name == "__init__.py"), len(parents) - 1)]
+    files = {str(getattr(one, "__file__", None) or "") for one in sys.modules.copy().values()}
+    own = [one for one in sorted(files) if one.endswith(".py") and "site-packages" not in one]
+    return "\n".join(
+        Path(one).read_text("utf-8", "replace") for one in own if Path(one).is_relative_to(folder)
+    )
+
+
+def source_of(function: Any) -> str:
+    try:
+        return textwrap.dedent(inspect.getsource(inspect.unwrap(function)))
+    except (OSError, TypeError):
+        return ""
+
+
+def read_handler(function: Any, found: RequestFields, bodies: tuple[str, ...], depth: int) -> None:
+    """Add the fields that a function reads from the request, or from its parameters named in `bodies`."""
+    plain = inspect.unwrap(function) if callable(function) else function
+    try:
+        tree = ast.parse(source_of(plain))
+    except SyntaxError:  # a lambda inside a longer expression
+        return
+    known = getattr(plain, "__globals__", {})
+    reader = _SourceReader(found, set(bodies), known, depth)
+    for node in ast.walk(tree):  # names first: what is read may stand in a loop above
+        if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr):
+            reader.bind(node)
+    for node in ast.walk(tree):  # then what is turned into a number, perhaps long after it was read
+        reader.hint(node)
+    for node in ast.walk(tree):
+        reader.look(node)
+    for inside in closure_values(plain):  # what a decorator has wrapped
+        if (
+            depth < DEPTH_MAX
+            and type(inside) is FunctionType
+            and "request" in inspect.signature(inside).parameters
+        ):
+            read_handler(inside, found, (), depth + 1)
+
+
+def closure_values(function: Any) -> Iterator[Any]:
+    """Yield the values that a function has captured."""
+    for cell in function.__closure__ or () if type(function) is FunctionType else ():
+        with suppress(ValueError):  # a variable that was never assigned
+            yield cell.cell_contents
+
+
+class _SourceReader:
+    """Collects the fields that one function reads."""
+
+    def __init__(
+        self, found: RequestFields, bodies: set[str], known: Mapping[str, Any], depth: int
+    ) -> None:
+        self._found, self._bodies, self._known, self._depth = found, bodies, known, depth
+        self._values: dict[str, ast.AST] = {}  # of names, as far as they may be fields
+        self._kinds: dict[str, str] = {}  # of fields that are numbers
+
+    def bind(self, node: Any) -> None:
+        """Note an assignment of the request's body, or of one of its fields, to a name."""
+        targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+        for target in targets:
+            names, values = [target], [node.value]
+            if isinstance(target, ast.Tuple) and isinstance(node.value, ast.Tuple):
+                names, values = target.elts, node.value.elts
+            for name, value in zip(names, values, strict=False):
+                if isinstance(name, ast.Name) and isinstance(
+                    value, ast.Subscript | ast.Call | ast.BoolOp
+                ):
+                    self._values.setdefault(name.id, value)
+        if node.value is not None and self._is_body(node.value):
+            self._found.has_body = True
+            self._bodies.update(one.id for one in targets if isinstance(one, ast.Name))
+
+    def _is_body(self, node: ast.AST) -> bool:
+        """Is this expression the whole body of the request?"""
+        match node:
+            case ast.Await(value=inner) | ast.BoolOp(values=[inner, *_]):
+                return self._is_body(inner)
+            case ast.Name(id=name):
+                return name in self._bodies
+            case ast.Call(func=ast.Attribute(attr="loads" | "load"), args=[inner, *_]):
+                return self._is_body(inner) or "request" in ast.unparse(inner)
+            case ast.Call(func=ast.Attribute(attr=name) as inner) if name in _BODIES:
+                return self._is_body(inner)
+            case ast.Attribute(value=inner, attr=name) if name in _BODIES:
+                if _REQUEST.fullmatch(ast.unparse(inner)):
+                    self._found.is_form |= name in _FORMS
+                    return True
+            case ast.Subscript(value=inner, slice=ast.Constant(value=str(name))):
+                # where a middleware of Starlette has put it: `request["body"]`
+                return name in _BODIES and _REQUEST.fullmatch(ast.unparse(inner)) is not None
+        return False
+
+    def hint(self, node: ast.AST) -> None:
+        """Note a field that is converted to a number or compared with one."""
+        match node:
+            case ast.Call(func=ast.Name(id=kind), args=[inner, *_]) if kind in _NUMBERS:
+                self._is_number(inner, _NUMBERS[kind])
+            case ast.Compare(
+                left=inner,
+                ops=[ast.Lt() | ast.LtE() | ast.Gt() | ast.GtE()],
+                comparators=[ast.Constant(value=int() | float())],
+            ):
+                self._is_number(inner, "integer")
+
+    def _is_number(self, node: ast.AST, kind: str) -> None:
+        """Note the type of a field, of a name bound to one, or of `field or 1`."""
+        for _ in range(DEPTH_MAX):
+            match node:
+                case ast.BoolOp(values=[first, *_]):
+                    node = first
+                case ast.Name(id=name) if name in self._values:
+                    node = self._values[name]
+        match node:
+            case (
+                ast.Subscript(slice=ast.Constant(value=str(name)))
+                | ast.Call(
+                    func=ast.Attribute(attr="get" | "pop"),
+                    args=[ast.Constant(value=str(name)), *_],
+                )
+            ):
+                self._kinds.setdefault(name, kind)
+
+    def look(self, node: ast.AST) -> None:
+        """Note a field that is read, or follow the body into a function that receives it."""
+        match node:
+            case ast.Subscript() | ast.Call(func=ast.Attribute(attr="get" | "pop")):
+                self._read(node)
+            case ast.Call(
+                func=ast.Attribute(attr="add_argument"), args=[ast.Constant(value=str(name)), *_]
+            ):
+                self._found.body.setdefault(name, guess_schema(name))
+            case ast.Compare(
+                left=ast.Constant(value=str(name)),
+                ops=[ast.In() | ast.NotIn()],
+                comparators=[owner],
+            ):
+                self._field(owner, name)
+            case ast.Dict(keys=keys, values=values):
+                spread = (one for key, one in zip(keys, values, strict=True) if key is None)
+                self._found.has_body |= any(map(self._is_body, spread))
+            case ast.Call(func=function):
+                self._passed(function, [*node.args, *(one.value for one in node.keywords)])
+
+    def _read(self, node: ast.AST, kind: str = "") -> None:
+        """Note a field read as in `data["left"]` or `data.get("left", 1)`; `kind` is its JSON type."""
+        match node:
+            case ast.Subscript(value=owner, slice=ast.Constant(value=str(name))):
+                self._field(owner, name, kind)
+            case ast.Call(
+                func=ast.Attribute(value=owner, attr="get" | "pop"),
+                args=[ast.Constant(value=str(name)), *others],
+                keywords=named,
+            ):
+                for one in (*others, *(word.value for word in named)):  # a default, or `type=int`
+                    if isinstance(one, ast.Constant):
+                        kind = kind or _NUMBERS.get(type(one.value).__name__, "")
+                    elif isinstance(one, ast.Name):
+                        kind = kind or _NUMBERS.get(one.id, "")
+                self._field(owner, name, kind)
+
+    def _field(self, owner: ast.AST, name: str, kind: str = "") -> None:
+        kind = kind or self._kinds.get(name, "")
+        if not kind and name in numeric_names(self._found.application_source):
+            kind = "integer"
+        schema = {"type": kind} if kind else guess_schema(name)
+        if (
+            isinstance(owner, ast.Attribute)
+            and owner.attr in _QUERIES
+            and "request" in ast.unparse(owner)
+        ):
+            self._found.query.setdefault(name, schema)
+        elif self._is_body(owner):
+            self._found.has_body = True
+            self._found.body.setdefault(name, schema)
+
+    def _passed(self, function: ast.AST, arguments: list[ast.AST]) -> None:
+        if (
+            isinstance(function, ast.Attribute) and function.attr == "parse_args"
+        ):  # flask_restful, webargs
+            parser = ast.unparse(function.value)
+            made = getattr(self._known.get(parser), "args", ())
+            self._found.body.update(
+                {one.name: guess_schema(one.name) for one in made if hasattr(one, "name")}
+            )
+            return
+        named = self._resolved(function) if isinstance(function, ast.Name) else None
+        if issubclass(type(named), type) and hasattr(named, "_unbound_fields"):
+            self._found.has_body = self._found.is_form = (
+                True  # a form of WTForms reads the request itself
+            )
+        at = [place for place, one in enumerate(arguments) if self._is_body(one)]
+        called = self._resolved(function) if at and self._depth < DEPTH_MAX else None
+        if called is None:
+            return
+        self._found.has_body = True
+        if inspect.isclass(called) and read_form_class(called, self._found):
+            return
+        plain: Callable[..., Any] = called.__init__ if inspect.isclass(called) else called
+        if "site-packages" in (
+            getattr(getattr(plain, "__code__", None), "co_filename", "site-packages")
+        ):
+            return
+        names = [name for name in inspect.signature(plain).parameters if name != "self"]
+        read_handler(
+            plain,
+            self._found,
+            tuple(names[place] for place in at if place < len(names)),
+            self._depth + 1,
+        )
+
+    def _resolved(self, function: ast.AST) -> Any:
+        """Return the function or class that a call names, or None."""
+        match function:
+            case ast.Name(id=name):
+                return self._known.get(name)
+            case ast.Attribute(value=owner, attr=name):
+                found = self._resolved(owner)
+                return None if found is None else getattr(found, name, None)
+        return None

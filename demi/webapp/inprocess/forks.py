@@ -1,0 +1,230 @@
+"""Start a large application once, and make each run in a fork of the started process.
+
+A fork has the application's memory exactly as it was after the start. Only the SQLite files are on the real
+disk, so they are restored before each fork. All runs begin from the start with seed 0, which is the seed in
+their traces.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import signal
+import traceback
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any, NoReturn, TypeVar
+
+from demi.core.errors import DemiError, TargetError
+from demi.core.events import Event
+from demi.core.invariant import Violation, check_start
+from demi.core.world import Step
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.python.process_setup import begin_worker
+from demi.scheduler.execute import Subject, footer_of, header_of
+from demi.scheduler.outcome import Outcome
+from demi.scheduler.record import Recorder
+from demi.scheduler.session import Session
+from demi.trace.model import Entry, Trace
+from demi.webapp.inprocess.discovery import run_until_quiescent
+from demi.webapp.inprocess.startup import raise_unless_serving
+
+Result = TypeVar("Result")
+START_SEED = 0
+_CHUNK_BYTES = 1 << 20
+_RETURNED, _RAISED, _ASKS = "returned", "raised", "asks"
+
+
+class Template:
+    """A world in which the application has started and nothing else has happened.
+
+    The world must have just been made. Raises TargetError if the application does not start.
+    """
+
+    def __init__(self, world: AsyncioWorld, place: str) -> None:
+        self.world, self.boot = world, world.current
+        self._entries: list[Entry] = []
+        self._recorder = Recorder(world, self._entries.append)
+        self._recorder.began(self.boot)
+        raise_unless_serving(world, run_until_quiescent(world, self._recorder), place)
+        self._recorder.write()
+        self._loop, self._loop_steps = world.loop, world.loop.steps
+        self._files = _DatabaseFiles(Path(world.loop.threads.databases.folder))
+        self.parent: Connection | None = None
+        """In a fork, the connection to the process that it was forked from."""
+
+    @property
+    def is_intact(self) -> bool:
+        """Has nobody reset or advanced the world since?"""
+        return self.world.loop is self._loop and self._loop.steps == self._loop_steps
+
+    def claim(self) -> bool:
+        """Reserve the database files for this worker process. False means that another one has them."""
+        return self._files.lock()
+
+    def call(
+        self, function: Callable[[], Result], answer: Callable[[Any], Any] | None = None
+    ) -> Result:
+        """Return the result of a function that runs in a fork. `answer` serves the fork's `ask_parent`."""
+        self._files.restore()
+        ours, theirs = Pipe()
+        parent_pid, pid = os.getpid(), os.fork()
+        if pid == 0:
+            ours.close()
+            self._run_in_fork(function, theirs, parent_pid)
+        theirs.close()
+        try:
+            while (message := ours.recv())[0] == _ASKS:
+                assert answer is not None  # only forks that were given one ask
+                ours.send(answer(message[1]))
+        except (EOFError, OSError):
+            message = (
+                _RAISED,
+                TargetError("the application ended its process in the middle of a run"),
+            )
+        finally:
+            ours.close()
+            with suppress(ProcessLookupError):
+                os.kill(
+                    pid, signal.SIGKILL
+                )  # it has nothing more to do, and after Ctrl-C it would go on
+            os.waitpid(pid, 0)
+        if message[0] == _RAISED:
+            raise message[1]
+        result: Result = message[1]
+        return result
+
+    def ask_parent(self, question: Any) -> Any:
+        """Have the parent compute something in another fork, and keep this fork's database files."""
+        assert self.parent is not None  # this is a fork
+        own = _DatabaseFiles(self._files.folder, "-of-fork")
+        self.parent.send((_ASKS, question))
+        answer = self.parent.recv()
+        own.restore()
+        return answer
+
+    def _run_in_fork(
+        self, function: Callable[[], Any], parent: Connection, parent_pid: int
+    ) -> NoReturn:
+        try:
+            begin_worker(parent_pid)
+            self.parent = parent
+            self.world.continue_in_fork()
+            parent.send((_RETURNED, function()))
+        except DemiError as error:
+            parent.send((_RAISED, error))
+        except BaseException:
+            parent.send((_RAISED, RuntimeError(f"in a fork:\n{traceback.format_exc()}")))
+        finally:
+            os._exit(0)
+
+    def started_subject(self, subject: Subject) -> Subject:
+        """Return, for use in a fork, a subject whose next run goes on from the template's state."""
+        started = _StartedSubject.__new__(_StartedSubject)
+        started.target, started.config, started.invariants = (
+            subject.target,
+            subject.config,
+            subject.invariants,
+        )
+        started.world, started.boot = self.world, self.boot
+        return started
+
+    def record(
+        self, subject: Subject, run: Callable[[_Continuation], Outcome], strategy: str
+    ) -> Trace:
+        """Return, in a fork, the trace of the application's start followed by a run."""
+        outcome = run(_Continuation(self._recorder))
+        self._recorder.write()
+        earlier = len(self._entries) - outcome.steps
+        violation = outcome.violation and _shifted(outcome.violation, earlier)
+        whole = Outcome(outcome.reason, len(self._entries), violation)
+        header = header_of(subject, self._recorder.boot, START_SEED, strategy)
+        return Trace(header, tuple(self._entries), footer_of(subject, whole))
+
+
+def _shifted(violation: Violation, steps: int) -> Violation:
+    return replace(violation, step=violation.step + steps)
+
+
+class _StartedSession(Session):
+    __slots__ = ("boot",)
+    boot: Step
+
+    def start(self) -> Step:
+        self.view, self.begun = self.world.observe(), True
+        self.memory, self.violation = check_start(self.invariants, self.view)
+        return self.boot
+
+
+class _StartedSubject(Subject):
+    boot: Step
+
+    def session(self, seed: int) -> Session:
+        session = _StartedSession(self.world, self.invariants, seed)
+        session.boot = self.boot
+        return session
+
+
+class _Continuation:
+    """An observer that appends a run to the recording of the application's start."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+
+    def began(self, boot: Step) -> None:
+        """The recorder has seen the real start."""
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        self._recorder.before(event, enabled)
+
+    def after(self, step: Step) -> None:
+        self._recorder.after(step)
+
+
+class _DatabaseFiles:
+    """A snapshot of a run's SQLite files that can be restored under open connections.
+
+    Those connections refer to inodes, and SQLite deletes and recreates its `-wal` and `-shm` files. So a hard
+    link keeps each inode, and its content is restored in place.
+    """
+
+    def __init__(self, folder: Path, suffix: str = "-of-template") -> None:
+        self.folder, self._kept = folder, folder.with_name(folder.name + suffix)
+        shutil.rmtree(self._kept, ignore_errors=True)
+        self._kept.mkdir(parents=True)
+        self._names = sorted(path.name for path in folder.glob("*"))
+        for name in self._names:
+            os.link(folder / name, self._kept / f"inode-{name}")
+            shutil.copyfile(folder / name, self._kept / f"content-{name}")
+
+    def lock(self) -> bool:
+        descriptor = os.open(
+            self._kept, os.O_RDONLY
+        )  # stays open, so that the lock ends with the process
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            os.close(descriptor)
+            return False
+        return True
+
+    def restore(self) -> None:
+        for path in self.folder.glob("*"):
+            path.unlink()
+        for name in self._names:
+            self.folder.mkdir(exist_ok=True)
+            os.link(self._kept / f"inode-{name}", self.folder / name)
+            with (
+                open(self._kept / f"content-{name}", "rb") as saved,
+                open(self.folder / name, "r+b") as live,
+            ):
+                while chunk := saved.read(_CHUNK_BYTES):
+                    if live.read(len(chunk)) != chunk:
+                        live.seek(saved.tell() - len(chunk))
+                        live.write(chunk)
+                live.truncate(saved.tell())

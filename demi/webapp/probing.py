@@ -1,0 +1,349 @@
+"""Send each operation alone, to learn how it is accepted and which tables it touches.
+
+An operation is probed when it is first needed, so that a search of hundreds of operations begins at once and
+probing counts against its budget. Probes are sequential runs, so they work with any backend.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from functools import cached_property
+
+from demi.history.serial import HttpResult, Scenario, ServiceRun
+from demi.importers.swagger import URLENCODED
+from demi.webapp.accesses import Access
+from demi.webapp.requests.catalog import Catalog, RequestStyle
+from demi.webapp.requests.feedback import correct_style
+from demi.webapp.requests.login import LoginMethod, Scheme, asks_for_login, has_failed
+from demi.webapp.requests.operations import ApiOperation
+from demi.webapp.requests.values import Optionals
+from demi.webapp.scenarios import Pair, build_login, build_repetition, build_single
+
+ATTEMPTS_MAX = 8
+"""Sequential runs in which one writing operation may be refused."""
+READ_ATTEMPTS_MAX = 2
+LOGINS_MAX = 12
+WITNESSES_MAX = 3
+"""Operations with which credentials are checked that need no login request."""
+REPEATS_MAX = 12
+"""Requests within which a quota is looked for."""
+_SESSION_TABLE = re.compile(r"(django|flask)_sessions?$|redis session")
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """A sequential run, and what the application did for the request that is under test."""
+
+    run: ServiceRun
+    accesses: tuple[Access, ...] = ()
+    exception: str = ""
+    """The exception that the request raised, with its file and line."""
+
+
+Observe = Callable[[Scenario], Observation]
+"""Runs a scenario, which has at most one concurrent request, from the initial state."""
+
+
+class Outcome(StrEnum):
+    """What an operation achieved alone. The values appear in stored results."""
+
+    FAILED = "failed"
+    ACCEPTED = "accepted"
+    WROTE = "wrote"
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """The best attempt at an operation."""
+
+    outcome: Outcome
+    response: HttpResult
+    accesses: tuple[Access, ...] = ()
+    exception: str = ""
+    variant: int = 0
+    """Of the scenario; see `build_scenario`."""
+
+
+@dataclass(frozen=True, slots=True)
+class LoginResult:
+    """The method that works, or else the response to the likeliest one."""
+
+    method: LoginMethod | None
+    refusal: HttpResult | None = None
+    exception: str = ""
+
+
+class Prober:
+    """Probes the operations of a catalog, and stores in it the login and the styles that work."""
+
+    def __init__(self, catalog: Catalog, observe: Observe) -> None:
+        self.catalog, self._observe = catalog, observe
+        self.probes: dict[ApiOperation, Probe] = {}
+        self.runs = 0
+        self.sees_database = False
+        """Some request has sent a statement. Otherwise the state is in memory, and statuses must do."""
+        self._under_way: set[ApiOperation] = set()
+        self._bookkeeping: set[str] = set()
+        """Tables that even refused requests write, such as a log of visits."""
+        self._logins: dict[LoginMethod, LoginResult] = {}
+
+    def _run(self, scenario: Scenario) -> Observation:
+        self.runs += 1
+        observation = self._observe(scenario)
+        self.sees_database |= bool(observation.accesses)
+        return observation
+
+    # ---- logging in
+
+    @cached_property
+    def login(self) -> LoginResult:
+        """The result of trying the possible ways to log in, up to the first that works."""
+        self.catalog.login, results = None, []
+        for method in self.catalog.authentication.methods[:LOGINS_MAX]:
+            results.append(self._try_login(method))
+            if results[-1].method is not None:
+                self.catalog.login = method
+                return results[-1]
+        return next((result for result in results if result.refusal), LoginResult(None))
+
+    def _try_login(self, method: LoginMethod) -> LoginResult:
+        if method not in self._logins:
+            self._logins[method] = self._check_login(method)
+        return self._logins[method]
+
+    def _check_login(self, method: LoginMethod) -> LoginResult:
+        scenario = build_login(self.catalog, method)
+        steps = [index for index, request in enumerate(scenario.first) if "page" not in request]
+        if steps:
+            last = steps[-1]
+            observation = self._run(Scenario(scenario.first[:last], (scenario.first[last],)))
+            responses = (*observation.run.first, _response(observation))
+            if has_failed(responses[last]):
+                first_failure = next(
+                    responses[index] for index in steps if has_failed(responses[index])
+                )
+                refusal = first_failure if first_failure.status >= 400 else responses[last]
+                return LoginResult(None, refusal, observation.exception)
+        if method.login is not None:
+            return LoginResult(method)
+        for (
+            witness
+        ) in self._witnesses:  # nothing so far has shown that the credentials are accepted
+            response = _response(self._send(witness, RequestStyle(login=method)))
+            if not asks_for_login(response):
+                return LoginResult(method)
+        return LoginResult(None, response) if self._witnesses else LoginResult(None)
+
+    @cached_property
+    def _witnesses(self) -> list[ApiOperation]:
+        """Simple operations that refuse a client who has not logged in."""
+        catalog = self.catalog
+        candidates = [
+            entry
+            for entry in (*catalog.readers, *catalog.writers)
+            if entry.secured or not entry.documented
+        ]
+        candidates.sort(
+            key=lambda entry: (entry.path.count("{"), entry.method == "GET" and not entry.secured)
+        )
+        login, catalog.login = catalog.login, None
+        found = [
+            entry
+            for entry in candidates[:WITNESSES_MAX]
+            if asks_for_login(_response(self._send(entry, RequestStyle())))
+        ]
+        catalog.login = login
+        return found
+
+    def _other_logins(self, operation: ApiOperation) -> Iterator[LoginMethod]:
+        """Yield other logins for a refused operation, beginning with those that worked elsewhere."""
+        authentication, usual = self.catalog.authentication, self.login.method
+        current = self.catalog.login_for(operation)
+        proven = [
+            self.catalog.login_for(known)
+            for known, probe in self.probes.items()
+            if probe.outcome != Outcome.FAILED
+        ]
+        candidates = [*filter(None, proven), *([usual] if usual else [])]
+        if usual is not None and (usual not in proven or not operation.documented):
+            candidates += authentication.other_placements(usual)[:2]
+            candidates += [
+                method for method in authentication.methods if _is_alternative(method, usual)
+            ][:2]
+        for method in dict.fromkeys(candidates):
+            if (
+                method != current
+                and self._try_login(replace(method, placement=0)).method is not None
+            ):
+                yield method
+
+    # ---- operations
+
+    def probe(self, operation: ApiOperation) -> Probe:
+        """Return what an operation achieves alone, trying other styles if it is refused."""
+        if operation not in self.probes:
+            _ = self.login  # requests depend on it
+            self._under_way.add(operation)
+            for request in build_single(self.catalog, operation).first:
+                producer = self.catalog.by_name.get(request["operation"])
+                is_producer = not {"page", "login", "registers"} & request.keys()
+                if is_producer and producer is not None and producer not in self._under_way:
+                    self.probe(producer)
+            self.probes[operation] = self._search_style(operation)
+        return self.probes[operation]
+
+    def _send(self, operation: ApiOperation, style: RequestStyle, variant: int = 0) -> Observation:
+        return self._run(self._single(operation, style, variant))
+
+    def _single(self, operation: ApiOperation, style: RequestStyle, variant: int) -> Scenario:
+        styles = self.catalog.styles
+        self.catalog.styles = {**styles, operation: style}
+        try:
+            return build_single(self.catalog, operation, variant)
+        finally:
+            self.catalog.styles = styles
+
+    def _search_style(self, operation: ApiOperation) -> Probe:
+        """Try styles until one works. Each change is made to the style that has come furthest."""
+        is_read = operation.method == "GET"
+        pending = [(self.catalog.style_of(operation), 0)]
+        logins = self._other_logins(operation)
+        tried: list[Scenario] = []
+        best: tuple[RequestStyle, Probe] | None = None
+        while pending and len(tried) < (READ_ATTEMPTS_MAX if is_read else ATTEMPTS_MAX):
+            style, variant = pending.pop(0)
+            scenario = self._single(operation, style, variant)
+            if scenario in tried:
+                continue
+            tried.append(scenario)
+            probe = self._assess(self._run(scenario), variant)
+            if best is None or _progress(probe) > _progress(best[1]):
+                best, pending = (style, probe), list(self._alternatives(operation, style, probe))
+            if self._is_enough(operation, probe):
+                break
+            if asks_for_login(probe.response) and asks_for_login(best[1].response):
+                login = next(logins, None)
+                pending[:0] = [(replace(style, login=login), variant)] if login else []
+            elif corrected := self._correct(style, scenario, probe):
+                pending.insert(0, (corrected, variant))
+        assert best is not None  # the first style is always tried
+        self.catalog.styles[operation], probe = best
+        if best[0].login is not None and probe.outcome != Outcome.FAILED and len(self.probes) == 0:
+            self.catalog.login = best[0].login  # the first success shows where the token belongs
+        return probe
+
+    def _correct(
+        self, style: RequestStyle, scenario: Scenario, probe: Probe
+    ) -> RequestStyle | None:
+        if probe.outcome != Outcome.FAILED or style.fill or scenario.at_once[0]["method"] == "GET":
+            return None
+        missing = re.match(r"\w*KeyError: .*?('\w+')", probe.exception)
+        return correct_style(
+            style,
+            scenario.at_once[0],
+            f"{missing[1]} is missing" if missing else probe.response.body,
+        )
+
+    def _assess(self, observation: Observation, variant: int) -> Probe:
+        response = _response(observation)
+        changed = {access.table for access in observation.accesses if access.changed_rows}
+        if response.status in (401, 403, 404, 405):
+            self._bookkeeping |= changed
+        if not 0 < response.status < 400 or asks_for_login(response):
+            outcome = Outcome.FAILED
+        else:
+            outcome = Outcome.WROTE if any(map(self.is_data, changed)) else Outcome.ACCEPTED
+        return Probe(outcome, response, observation.accesses, observation.exception, variant)
+
+    def is_data(self, table: str) -> bool:
+        """Does a table hold more than sessions and records of visits?"""
+        return table not in self._bookkeeping and _SESSION_TABLE.match(table) is None
+
+    def _is_enough(self, operation: ApiOperation, probe: Probe) -> bool:
+        """A form that is shown again has status 200, so for pages only a write counts."""
+        if probe.outcome != Outcome.ACCEPTED:
+            return probe.outcome == Outcome.WROTE
+        return operation.method == "GET" or not (probe.accesses and self.sees_database)
+
+    def _alternatives(
+        self, operation: ApiOperation, style: RequestStyle, probe: Probe
+    ) -> Iterator[tuple[RequestStyle, int]]:
+        """Yield the styles and variants that may get further than a probe, the likeliest first."""
+        status = probe.response.status
+        if asks_for_login(probe.response):
+            if status == 403 and not operation.documented:  # perhaps for want of a CSRF token
+                yield replace(style, fill=style.fill or "merged"), 0
+            return
+        other_ids = [(replace(style, producer=None), 0), (replace(style, producer=1), 0)]
+        yield from other_ids if status == 404 else ()
+        if style.fill:
+            yield from ((replace(style, fill=fill), 0) for fill in ("required", "merged"))
+        elif status != 415:
+            yield replace(style, optionals=Optionals.NONE), 0
+        if (
+            not operation.documented
+            and operation.method != "GET"
+            and probe.outcome == Outcome.FAILED
+        ):
+            is_json = "json" in (style.media_type or operation.media_type)
+            yield replace(style, media_type=URLENCODED if is_json else "application/json"), 0
+        for earlier in self._writers_of_tables_read(operation, probe)[:2]:
+            yield replace(style, after=(*style.after, earlier)), 0
+        yield from other_ids[:1]
+        if probe.outcome == Outcome.FAILED:
+            yield replace(style, number_examples=True), 0
+            yield from ((style, variant) for variant in (1, 2, 3))
+
+    def _writers_of_tables_read(self, operation: ApiOperation, probe: Probe) -> list[ApiOperation]:
+        """Return the operations that fill the table that a request looked at last."""
+        last = next(
+            (access.table for access in reversed(probe.accesses) if self.is_data(access.table)), ""
+        )
+        return [
+            writer
+            for writer, known in self.probes.items()
+            if writer is not operation
+            and writer.method != "DELETE"
+            and known.outcome == Outcome.WROTE
+            if any(access.changed_rows and access.table == last for access in known.accesses)
+        ]
+
+    def find_limit(self, operation: ApiOperation) -> Pair | None:
+        """Repeat a request until it is refused, and return the pair that races for the last free place."""
+        variant = self.probe(operation).variant
+        for numbered in (False, True):
+            pair = Pair(operation, operation, repeats=REPEATS_MAX, numbered=numbered)
+            scenario = build_repetition(self.catalog, pair, variant)
+            if numbered and scenario.first[-1] == scenario.first[-2]:
+                return None
+            statuses = [
+                response.status for response in self._run(scenario).run.first[-REPEATS_MAX:]
+            ]
+            accepted = next((index for index, status in enumerate(statuses) if status >= 400), 0)
+            if accepted != 1:
+                return replace(pair, repeats=accepted - 1) if accepted else None
+        return None
+
+
+def _response(observation: Observation) -> HttpResult:
+    return observation.run.at_once[0] or HttpResult("", 0)
+
+
+def _is_alternative(method: LoginMethod, usual: LoginMethod) -> bool:
+    """Does it reach another login endpoint, or Basic authentication, with the same user?"""
+    is_same_user = method.register is usual.register and (usual.scheme == Scheme.TEST_USER) == (
+        method.scheme == Scheme.TEST_USER
+    )
+    return is_same_user and method.login is not usual.login and not method.by_email
+
+
+def _progress(probe: Probe) -> int:
+    """Rank how far a request got: past the login, past the lookup, past validation, to a write."""
+    if probe.outcome != Outcome.FAILED:
+        return 4 if probe.outcome == Outcome.WROTE else 3
+    if asks_for_login(probe.response):
+        return 0
+    return 1 if probe.response.status in (404, 405, 415) else 2

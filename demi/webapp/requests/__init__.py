@@ -1,0 +1,1 @@
+"""Generate valid requests from an API document: operations, values, dependencies and logins."""

@@ -1,0 +1,479 @@
+"""Build the requests of one scenario, each after the requests that it depends on."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from random import Random
+from typing import Any
+from urllib.parse import quote
+
+from demi.history.serial import ServiceRequest
+from demi.importers.browser import PASSWORD_FIELD, REDIRECT
+from demi.importers.html_forms import WORDS
+from demi.importers.openapi import resolve
+from demi.importers.references import path_values
+from demi.webapp.requests.catalog import Catalog, RequestStyle
+from demi.webapp.requests.encoding import encode_body, encode_query, encode_simple
+from demi.webapp.requests.login import LoginMethod, Scheme, is_credential, with_credentials
+from demi.webapp.requests.operations import (
+    PARAMETER,
+    ApiOperation,
+    Schema,
+    example_of,
+    properties_of,
+)
+from demi.webapp.requests.values import (
+    FIRST_PARTY,
+    SECOND_PARTY,
+    Identifier,
+    Optionals,
+    ValueGenerator,
+    find_schema_error,
+    replace_identifiers,
+)
+from demi.webapp.routes import CSRF_COOKIE
+
+DRAWS = 8
+"""Requests that are drawn where one with a certain property is wanted."""
+CHAIN_MAX = 3
+"""Producers of producers."""
+FINAL_READS_MAX = 6
+RELATED_MAX = 12
+"""Operations that are considered for a preparation or for the final reads."""
+REDIRECTS_AFTER_LOGIN = 2
+_IDEMPOTENCY = re.compile(r"idempot")
+_OWN_HEADERS = ("accept", "content-type", "content-length", "authorization")
+
+
+@dataclass(slots=True)
+class Draft:
+    """A scenario under construction."""
+
+    catalog: Catalog
+    random: Random
+    varied: bool = False
+    turn: int = 0
+    """Selects among producers that are equally likely."""
+    setup: list[ServiceRequest] = field(default_factory=list)
+    _reuses_guesses: bool = False
+
+    def request(
+        self, operation: ApiOperation, user: int = 0, depth: int = 0, distinct: bool = False
+    ) -> ServiceRequest:
+        """Return a request, and add what must come before it to the setup.
+
+        A `distinct` request does not prefer the document's examples, which would make it equal to others.
+        """
+        style = self.catalog.style_of(operation)
+        method = self.catalog.login_for(operation)
+        if method is not None:
+            self.log_in(method, user)
+        for earlier in style.after if depth < CHAIN_MAX else ():
+            self.produce(earlier, 0, depth)
+        builder = _RequestBuilder(self, operation, style, depth, distinct)
+        request = builder.build(self.catalog.authentication.constant_credentials(method, user))
+        if user:
+            request["user"] = user
+        if style.fill:
+            self._open_pages(operation, request)
+            password = self.catalog.authentication.user(user).password
+            request["submit"] = {
+                "fill": style.fill,
+                "variant": self.random.randrange(2),
+                "password": password,
+            }
+        return request
+
+    def as_other_user(
+        self, operation: ApiOperation, request: ServiceRequest, user: int
+    ) -> ServiceRequest:
+        """Return the same request, sent by another user who has logged in."""
+        credentials = self.catalog.authentication.constant_credentials(
+            self.catalog.login_for(operation), user
+        )
+        headers = {**request.get("headers", {}), **credentials["header"]}
+        copy = {**request, "user": user, **({"headers": headers} if headers else {})}
+        if "submit" in copy:
+            self._open_pages(operation, copy)
+        return copy
+
+    # ---- logging in
+
+    def log_in(self, method: LoginMethod, user: int) -> None:
+        """Add the requests that register a user and log them in, unless the setup has them."""
+        authentication = self.catalog.authentication
+        placement = dict(authentication.placements[method.placement])
+        own = [entry for entry in self.setup if entry.get("user", 0) == user]
+        last = method.login or method.register
+        for operation in filter(None, (method.register, method.login)):
+            is_login = operation is last and method.scheme != Scheme.BASIC
+            role = "login" if is_login else "registers"
+            if any(role in entry and entry["operation"] == operation.name for entry in own):
+                continue
+            request = self._credentials_request(operation, method, user)
+            self.setup.append({**request, role: placement if is_login else True})
+            if is_login and self.catalog.has_pages:
+                for _ in range(REDIRECTS_AFTER_LOGIN + (method.scheme == Scheme.TEST_USER)):
+                    self._add_page({**request, "operation": "GET (redirect)", "path": REDIRECT})
+
+    def _credentials_request(
+        self, operation: ApiOperation, method: LoginMethod, number: int
+    ) -> dict[str, Any]:
+        authentication, document = self.catalog.authentication, self.catalog.document
+        user, is_login = authentication.user(number), operation is method.login
+        schema = _require_credentials(document, operation.schema)
+        operation = replace(operation, schema=schema, example=None)
+        style = RequestStyle(Optionals.NONE, producer=None)
+        # A user is the same in every scenario, so that a backend can keep the state after the login.
+        builder = _RequestBuilder(
+            Draft(self.catalog, Random(number)), operation, style, CHAIN_MAX, number > 0
+        )
+        request = builder.build(
+            authentication.constant_credentials(replace(method, scheme=Scheme.LOGIN), number)
+        )
+        by_email = method.by_email and is_login
+        if "body" in request:
+            request["body"] = with_credentials(request["body"], user, by_email)
+        if is_login and (
+            method.scheme == Scheme.CLIENT or (operation.secured and "body" not in request)
+        ):
+            basic = authentication.basic_header(method, number)
+            request["headers"] = {**request.get("headers", {}), "authorization": basic}
+        if number:
+            request["user"] = number
+        if self.catalog.has_form(operation):
+            self._add_page({**request, "operation": f"GET {operation.path}"})
+            name = user.email if by_email else user.name
+            request["submit"] = {
+                "fill": "required",
+                "name": name,
+                "email": user.email,
+                "password": user.password,
+            }
+        return request
+
+    # ---- pages
+
+    def _open_pages(self, operation: ApiOperation, request: ServiceRequest) -> None:
+        """Fetch the pages that link to a request's path, and the page with its form."""
+        segments = request["path"].partition("?")[0].split("/")
+        for page in self.catalog.pages_before(operation):
+            parts = page.path.split("/")
+            path = "/".join(segments[at] if "{" in part else part for at, part in enumerate(parts))
+            self._add_page({**request, "operation": page.name, "path": path})
+
+    def _add_page(self, like: ServiceRequest) -> None:
+        kept = {
+            key: like[key] for key in ("operation", "path", "host", "user", "follow") if key in like
+        }
+        headers = self.catalog.headers
+        page = {
+            **kept,
+            "method": "GET",
+            "page": True,
+            **({"headers": dict(headers)} if headers else {}),
+        }
+        if page["path"] == REDIRECT or page not in self.setup[-3:]:
+            self.setup.append(page)
+
+    # ---- dependencies
+
+    def produce(self, producer: ApiOperation, nth: int, depth: int) -> int:
+        """Return the position in the setup of a producer's n-th request, adding requests as needed."""
+
+        def positions() -> list[int]:
+            return [
+                index
+                for index, entry in enumerate(self.setup)
+                if entry["operation"] == producer.name and "page" not in entry
+            ]
+
+        while len(known := positions()) <= nth:
+            if known and producer.method == "POST":  # the first one may have taken a unique name
+                request = self.most_unlike(producer, self.setup[known[0]], depth=depth + 1)
+            else:
+                request = self.request(producer, depth=depth + 1)
+            self.setup.append(request)
+            listing = self.catalog.listing_of(producer)
+            if listing is not None and "submit" not in request:  # the response may lack the id
+                self.setup.append(self.request(listing, depth=depth + 1))
+        return known[nth]
+
+    def refer_to_any(self, operation: ApiOperation, name: str, default: Any, depth: int) -> Any:
+        """Return a reference to the field `name` of any response, after requests that may have one."""
+        guesses = self.catalog.producers.guess(name, operation.path)
+        if depth or not guesses or not re.fullmatch(r"\w+", name):
+            return default
+        sent = {entry["operation"] for entry in self.setup}
+        if not (self._reuses_guesses and any(guess.name in sent for guess in guesses)):
+            for guess in guesses:
+                self.produce(guess, 0, depth)
+        return f"$.{name}={default}"
+
+    def most_unlike(
+        self, operation: ApiOperation, other: ServiceRequest, user: int = 0, depth: int = 0
+    ) -> ServiceRequest:
+        """Return the one of several requests that differs most from another."""
+        drawn = [self.request(operation, user, depth, distinct=index > 0) for index in range(DRAWS)]
+        return max(drawn, key=lambda request: _count_differences(request, other))
+
+    def prepare(self, operation: ApiOperation, request: ServiceRequest) -> None:
+        """Send up to two other requests about the same things first: an empty account has nothing to lose."""
+        subjects, done = _subjects(request), 0
+        others = self.catalog.preparations_for(operation)[:RELATED_MAX]
+        for other in self.random.sample(others, len(others)):
+            for _ in range(DRAWS if done < 2 else 0):
+                before = len(self.setup)
+                candidate = self.request(other)
+                if subjects & _subjects(candidate):
+                    self.setup.append(candidate)
+                    done += 1
+                    break
+                del self.setup[before:]
+
+    def final_reads(
+        self, readers: Sequence[ApiOperation], concurrent: Sequence[ServiceRequest]
+    ) -> Iterator[ServiceRequest]:
+        """Yield the reads that need no further setup."""
+        self._reuses_guesses, count, before = True, 0, len(self.setup)
+        sent = {
+            (name, str(value))
+            for request in concurrent
+            for fields in (resolve({}, request.get("body")), _path_values(request))
+            for name, value in fields.items()
+        }
+        for reader in readers[:RELATED_MAX]:
+            request = self.request(reader)
+            usable = len(self.setup) == before
+            for _ in range(0 if usable or "{" not in reader.path else DRAWS):
+                del self.setup[before:]  # perhaps the concurrent requests create what it reads
+                request = self.request(reader, depth=CHAIN_MAX)
+                usable = len(self.setup) == before and sent.issuperset(
+                    _path_values(request).items()
+                )
+                if usable:
+                    break
+            del self.setup[before:]
+            if usable:
+                yield request
+                count += 1
+            if count == FINAL_READS_MAX:
+                return
+
+
+class _RequestBuilder:
+    """Builds one request of a draft."""
+
+    def __init__(
+        self, draft: Draft, operation: ApiOperation, style: RequestStyle, depth: int, distinct: bool
+    ) -> None:
+        self._draft, self._catalog = draft, draft.catalog
+        self._operation, self._style, self._depth = operation, style, depth
+        fields, random = operation.request_fields, draft.random
+        self._swapped = random.random() < 0.5 and any(map(SECOND_PARTY.search, fields))
+        # Where the user is one party of a transfer, the other party must be someone else.
+        user_sends = self._catalog.login_for(operation) and not any(map(FIRST_PARTY.search, fields))
+        sometimes = draft.varied and style.optionals == Optionals.ALL
+        self._values = ValueGenerator(
+            self._catalog.document,
+            random,
+            self._is_identifier,
+            Optionals.SOME if sometimes else style.optionals,
+            varied=draft.varied,
+            text_examples=not distinct,
+            number_examples=style.number_examples,
+            swapped=random.random() < 0.5 and not user_sends,
+        )
+
+    def build(self, credentials: Mapping[str, Mapping[str, str]]) -> dict[str, Any]:
+        operation = self._operation
+        path, query = self._path(), list[str]()
+        headers, cookies = dict[str, str](), dict(credentials["cookie"])
+        for parameter in operation.parameters:
+            name, location = parameter["name"], parameter["in"]
+            if location == "header" and _IDEMPOTENCY.search(name.lower()):
+                headers[name.lower()] = f"once-{self._draft.random.randrange(1000)}"
+            elif location == "path" or not self._sends(parameter):
+                continue
+            elif location == "query":
+                query += encode_query(parameter, self._parameter(parameter, name))
+            elif location == "cookie":
+                cookies[name] = encode_simple(self._parameter(parameter, name))
+            elif location == "header" and name.lower() not in _OWN_HEADERS:
+                value = self._parameter(parameter, name.lower().replace("-", "_"))
+                headers[name.lower()] = encode_simple(value)
+        query += [f"{quote(name)}={quote(value)}" for name, value in credentials["query"].items()]
+        request: dict[str, Any] = {
+            "operation": operation.name,
+            "method": operation.method,
+            "path": path + ("?" + "&".join(query) if query else ""),
+        }
+        optional = {
+            "host": operation.host,
+            "headers": {**headers, **credentials["header"]},
+            "cookies": cookies,
+            "follow": self._catalog.link_patterns(operation) if self._style.fill else None,
+            "csrf": operation.method != "GET" and self._catalog.document.get(CSRF_COOKIE),
+        }
+        return request | {key: value for key, value in optional.items() if value} | self._body()
+
+    def _sends(self, parameter: Schema) -> bool:
+        """Optional parameters of reads are mostly filters, which would hide the rows that matter."""
+        if parameter.get("required") is True:
+            return True
+        if parameter["in"] != "query" or self._operation.method == "GET":
+            return False
+        if parameter["name"] in self._style.fields:
+            return self._style.fields[parameter["name"]] is not None
+        optionals = self._values.optionals
+        return optionals == Optionals.ALL or (
+            optionals == Optionals.SOME and self._draft.random.random() < 0.5
+        )
+
+    def _draw_parameter(self, parameter: Schema, name: str) -> Any:
+        document = self._catalog.document
+        media = resolve(document, next(iter(parameter.get("content", {}).values()), parameter))
+        return self._values.draw(media.get("schema", {}), name, example_of(document, media))
+
+    def _parameter(self, parameter: Schema, name: str) -> Any:
+        linked = self._linked(parameter["name"])
+        if linked is not None:
+            return linked
+        value = replace_identifiers(self._draw_parameter(parameter, name), self._reference)
+        return json.dumps(value) if "content" in parameter else value
+
+    def _path(self) -> str:
+        declared = {
+            entry["name"]: entry for entry in self._operation.parameters if entry["in"] == "path"
+        }
+
+        def fill(match: re.Match[str]) -> str:
+            name = match[1]
+            parameter = declared.get(name, {"schema": {"type": "integer"}})
+            drawn = replace_identifiers(
+                self._draw_parameter(parameter, name), lambda found: found.stand_in
+            )
+            literal = quote(encode_simple(drawn), safe=",@") or "1"
+            if "enum" in resolve(self._catalog.document, parameter.get("schema")):
+                return literal
+            if (linked := self._linked(name)) is not None:
+                return str(linked)
+            if self._producer(name) is not None:
+                return self._reference(Identifier(name, literal))
+            if self._style.producer is None:
+                return literal
+            return str(self._draft.refer_to_any(self._operation, name, literal, self._depth))
+
+        return PARAMETER.sub(fill, self._operation.path)
+
+    def _body(self) -> dict[str, Any]:
+        operation, style, document = self._operation, self._style, self._catalog.document
+        media_type = style.media_type or operation.media_type
+        changed = {name: schema for name, schema in style.fields.items() if schema is not None}
+        if not media_type and not changed:
+            return {}
+        schema = operation.schema or ({} if operation.example else {"type": "object"})
+        for _ in range(DRAWS):
+            body = self._values.draw(
+                schema, "", operation.example if self._values.text_examples else None
+            )
+            if not operation.documented or not find_schema_error(document, schema, body):
+                break
+            self._values.optionals, self._values.varied = Optionals.SOME, True
+        if isinstance(body, dict):
+            body = {name: value for name, value in body.items() if name not in style.fields}
+            body |= {name: self._values.draw(inner, name) for name, inner in changed.items()}
+            body |= self._session_fields(body)
+        files = [
+            name
+            for name, inner in properties_of(document, schema).items()
+            if re.search('"(binary|contentMediaType)"', json.dumps(inner))
+        ]
+        body = replace_identifiers(body, self._reference)
+        return encode_body(media_type or "application/json", body, files)
+
+    def _session_fields(self, body: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+        """Yield the fields that only the logged-in user knows: the password, and tokens from responses."""
+        for name, value in body.items():
+            if (linked := self._linked(name)) is not None:
+                yield name, linked
+            elif not isinstance(value, str) or self._style.producer is None:
+                continue
+            elif PASSWORD_FIELD.search(name) and self._catalog.login_for(self._operation):
+                yield name, self._catalog.authentication.user(0).password
+            elif re.fullmatch(r"\w*token|refresh", name, re.I) and "/" not in value:
+                for source in self._catalog.sources_of_token(name, self._operation):
+                    if self._depth < CHAIN_MAX:
+                        self._draft.produce(source, 0, self._depth)
+                yield name, f"$.{name}={value}"
+
+    def _producer(self, name: str) -> ApiOperation | None:
+        if self._style.producer is None or self._depth >= CHAIN_MAX:
+            return None
+        found = self._catalog.producers.find(name, self._operation.path, self._draft.turn)
+        if not found or found[0] is self._operation:
+            return None
+        others = [producer for producer in found if producer is not self._operation]
+        return others[self._style.producer % len(others)]
+
+    def _is_identifier(self, name: str, json_type: object) -> bool:
+        return (
+            self._catalog.producers.may_be_identifier(name, json_type)
+            and self._producer(name) is not None
+        )
+
+    def _reference(self, identifier: Identifier) -> str:
+        producer = self._producer(identifier.name)
+        assert producer is not None  # only fields that have one are identifiers
+        is_second = (SECOND_PARTY.search(identifier.name) is not None) != self._swapped
+        position = self._draft.produce(producer, int(is_second), self._depth)
+        return f"${position}.{re.sub(r'[^A-Za-z0-9_]', '_', identifier.name)}"
+
+    def _linked(self, name: str) -> Any:
+        """Return the reference that an OpenAPI link gives for a parameter or field, or None."""
+        source_name, expression = self._operation.links.get(name, ("", ""))
+        source = self._catalog.by_name.get(source_name)
+        if source is None or self._depth >= CHAIN_MAX or self._style.producer != 0:
+            return None
+        if not expression.startswith("$"):
+            return expression
+        position = self._draft.produce(source, 0, self._depth)
+        if expression.startswith("$response.body#"):
+            return f"${{{position}#{expression.partition('#')[2]}}}"
+        return f"${position}.{re.split(r'[^A-Za-z0-9_]', expression)[-1] or 'id'}"
+
+
+def _require_credentials(document: Schema, schema: Any, depth: int = 2) -> Any:
+    """Return the schema of a login or registration in which the fields for credentials are required."""
+    properties = properties_of(document, schema)
+    if not properties or not depth:
+        return schema
+    nested = {
+        name: _require_credentials(document, inner, depth - 1) for name, inner in properties.items()
+    }
+    nested = {name: inner for name, inner in nested.items() if inner is not properties[name]}
+    wanted = [name for name in properties if is_credential(name) and name != "id"] + list(nested)
+    if not wanted:
+        return schema
+    return {"allOf": [schema, {"properties": nested, "required": wanted}]}
+
+
+def _count_differences(first: ServiceRequest, second: ServiceRequest) -> int:
+    count = sum(first.get(key) != second.get(key) for key in ("path", "submit"))
+    match first.get("body"), second.get("body"):
+        case dict() as left, dict() as right:
+            count += sum(left[name] != right[name] for name in left.keys() & right.keys())
+    return int(count)
+
+
+def _subjects(request: ServiceRequest) -> set[str]:
+    """Return what a request is about: the responses that it refers to, and the sample words in it."""
+    text = json.dumps([request["path"], request.get("body")])
+    return set(re.findall(rf"\$\{{?\d+(?=[.#])|\$\.\w+|\b(?:{'|'.join(WORDS)})\b", text))
+
+
+def _path_values(request: ServiceRequest) -> dict[str, str]:
+    return path_values(request["operation"].partition(" ")[2], request["path"])
