@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import json
 import os
 import re
 from pathlib import Path
@@ -16,6 +17,7 @@ from demi.core.errors import TraceError
 from demi.core.events import delivery_id, parse_id, timer_id
 from demi.core.invariant import Detail, Verdict, Violation
 from demi.trace.codec import TraceWriter, digest, encode, entry_line, load, loads, save
+from demi.trace.compare import first_difference
 from demi.trace.model import ENTRY_KEYS, FOOTER_KEYS, HEADER_KEYS, Entry, Footer, RunHeader, Trace
 
 FORMAT = Path(__file__).parent.parent / "docs" / "trace-format.md"
@@ -215,7 +217,7 @@ def test_a_place_that_cannot_be_written_or_read(tmp_path: Path) -> None:
 def test_an_event_that_no_reader_would_take_is_refused_by_the_writer(tmp_path: Path) -> None:
     writer = TraceWriter(tmp_path / "a.jsonl", small().header)
     writer.write(small().entries[0])
-    writer.write(Entry("n1!big#1", msg="x" * (9 << 20)))
+    writer.write(Entry("n1!big#1", cause="x" * (9 << 20)))
     with pytest.raises(TraceError, match="n1!big#1"):
         writer.close(None)
     writer.close(None)
@@ -238,3 +240,16 @@ def test_the_documentation_names_every_key() -> None:
     text = FORMAT.read_text("utf-8")
     keys: set[Any] = {"demi", "version", *HEADER_KEYS, *ENTRY_KEYS, *FOOTER_KEYS}
     assert sorted(key for key in keys if f"`{key}`" not in text) == []
+
+
+def test_an_oversized_entry_is_shortened_and_still_compared() -> None:
+    def response(last: str) -> Entry:
+        return Entry(
+            "db>app:ok#1", msg={"done": "SELECT", "rows": [["x" * 100]] * 90_000 + [[last]]}
+        )
+
+    line = entry_line(response("a"))
+    stored = Entry(**json.loads(line))
+    assert len(line) < 10_000 and stored.msg["done"] == "SELECT"
+    assert first_difference(stored, response("a")) is None
+    assert first_difference(stored, response("b")) is not None

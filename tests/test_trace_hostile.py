@@ -13,8 +13,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from demi.core.errors import ExitCode, TraceError
-from demi.trace.codec import GZIP_FREE_BYTES, LINE_BYTES_MAX, load, loads
+from demi.trace.codec import GZIP_FREE_BYTES, load, loads
 from demi.trace.model import NODES_MAX, VERSION
+from demi.trace.oversize import LINE_BYTES_MAX
 
 HEADER: dict[str, Any] = {
     "demi": "trace", "version": VERSION, "target": "raft", "config": {}, "nodes": ["n1", "n2"],

@@ -45,8 +45,7 @@ from demi.trace.model import (
     read_object,
     said,
 )
-
-LINE_BYTES_MAX = 8 << 20  # longer lines are an attack or an accident; ours stay under 100 kB
+from demi.trace.oversize import LINE_BYTES_MAX, shorten_entry
 
 TOTAL_BYTES_MAX = 4 << 30  # decompressed; a million events are 300 MB
 
@@ -102,7 +101,12 @@ def header_line(header: RunHeader) -> bytes:
 
 
 def entry_line(entry: Entry) -> bytes:
-    """One event; fields that say nothing are left out."""
+    """Return the line of one event, with its large values shortened if it would be too long."""
+    line = _full_entry_line(entry)
+    return line if len(line) <= LINE_BYTES_MAX else _full_entry_line(shorten_entry(entry))
+
+
+def _full_entry_line(entry: Entry) -> bytes:
     if not entry.extra:
         try:
             return _encode(entry) + b"\n"

@@ -19,6 +19,7 @@ from functools import cached_property
 from typing import Any
 
 from demi.trace.model import ALSO, Entry, RunHeader
+from demi.trace.oversize import shorten_entry
 
 PARTS = {
     "msg": "the message", "out": "the list of sent messages", "armed": "the list of armed timers",
@@ -34,7 +35,7 @@ NEW_MAX = 20  # things that are told of one replay
 
 def first_difference(want: Entry, got: Entry) -> Difference | None:
     """What differs in two entries of one event that the same code wrote, or None."""
-    if want == got:
+    if want == got or want == shorten_entry(got):
         return None
     if want.id != got.id:
         return "the event", want.id, got.id
@@ -123,6 +124,8 @@ class Comparison:
             return "the event", want.id, got.id
         for node, delta in _deltas(got):
             self._note_fields(node, delta)
+        if want.msg != got.msg and want.msg == (shortened := shorten_entry(got)).msg:
+            got = shortened
         for part in PARTS:
             expected, seen = getattr(want, part), getattr(got, part)
             if expected != seen and not self._alike(part, want, got):

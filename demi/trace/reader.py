@@ -22,12 +22,12 @@ from demi.trace.codec import (
     GZIP_FREE_BYTES,
     GZIP_MAGIC,
     GZIP_RATIO_MAX,
-    LINE_BYTES_MAX,
     first_line,
     unreadable,
 )
 from demi.trace.foreign import HEAD_BYTES
 from demi.trace.model import Entry, Footer, RunHeader, read_entry, read_footer, read_object
+from demi.trace.oversize import LINE_BYTES_MAX
 
 CHUNK = 1 << 20
 CACHE_BYTES = (

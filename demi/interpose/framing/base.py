@@ -6,6 +6,7 @@ import json
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple, Protocol
 from zlib import crc32
 
@@ -151,7 +152,8 @@ class Lines:
     _known: dict[bytes, Frame] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __call__(self) -> Decoder:
-        return Buffered(self._cut, self._whole, self._known)
+        scan = ScanPosition()
+        return Buffered(partial(self._cut, scan), self._whole, self._known, scan)
 
     def _whole(self, data: bytes) -> Frame | None:
         """The frame that `data` is, if it is exactly one line."""
@@ -163,11 +165,13 @@ class Lines:
             _remember(self._known, frame)
         return frame
 
-    def _cut(self, buffer: bytearray) -> Iterator[Frame]:
-        while (at := buffer.find(self.end)) >= 0:
+    def _cut(self, scan: ScanPosition, buffer: bytearray) -> Iterator[Frame]:
+        while (at := buffer.find(self.end, scan.offset)) >= 0:
+            scan.offset = 0
             line = bytes(buffer[: at + len(self.end)])
             del buffer[: at + len(self.end)]
             yield Frame(named(self.label, line[: -len(self.end)]), line)
+        scan.offset = max(0, len(buffer) - len(self.end) + 1)
         if len(buffer) > FRAME_MAX:
             raise FramingError(f"{len(buffer)} bytes without an end of line")
 
@@ -183,6 +187,16 @@ def whole_frames(cut: Iterator[Frame]) -> list[Frame]:
     return frames
 
 
+@dataclass(slots=True)
+class ScanPosition:
+    """How far a decoder has parsed the incomplete message at the start of its buffer.
+
+    A large message arrives in many writes. Parsing it from its start after each would take quadratic time.
+    """
+
+    offset: int = 0
+
+
 class Buffered:
     """A decoder that keeps what is incomplete.
 
@@ -194,9 +208,11 @@ class Buffered:
         cut: Callable[[bytearray], Iterator[Frame]],
         whole: Whole = lambda data: None,
         known: Mapping[bytes, Frame] = _NOTHING_KNOWN,
+        scan: ScanPosition | None = None,
     ) -> None:
         self._cut, self._whole, self.known = cut, whole, known
         self._buffer = bytearray()
+        self._scan = scan or ScanPosition()
 
     def feed(self, data: bytes) -> list[Frame]:
         frame = self.whole(data)
@@ -212,6 +228,7 @@ class Buffered:
     def rest(self) -> bytes:
         left = bytes(self._buffer)
         self._buffer.clear()
+        self._scan.offset = 0
         return left
 
     def pause(self, given: int) -> tuple[Frame, int]:

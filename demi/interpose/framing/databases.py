@@ -15,6 +15,7 @@ labels a statement by its first word, `ok SELECT` or `error` its answer.  Source
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -25,6 +26,7 @@ from demi.interpose.framing.base import (
     FramedMessage,
     FramingError,
     Pair,
+    ScanPosition,
     WireProtocol,
     named,
     value_of,
@@ -48,7 +50,11 @@ class Resp(WireProtocol):
     """Redis, versions 2 and 3 of its protocol."""
 
     def pair(self) -> Pair:
-        return Buffered(_commands), Buffered(_Replies().cut)
+        commands, replies = _RespScan(), _RespScan()
+        return (
+            Buffered(partial(_commands, commands), scan=commands),
+            Buffered(_Replies(replies).cut, scan=replies),
+        )
 
     def begins(self, data: bytes, answers: bool) -> bool:
         if answers or data[:1] != b"*":
@@ -57,10 +63,10 @@ class Resp(WireProtocol):
         return size.isdigit() and rest[:1] == b"$"
 
 
-def _commands(buffer: bytearray) -> Iterator[Frame]:
+def _commands(scan: _RespScan, buffer: bytearray) -> Iterator[Frame]:
     """Commands, inline ones too, as they are typed by hand."""
     while buffer:
-        end = end_of(buffer, 0) if buffer[0] == ord("*") else buffer.find(b"\n") + 1
+        end = scan.end_of_value(buffer) if buffer[0] == ord("*") else buffer.find(b"\n") + 1
         if not end:
             return
         data = bytes(buffer[:end])
@@ -71,7 +77,8 @@ def _commands(buffer: bytearray) -> Iterator[Frame]:
 class _Replies:
     """What a server sends.  replica: whom it is sent to, who is given a snapshot and then commands."""
 
-    def __init__(self) -> None:
+    def __init__(self, scan: _RespScan) -> None:
+        self._scan = scan
         self._snapshot = self._replica = False
 
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
@@ -81,7 +88,7 @@ class _Replies:
             elif self._replica and buffer[0] == ord("\n"):  # sent while a snapshot is made
                 end = 1
             else:
-                end = end_of(buffer, 0)
+                end = self._scan.end_of_value(buffer)
             if not end:
                 return
             data = bytes(buffer[:end])
@@ -123,29 +130,48 @@ def _size(buffer: bytes | bytearray, at: int, line: int) -> int:
     return size
 
 
-def end_of(buffer: bytes | bytearray, at: int, depth: int = 0) -> int:
-    """Where the value that starts at `at` ends; 0 while it is not all there.  Raises FramingError."""
-    if at >= len(buffer):
-        return 0
-    kind = buffer[at]
-    if kind not in _LABELS and kind != ord("+"):
-        raise FramingError(f"not RESP: {bytes(buffer[at : at + 20])!r}")
-    line = buffer.find(b"\r\n", at)
-    if line < 0:
-        return 0
-    if kind in _LINES:
-        return line + 2
-    size, here = _size(buffer, at, line), line + 2
-    if kind in _TEXTS:
-        here += size + 2 if size >= 0 else 0
-        return here if here <= len(buffer) else 0
-    if depth >= DEPTH_MAX:
-        raise FramingError(f"values nested more than {DEPTH_MAX} deep")
-    for _ in range(size * 2 if kind in _PAIRS else size):
-        here = end_of(buffer, here, depth + 1)
-        if not here:
-            return 0
-    return end_of(buffer, here, depth + 1) if kind == ord("|") else here
+@dataclass(slots=True)
+class _RespScan(ScanPosition):
+    """Finds the end of a RESP value, and resumes where the data ran out."""
+
+    missing: list[int] = field(default_factory=list)
+    """For each level of nesting that is open at `offset`, how many values it still needs."""
+
+    def end_of_value(self, buffer: bytearray) -> int:
+        """Return where the first value ends, or 0 while it is incomplete. Raises FramingError."""
+        if not self.offset:
+            self.missing = [1]
+        while self.missing:
+            if not self.missing[-1]:
+                self.missing.pop()
+            elif not self._skip_item(buffer):
+                return 0
+        end, self.offset = self.offset, 0
+        return end
+
+    def _skip_item(self, buffer: bytearray) -> bool:
+        """Advance over a simple value or the header of a collection. Return False if it is incomplete."""
+        start = self.offset
+        if start >= len(buffer):
+            return False
+        kind = buffer[start]
+        if kind not in _LABELS and kind != ord("+"):
+            raise FramingError(f"not RESP: {bytes(buffer[start : start + 20])!r}")
+        line_end = buffer.find(b"\r\n", start)
+        if line_end < 0:
+            return False
+        size = -1 if kind in _LINES else _size(buffer, start, line_end)
+        end = line_end + 2 + (size + 2 if kind in _TEXTS and size >= 0 else 0)
+        if end > len(buffer):
+            return False
+        is_collection = kind not in _LINES and kind not in _TEXTS
+        if is_collection and len(self.missing) > DEPTH_MAX:
+            raise FramingError(f"values nested more than {DEPTH_MAX} deep")
+        self.offset = end
+        self.missing[-1] -= 1
+        if is_collection:  # an attribute is followed by the value that it describes
+            self.missing.append(max(size, 0) * (2 if kind in _PAIRS else 1) + (kind == ord("|")))
+        return True
 
 
 def read(data: bytes) -> Any:
@@ -264,9 +290,11 @@ class _Direction(Buffered):
             talk.begun = code == STARTUP
             talk.offers += code in (TLS, GSS)
             return size, _UNTYPED[code]
-        for kind, _, end in postgres_messages(buffer):
+        for kind, _, end in postgres_messages(buffer, self._scan.offset):
             if kind in (_ANSWERS if self._answers else _ASKS):
+                self._scan.offset = 0
                 return end, ""
+            self._scan.offset = end
         return 0, ""
 
     def _label(self, data: bytes) -> str:
@@ -288,9 +316,8 @@ def _said(word: str, data: bytes) -> str:
     return word
 
 
-def postgres_messages(buffer: bytes | bytearray) -> Iterator[tuple[int, bytes, int]]:
+def postgres_messages(buffer: bytes | bytearray, at: int = 0) -> Iterator[tuple[int, bytes, int]]:
     """(type, content, where it ends) of each small message that is complete.  Raises FramingError."""
-    at = 0
     while at + 5 <= len(buffer):
         size = int.from_bytes(buffer[at + 1 : at + 5], "big")
         if not 4 <= size <= FRAME_MAX or not 48 < buffer[at] < 123:
@@ -328,7 +355,7 @@ def _answered(data: bytes) -> Any:
         elif kind == ord("C"):
             shown["done"] = _text(body)
         elif kind == ord("E"):
-            fields = [field for field in body.split(b"\0") if field[:1] == b"M"]
+            fields = [part for part in body.split(b"\0") if part[:1] == b"M"]
             shown["error"] = _text(fields[0][1:]) if fields else ""
     return shown or _types(data)
 

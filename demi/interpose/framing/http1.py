@@ -21,6 +21,7 @@ from demi.interpose.framing.base import (
     Frame,
     FramedMessage,
     FramingError,
+    ScanPosition,
     fit,
     json_or_text,
     quickly,
@@ -69,6 +70,7 @@ class Direction:
         self._buffer = bytearray()
         self._frames: WebSocketFrames | None = None
         self._begun: _Body | None = None
+        self._scan = ScanPosition()  # the first chunk of the body that is not complete
 
     def feed(self, data: bytes) -> list[Frame]:
         if self._exchange.upgraded and self._frames is None:
@@ -113,6 +115,7 @@ class Direction:
             return self._frames.rest()
         left = bytes(self._buffer)
         self._buffer.clear()
+        self._scan.offset = 0
         return left
 
     def pause(self, given: int) -> tuple[Frame, int]:
@@ -126,6 +129,7 @@ class Direction:
             label = self._label(start, int(start[1]) if self._responses else 0)
             body = self._begun = _Body(fit(f"part of {label}"), headers)
             del buffer[: end + 4]
+            self._scan.offset = 0
             body.skip(buffer)
         label = body.label if body is not None else "part"
         return Frame(label, FramedMessage(part, read) if not given else part), len(buffer)
@@ -141,7 +145,7 @@ class Direction:
                 if self._begun.over:
                     self._begun = None
                 continue
-            found = _first(buffer, self._responses, self._to_head())
+            found = _first(buffer, self._responses, self._to_head(), self._scan)
             if found is None:
                 if len(buffer) > HEAD_MAX and b"\r\n\r\n" not in buffer:
                     raise FramingError(f"{len(buffer)} bytes without the end of a head")
@@ -149,6 +153,7 @@ class Direction:
             start, status, size, headers = found
             data = bytes(buffer[:size])
             del buffer[:size]
+            self._scan.offset = 0
             yield Frame(self._label(start, status), FramedMessage(data, read))
             if status == UPGRADES:
                 self._exchange.upgraded = True  # and carries no more calls, once this is sent
@@ -172,7 +177,7 @@ class Direction:
 
 
 def _first(
-    data: bytes | bytearray, response: bool, to_head: bool
+    data: bytes | bytearray, response: bool, to_head: bool, scan: ScanPosition
 ) -> tuple[Sequence[str], int, int, Headers] | None:
     """(start line, status, size, headers) of the message that `data` begins with, if it is complete."""
     at = data.find(b"\r\n\r\n") + 4
@@ -184,9 +189,11 @@ def _first(
     if response and (status < 200 or status in (204, 304) or to_head):
         size = 0
     elif b"chunked" in headers.get(b"transfer-encoding", b"").lower():
-        size = chunked_size(data, at)
+        size = chunked_size(data, at, scan)
     elif b"content-length" in headers:
         size = int(headers[b"content-length"])
+        if size < 0:
+            raise FramingError(f"a body of {size} bytes")
     else:
         size = None if response else 0
     return None if size is None or at + size > len(data) else (start, status, at + size, headers)
@@ -197,7 +204,7 @@ def _one_message(
 ) -> tuple[Sequence[str], int, FramedMessage] | None:
     """(start line, status, itself) of bytes that are exactly one message, behind which HTTP goes on."""
     try:
-        found = _first(data, response, to_head)
+        found = _first(data, response, to_head, ScanPosition())
     except (FramingError, ValueError):  # `feed` says so
         return None
     if found is None or found[2] != len(data) or found[1] == UPGRADES:
@@ -267,14 +274,16 @@ def _head_of(head: bytes) -> tuple[Sequence[str], Headers]:
 _known_head = lru_cache(maxsize=_KNOWN_MAX)(_head_of)
 
 
-def chunked_size(buffer: bytes | bytearray, at: int) -> int | None:
-    """Bytes of a chunked body that starts at `at`; None while it is not there in full."""
-    here = at
+def chunked_size(buffer: bytes | bytearray, start: int, scan: ScanPosition) -> int | None:
+    """Return the size of the chunked body that begins at `start`, or None while it is incomplete."""
+    scan.offset = max(scan.offset, start)
     while True:
-        size, last = next_chunk(buffer, here)
-        here += size
-        if last or not size:
-            return here - at if last else None
+        size, last = next_chunk(buffer, scan.offset)
+        if last:
+            return scan.offset + size - start
+        if not size:
+            return None
+        scan.offset += size
 
 
 def next_chunk(buffer: bytes | bytearray, at: int) -> tuple[int, bool]:
@@ -283,6 +292,8 @@ def next_chunk(buffer: bytes | bytearray, at: int) -> tuple[int, bool]:
     if line < 0:
         return 0, False
     size = int(bytes(buffer[at:line]).split(b";")[0], 16)
+    if size < 0:
+        raise ValueError(f"a chunk of {size} bytes")
     if not size:
         end = buffer.find(b"\r\n\r\n", line)  # trailers end with an empty line
         return (0, False) if end < 0 else (end + 4 - at, True)
