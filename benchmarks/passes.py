@@ -40,9 +40,9 @@ def target_named(name: str) -> demi.Target:
     return load_target(name, read_configuration(ROOT)).target
 
 
-def originals(seeds: int) -> Iterator[tuple[str, Subject, Trace]]:
+def originals(seeds: int, shipped: bool) -> Iterator[tuple[str, Subject, Trace]]:
     """Yield the name, the system and the trace of each failing run that the default pipeline minimizes."""
-    for file in sorted((ROOT / "traces").glob("*/*.jsonl.gz")):
+    for file in sorted((ROOT / "traces").glob("*/*.jsonl.gz")) if shipped else ():
         trace = load(file)
         if ".min." not in file.name:
             target = target_named(trace.header.target)
@@ -57,7 +57,7 @@ def originals(seeds: int) -> Iterator[tuple[str, Subject, Trace]]:
                 )
                 for found in hunt.violations[:1]:
                     subject = Subject(target, configure(target, bug))
-                    yield f"{target.name} {bug or ''} #{index}", subject, found.trace
+                    yield f"{target.name} {bug or ''} #{index}", subject, found.run.trace
 
 
 def measure(subject: Subject, trace: Trace, without: Collection[str]) -> tuple[int, int, set[str]]:
@@ -87,10 +87,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=2, help="fresh originals for each bug")
     parser.add_argument("--without", nargs="*", choices=list(DEFAULT.rounds), default=[])
+    parser.add_argument("--fresh", action="store_true", help="leave out the shipped traces")
     parser.add_argument("--keep", nargs="*", default=[], help="passes that are never left out")
     options = parser.parse_args()
     helped_in, larger, smaller, more_replays = (Counter[str]() for _ in range(4))
-    for name, subject, trace in originals(options.seeds):
+    for name, subject, trace in originals(options.seeds, not options.fresh):
         with subject:
             if subject.target.pipeline_of(subject.config) not in ("default", "events"):
                 continue
