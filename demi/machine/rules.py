@@ -37,6 +37,9 @@ class Rules:
     databases_beside_disk: bool = False
     """The disk of a host holds a second, unused copy of each SQLite file, which is part of its
     digest. Removing or replacing that file has no effect on the database."""
+    host_shows_through: bool = False
+    """Processes see the host's inode numbers, directory order, core and counters in `/proc`, get a fixed
+    PATH, and read the same 64 KB at every open of `/dev/urandom`."""
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
@@ -71,6 +74,7 @@ NEWEST = Rules()
 _VERSION_2 = Rules(
     machine=2,
     default_server_paths=True,
+    host_shows_through=True,
     unbounded_pools=True,
     shared_django_cache=True,
     lenient_primitives=True,

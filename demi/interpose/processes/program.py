@@ -39,7 +39,6 @@ from demi.core.world import Reply
 from demi.history.operations import FAIL, INFO, OK, Journal
 from demi.interpose.processes.launch import Command, ids_of
 from demi.interpose.processes.mounts import LAYERS, Spaces, layered, listed
-from demi.interpose.processes.node import CHANCE, ProcessNode
 from demi.machine.synced import give
 
 if TYPE_CHECKING:
@@ -48,6 +47,7 @@ else:
     _Content = str  # which is all that a TOML file has
 _NONE: Mapping[str, str] = MappingProxyType({})
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_PATH_LENGTH = 2048
 _ENVIRONMENT = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": ".", "TZ": "UTC", "PYTHONDONTWRITEBYTECODE": "1",
                 "GOMAXPROCS": "1"}  # fmt: skip
 
@@ -170,8 +170,12 @@ def command_of(
     folder: Path,
     addresses: Mapping[str, str],
     environment: Mapping[str, str] = _NONE,
+    users_path: bool = True,
 ) -> Command:
-    """A command that runs in `folder`, with its program found.  Raises TargetError when there is none."""
+    """Return a command that runs in `folder`. Raises TargetError if its program is not found.
+
+    With `users_path`, the program gets the PATH in which it was searched, and otherwise a fixed one.
+    """
     if not words:
         raise TargetError("a command without a program", remedy='as in "etcdctl get x"')
     program = words[0]
@@ -180,8 +184,7 @@ def command_of(
         if found is None and os.path.exists(folder / program):
             raise TargetError(f"{program!r} is not executable", remedy=f"chmod +x {program}")
     else:
-        here = os.path.dirname(sys.executable)  # what pip installed beside demi
-        found = shutil.which(program, path=f"{here}:{os.environ.get('PATH', '')}:{_PATH}")
+        found = shutil.which(program, path=_search_path())
     if found is None:
         how = INSTALLS.get(program, "install it, or name it by its path")
         raise TargetError(f"no program {program!r} is installed", remedy=how)
@@ -189,8 +192,34 @@ def command_of(
     return Command(
         (found, *[_filled(word, addresses) for word in words[1:]]),
         str(folder),
-        {**_ENVIRONMENT, **told},
+        {**_ENVIRONMENT, **({"PATH": _padded(_search_path())} if users_path else {}), **told},
     )
+
+
+def _search_path() -> str:
+    """Return the folders with programs: that of demi's Python, the user's, and the usual ones."""
+    folders = [os.path.dirname(sys.executable), *os.get_exec_path(), *_PATH.split(":")]
+    return ":".join(dict.fromkeys(folder for folder in folders if folder.startswith("/")))
+
+
+def _padded(path: str) -> str:
+    """Pad a PATH with a folder that does not exist.
+
+    The size of the environment moves a program's stack and heap, and OpenSSL mixes addresses into its
+    random numbers. With a constant length, a trace replays in a shell that has another PATH.
+    """
+    return f"{path}:/nonexistent".ljust(_PATH_LENGTH, "/")
+
+
+def link_node_modules(words: Sequence[str], folder: Path, beside: Path) -> None:
+    """Let scripts in a node's folder find the `node_modules` that they would find beside the target."""
+    if not any(re.search(r"\b(node|npm|npx|tsx|bun)\b|\.[cm]?[jt]s\b", word) for word in words):
+        return
+    link = folder / "node_modules"
+    modules = (parent / "node_modules" for parent in (beside.resolve(), *beside.resolve().parents))
+    nearest_modules = next((path for path in modules if path.is_dir()), None)
+    if nearest_modules is not None and not os.path.lexists(link):
+        link.symlink_to(nearest_modules)
 
 
 def copy_files(words: Sequence[str], folder: Path, beside: Path) -> None:
@@ -385,68 +414,6 @@ class NodeOutput:
         """What invariants see by default."""
         last = {} if self.fields else {"says": self.lines[-1] if self.lines else ""}
         return {**self.fields, **last, "history": self.journal.events}
-
-
-_CHANCE = 65536  # bytes: programs read a few to seed generators of their own
-_MEMORY = "MemTotal: 4194304 kB\nMemFree: 2097152 kB\nMemAvailable: 2097152 kB\nSwapTotal: 0 kB\n"
-_MOUNTS = "/dev/root / ext4 rw 0 0\n"
-SAME_EVERYWHERE = {
-    "/proc/self/mountinfo": "1 0 8:1 / / rw - ext4 /dev/root rw\n",  # no limits of a container, as below
-    "/proc/self/mounts": _MOUNTS,
-    "/proc/mounts": _MOUNTS,
-    "/etc/mtab": _MOUNTS,
-    "/proc/self/statm": "25600 2560 1280 100 0 2000 0\n",
-    "/proc/self/smaps": "",
-    "/proc/self/smaps_rollup": "",
-    "/etc/resolv.conf": "",
-    "/sys/devices/system/cpu/online": "0\n",
-    "/sys/devices/system/cpu/possible": "0\n",
-    "/proc/cpuinfo": "processor\t: 0\nmodel name\t: x86-64\ncpu MHz\t\t: 1000.000\ncpu cores\t: 1\n\n",
-    "/proc/stat": "cpu  0 0 0 1000 0 0 0 0 0 0\ncpu0 0 0 0 1000 0 0 0 0 0 0\nbtime 1699999000\n",
-    "/proc/meminfo": _MEMORY,
-    "/proc/cgroups": "",
-    "/proc/self/cgroup": "0::/\n",
-    "/proc/loadavg": "0.00 0.00 0.00 1/100 100\n",
-    "/proc/uptime": "1000.00 1000.00\n",
-    "/proc/sys/vm/overcommit_memory": "1\n",
-}
-"""Files of the machine -> what every program finds there."""
-
-
-def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, str]) -> None:
-    """Have files in `folder` opened in place of those of this machine, each written when it is asked for."""
-    hosts = [f"{address} {name}\n" for name, address in addresses.items()]
-    words = [f"{node.random.getrandbits(128):032x}" for _ in range(2)]
-    uuids = [f"{w[:8]}-{w[8:12]}-{w[12:16]}-{w[16:20]}-{w[20:]}\n" for w in words]
-    texts = {
-        **SAME_EVERYWHERE,
-        "/etc/hosts": "".join(["127.0.0.1 localhost\n", *hosts]),
-        "/etc/hostname": f"{node.name}\n",
-        "/proc/sys/kernel/random/uuid": uuids[0],
-        "/proc/sys/kernel/random/boot_id": uuids[1],
-    }
-    stream = node.random.set_aside(_CHANCE)
-    written: dict[str, str] = {}
-    made: list[str] = []  # the folder, once it is there
-
-    def room(name: str) -> str:
-        if not made:
-            folder.mkdir(exist_ok=True)
-            made.append(str(folder))
-        return f"{made[0]}/{name}"
-
-    def substitute(path: str) -> str | None:
-        if path not in written and (path in texts or path in CHANCE):
-            place = Path(room(path.replace("/", "_")))
-            if path in texts:
-                place.write_text(texts[path], "utf-8")
-                written[path] = str(place)
-            else:
-                place.write_bytes(stream.randbytes(_CHANCE))
-                written.update(dict.fromkeys(CHANCE, str(place)))
-        return written.get(path)
-
-    node.substitute, node.room = substitute, room
 
 
 PLACES = 100

@@ -92,10 +92,10 @@ _FILES_AND_MEMORY = """
     setresgid getresgid setfsuid setfsgid rt_sigpending sigaltstack utime personality
     sched_get_priority_max sched_get_priority_min mlock munlock mlockall munlockall prctl arch_prctl
     chroot readahead setxattr lsetxattr fsetxattr getxattr lgetxattr fgetxattr listxattr llistxattr
-    flistxattr removexattr lremovexattr fremovexattr getdents64 restart_syscall fadvise64 utimes mbind
+    flistxattr removexattr lremovexattr fremovexattr restart_syscall fadvise64 utimes mbind
     set_mempolicy get_mempolicy fchownat futimesat readlinkat
     faccessat set_robust_list utimensat fallocate preadv pwritev seccomp memfd_create membarrier mlock2
-    copy_file_range preadv2 pwritev2 pkey_mprotect pkey_alloc pkey_free rseq faccessat2 process_madvise
+    copy_file_range preadv2 pwritev2 pkey_mprotect pkey_alloc pkey_free faccessat2 process_madvise
 """
 KERNEL = _FILES_AND_MEMORY.split()
 """The kernel answers these: what they give follows from the files and the memory of the program."""

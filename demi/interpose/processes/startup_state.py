@@ -14,9 +14,9 @@ import os
 from typing import Any
 
 from demi.interpose.processes.clock import LOOKS
+from demi.interpose.processes.machine_files import SAME_EVERYWHERE
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
-from demi.interpose.processes.program import SAME_EVERYWHERE
 from demi.interpose.processes.ptrace import BY_DESCRIPTOR, NR, NUMBERS, R10, RDI, RDX, RSI
 from demi.interpose.processes.syscalls.basic import number
 from demi.interpose.processes.syscalls.locks import ASKING, WAITING
@@ -34,7 +34,7 @@ def _calls(names: str) -> frozenset[int]:
 _STATS = _calls("fstat newfstatat")
 _QUIET = _calls("""
     stat lstat statx lseek mmap uname sysinfo sched_getaffinity getcpu set_tid_address prlimit64
-    getrlimit getrandom clock_getres execve
+    getrlimit getrandom clock_getres execve getdents64 rseq
 """)
 _NUMBERED = _calls("getpid gettid getppid getpgrp")
 _MAKES = _calls("epoll_create epoll_create1 socketpair pipe pipe2 eventfd eventfd2")

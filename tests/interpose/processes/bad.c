@@ -17,7 +17,7 @@ int main(int argc, char **argv) {
     if (!strcmp(what, "terminal") && open("/dev/tty", O_RDWR) < 0) return 1;
     if (!strcmp(what, "asks") && tcgetattr(0, &(struct termios){0})) return perror("settings"), 1;
     if (!strcmp(what, "forks")) for (;;) fork();
-    if (!strcmp(what, "read")) return open("/proc/interrupts", O_RDONLY) < 0;
+    if (!strcmp(what, "read")) return open("/sys/class/rtc/rtc0/time", O_RDONLY), 0;
     if (!strcmp(what, "exit")) return puts("no configuration"), 3;
     if (!strcmp(what, "background") && daemon(1, 0)) return 1;
     if (!strcmp(what, "flood")) for (;;) getppid();

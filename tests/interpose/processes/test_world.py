@@ -311,7 +311,7 @@ def test_a_program_that_cannot_be_served_is_named_with_its_place(
         os.close(one)
 
 
-READS = "n2 reads /proc/interrupts, which says how this machine is: runs may differ"
+READS = "n2 reads /sys/class/rtc/rtc0/time, which says how this machine is: runs may differ"
 
 
 POLLS = """

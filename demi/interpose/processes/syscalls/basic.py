@@ -305,6 +305,11 @@ def getcpu(thread: Thread, core: int, place: int, *_: int) -> int:
     return 0
 
 
+def rseq(thread: Thread, *_: int) -> int:
+    """Refuse restartable sequences, through which the C library would learn the real core."""
+    return PASS if node_of(thread).network.rules.host_shows_through else -errno.ENOSYS
+
+
 def getrandom(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
     process, youth = thread.process, thread.process.youth
     if size and youth is not None:
@@ -379,6 +384,7 @@ ANSWERS: dict[str, Answer] = {
     "ioprio_get": priority(1), "ioprio_set": priority(1),
     **dict.fromkeys(_BY_THREAD.split(), of_thread(0)),
     "uname": uname, "sethostname": sethostname, "sysinfo": sysinfo, "sched_getaffinity": sched_getaffinity,
-    "sched_setaffinity": sched_setaffinity, "getcpu": getcpu, "getrandom": getrandom,
+    "sched_setaffinity": sched_setaffinity, "getcpu": getcpu, "rseq": rseq,
+    "getrandom": getrandom,
     "getrlimit": getrlimit, "setrlimit": setrlimit, "prlimit64": prlimit64,
 }  # fmt: skip

@@ -9,15 +9,11 @@ from __future__ import annotations
 import errno
 import struct
 
-from demi.interpose.processes.node import EPOCH, EventCounter, ProcessOutput, ProcessTimer
+from demi.interpose.processes.machine_files import RandomDevice
+from demi.interpose.processes.node import EventCounter, ProcessOutput, ProcessTimer
 from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Thread
 from demi.interpose.processes.ptrace import (
-    NAMES,
-    NR,
-    R8,
-    R10,
     RDI,
-    RDX,
     RSI,  # fmt: skip
 )
 from demi.interpose.processes.syscalls import interfaces
@@ -29,9 +25,10 @@ from demi.interpose.processes.syscalls.basic import (
     read_time,
     write_time,
 )
+from demi.interpose.processes.syscalls.directories import getdents64
+from demi.interpose.processes.syscalls.file_status import STAT, STATX, answer_status
 from demi.interpose.processes.syscalls.locks import ASKING, WAITING, lock_part, who_has
 from demi.interpose.processes.syscalls.numbers import CLOSE_BY_EXEC, give, of_files, take
-from demi.interpose.processes.syscalls.proc import translate
 from demi.interpose.processes.syscalls.sockets import Socket
 from demi.machine.pipes import PAGE, PipeEnd
 
@@ -48,8 +45,7 @@ _DUPFD, _GETFD, _SETFD, _GETFL, _SETFL, _DUPFD_CLOEXEC, _SETPIPE, _GETPIPE = (
 _FIONREAD, _FIONBIO, _FIOCLEX, _FIONCLEX = 0x541B, 0x5421, 0x5451, 0x5450
 _FIOASYNC, _ASYNC = 0x5452, 0o20000
 _CLOSE_RANGE_LATER = 4
-_TIME = struct.Struct("<qq")  # seconds and nanoseconds
-_BEGINNING = struct.pack("<qq", *divmod(EPOCH, 10**9))
+_RANDOM_DEVICE_MODE, _RANDOM_DEVICE_NUMBER = 0o020666, 0x109
 _BLOCKS = 1 << 24  # of a disk
 _FIFO_MODE, _SOCKET_MODE, _OTHER_MODE = 0o010600, 0o140777, 0o000600
 _SEMAPHORE, _ABSOLUTE = 1, 1
@@ -151,7 +147,10 @@ def _size(thing: object, wanted: int) -> int:
 
 def lseek(thread: Thread, fd: int, *_: int) -> int:
     """The C library asks this before it writes to a descriptor (`dprintf`)."""
-    return PASS if number(fd) not in thread.process.files else -errno.ESPIPE
+    opened = thread.process.files.get(number(fd))
+    if opened is None:
+        return PASS
+    return 0 if isinstance(opened.thing, RandomDevice) else -errno.ESPIPE
 
 
 def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None:
@@ -176,47 +175,14 @@ def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None
     return -errno.ENOTTY if told is None else told
 
 
-def _dated(
-    thread: Thread, at: int, register: int = 0, places: tuple[int, ...] = (72, 88, 104)
-) -> int:
-    """The kernel tells about a file.  What was written in this run has the date of its beginning.
-
-    register: that with its path, if it has one.  places: where its three times are.
-    """
-    result, process = thread.machine.perform(), thread.process
-    if result == -errno.ENOENT and register:
-        result = _of_process(thread, register)
-    if not result:
-        first, born = places[0], node_of(thread).born
-        told = process.read(at + first, places[-1] + 16 - first)
-        for place in places:
-            seconds, rest = _TIME.unpack_from(told, place - first)
-            if seconds * 10**9 + rest >= born:
-                process.write(at + place, _BEGINNING)
-    return result
-
-
-def _of_process(thread: Thread, register: int) -> int:
-    """The same of a path that names a process by the number that programs know."""
-    machine, process = thread.machine, thread.process
-    path = process.text(machine.regs[register])
-    known = translate(node_of(thread), process, path) if path.startswith("/proc/") else path
-    if known == path:
-        return -errno.ENOENT
-    arguments = [machine.regs[one] for one in (RDI, RSI, RDX, R10, R8)]
-    with thread.holding(known.encode() + b"\0") as at:
-        arguments[(RDI, RSI).index(register)] = at
-        return machine.make(NAMES[machine.regs[NR]], *arguments)
-
-
 def stat(thread: Thread, path: int, at: int, *_: int) -> int:
-    return _dated(thread, at, RDI)
+    return answer_status(thread, at, STAT, path_register=RDI)
 
 
 def statx(thread: Thread, fd: int, path: int, flags: int, mask: int, at: int, *_: int) -> int:
     if number(fd) in thread.process.files:
         return -errno.ENOSYS  # programs ask `fstat` instead
-    return _dated(thread, at, RSI, (64, 80, 96, 112))
+    return answer_status(thread, at, STATX, fd, RSI)
 
 
 def statfs(thread: Thread, what: int, at: int, *_: int) -> int:
@@ -234,19 +200,22 @@ def fstat(thread: Thread, fd: int, at: int, *_: int) -> int:
     if thread.process.is_closed(number(fd)):
         return -errno.EBADF
     if opened is None:
-        return _dated(thread, at)
+        return answer_status(thread, at, STAT, fd)
     mode = _SOCKET_MODE if isinstance(opened, Socket) else _OTHER_MODE
     if isinstance(opened.thing, PipeEnd | ProcessOutput):
         mode = _FIFO_MODE  # the log of a node, too: programs say less to /dev/null
-    state = struct.pack(
-        "<QQQIIIIQqqq", 8, node_of(thread).inode(opened.thing), 1, mode, 0, 0, 0, 0, 0, 4096, 0
-    )
+    device = _RANDOM_DEVICE_NUMBER if isinstance(opened.thing, RandomDevice) else 0
+    mode = _RANDOM_DEVICE_MODE if device else mode
+    inode = node_of(thread).inode(opened.thing)
+    state = struct.pack("<QQQIIIIQqqq", 8, inode, 1, mode, 0, 0, 0, device, 0, 4096, 0)
     thread.process.write(at, state.ljust(144, b"\0"))
     return 0
 
 
 def newfstatat(thread: Thread, fd: int, path: int, at: int, flags: int, *_: int) -> int:
-    return fstat(thread, fd, at) if flags & _AT_EMPTY_PATH else _dated(thread, at, RSI)
+    if flags & _AT_EMPTY_PATH:
+        return fstat(thread, fd, at)
+    return answer_status(thread, at, STAT, fd, RSI)
 
 
 def eventfd2(thread: Thread, value: int, flags: int = 0, *_: int) -> int:
@@ -296,7 +265,7 @@ def timerfd_gettime(thread: Thread, fd: int, at: int, *_: int) -> int:
 ANSWERS: dict[str, Answer] = {
     "close": close, "close_range": close_range, "dup": dup, "dup2": dup2, "dup3": dup3,
     "fcntl": fcntl, "lseek": lseek, "ioctl": ioctl, "fstat": fstat, "stat": stat, "lstat": stat,
-    "statx": statx,
+    "statx": statx, "getdents64": getdents64,
     "statfs": statfs, "fstatfs": statfs, "newfstatat": newfstatat,
     "eventfd": eventfd, "eventfd2": eventfd2,
     "timerfd_create": timerfd_create,

@@ -14,8 +14,14 @@ import re
 import resource
 import stat
 
+from demi.interpose.processes.machine_files import (
+    RANDOM_DEVICES,
+    RandomDevice,
+    is_hidden,
+    is_stable,
+)
 from demi.interpose.processes.node import ProcessNode
-from demi.interpose.processes.process import Process, Thread, mapped
+from demi.interpose.processes.process import OpenFileDescription, Process, Thread, mapped
 from demi.interpose.processes.ptrace import (
     FIRST_FD,
     MORE_FILES,
@@ -43,15 +49,9 @@ _NO_FILE = 0x20  # MAP_ANONYMOUS
 _NOW = 4  # MS_SYNC
 _STREAMS = {"/dev/stdin": 0, "/dev/stdout": 1, "/dev/stderr": 2}
 _DESCRIPTOR = re.compile(r"/(?:dev|proc/self)/fd/(\d+)$")
-_STABLE = re.compile(
-    r"/proc/(self(/(attr|auxv|cgroup|cmdline|comm|coredump_filter|environ|exe|fd|limits|maps|mount\w*|ns"
-    r"|oom_\w+|task)\b.*)?|sys/.*|cgroups|cmdline|devices|filesystems|modules|mounts|net/if_inet6"
-    r"|partitions|version)$"
-)
-"""What the kernel tells of itself and of a process, and what two runs read alike."""
 _SPARE = 32  # numbers that a program may give to files without opening them
 _COPY, _COPY_CLOSED_BY_EXEC = 0, 1030  # F_DUPFD, F_DUPFD_CLOEXEC
-_CLOCKS = "/dev/rtc", "/sys/class/rtc/"
+_CLOCK = "/sys/class/rtc/"
 
 
 def openat(thread: Thread, folder: int, path: int, flags: int, *_: int) -> int | None:
@@ -87,11 +87,13 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
         opened = process.files[stream]
         opened.links += 1
         return give(thread, opened, flags * (not node.network.rules.high))
+    if (of_machine := _open_machine_file(thread, asked, flags)) is not None:
+        return of_machine
     if flags & _WRITES:
         _note_stray(thread, folder, asked)
     other = _instead(node, asked, flags) or (asked if asked != given else None)
-    if asked.startswith(_CLOCKS) or (
-        other is None and asked.startswith("/proc/") and not _STABLE.match(asked)
+    if asked.startswith(_CLOCK) or (
+        other is None and asked.startswith("/proc/") and not is_stable(asked)
     ):
         node.tells[asked] = None
     machine = thread.machine
@@ -111,6 +113,14 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
         result = machine.perform()
     machine.regs[register] = kept
     return result
+
+
+def _open_machine_file(thread: Thread, path: str, flags: int) -> int | None:
+    """Open a simulated device, or refuse a hidden file of the host. Return None for any other path."""
+    node = node_of(thread)
+    if path in RANDOM_DEVICES and not node.network.rules.host_shows_through:
+        return give(thread, OpenFileDescription(RandomDevice(node), flags & os.O_ACCMODE), flags)
+    return -errno.ENOENT if is_hidden(node, path) and node.substitute(path) is None else None
 
 
 def _meant(node: ProcessNode, process: Process, path: str) -> str:

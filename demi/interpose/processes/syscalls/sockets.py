@@ -313,6 +313,8 @@ def setsockopt(
     value = thread.process.read(at, number(size))
     if code := refuse_option(thread, level, option, any(value)):
         return code
+    if (level, option) == _ONLY_IPV6 and opened.family == INET:
+        return 0 if node_of(thread).network.rules.host_shows_through else -errno.ENOPROTOOPT
     opened.options[level, option] = value
     if level == _SOL_SOCKET and option in _SO_RCVTIMEO + _SO_SNDTIMEO and len(value) >= 16:
         seconds, micro = struct.unpack("qq", value[:16])
@@ -324,7 +326,7 @@ def setsockopt(
         thing.reuse = any(value)
     elif isinstance(thing, TcpSocket | UdpSocket) and (level, option) == _SHARE:
         thing.shares = any(value)
-    elif isinstance(thing, TcpSocket) and (level, option) == _ONLY_IPV6:
+    elif isinstance(thing, TcpSocket | UdpSocket) and (level, option) == _ONLY_IPV6:
         thing.apart = any(value)
     elif isinstance(thing, TcpSocket) and (level, option) == _LINGER and len(value) >= 8:
         on, seconds = struct.unpack("ii", value[:8])

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes.machine_files import RandomDevice
 from demi.interpose.processes.node import COUNT_MAX, EventCounter, ProcessOutput, ProcessTimer
 from demi.interpose.processes.process import OpenFileDescription, Process, Thread
 from demi.interpose.processes.signals import Signals
@@ -172,6 +173,9 @@ def receive(  # noqa: PLR0912 - one kind of thing after another
             value, thing.rung = thing.rung, 0
             thing.changed()
             return _fill(process, buffers, _WORD.pack(value)), None
+    elif isinstance(thing, RandomDevice):
+        size = min(sum(length for _, length in buffers), _MANY)
+        return _fill(process, buffers, node_of(thread).random.randbytes(size)), None
     elif isinstance(thing, Signals):
         if data := read_signal(thread, thing):
             return _fill(process, buffers, data), None
@@ -207,7 +211,7 @@ def send(
         node.work.prints(thread)
         node.printed(thread.process.command, thing.stream, data)
         return len(data)
-    return -errno.EINVAL
+    return len(data) if isinstance(thing, RandomDevice) else -errno.EINVAL
 
 
 def _send_to(
