@@ -19,7 +19,7 @@ from demi.core.invariant import (
     StateInvariant,
     View,
 )
-from demi.history.invariants import fresh, history_of, some_ended
+from demi.history.invariants import has_completed_operation, history_of, read_new_events
 from demi.history.operations import INVOKE, Operation, pair
 from demi.interpose.payload import Freezer
 
@@ -221,14 +221,14 @@ class ObservedHistory(Judged):
 
     def premise(self, view: View) -> bool:
         """See `Conditional`."""
-        return some_ended(view)
+        return has_completed_operation(view)
 
     def start(self) -> Memory:
         return (), ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         progress, known = memory
-        progress, new = fresh(view, progress, history_of)
+        progress, new = read_new_events(view, progress, history_of)
         if not new:
             return (memory if progress is memory[0] else (progress, known)), None
         known = (*known, *(event for _, event in new))

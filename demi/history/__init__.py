@@ -1,17 +1,14 @@
-"""Histories: what clients asked and were told, the journal that notes it, and models of what they asked.
+"""Client histories, and the checkers for linearizability, isolation levels and serial equivalence.
 
-Only two orders count, that of one client's operations and "this one had ended before
-that one began", so a history is a plain list of begins and ends and needs no clock.
+A history is a list of invocations and responses. It needs no clock, because only two orders matter:
+the order of one client's operations, and whether one operation finished before another started.
 
     self.journal = Journal()            # in a client
-    self.journal.invoke("write", 1)     # before the first message goes out
+    self.journal.invoke("write", 1)     # before the first message is sent
     self.journal.ok()                   # or ok(value), fail(), info()
 
-A *model* says what one object would answer if operations came one after another: a pure function from
-(state, operation) to (state, answer).  Whatever else a checker needs (what only reads, what may be left out)
-follows from a few names.
-
-Not here: judging (`linearizability.py`, `invariants.py`), files (`readers.py`).
+A model (`models.py`) specifies how an object behaves when operations run sequentially.
+`invariants.py` checks histories during a run, and `readers.py` reads them from files.
 """
 
 from typing import TYPE_CHECKING

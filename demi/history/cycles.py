@@ -1,17 +1,15 @@
-"""Which transaction must come before which, and the cycle that no order explains.
+"""Find the cycles in a transaction dependency graph that an isolation level forbids.
 
-Adya (MIT, 1999) names the anomalies; Elle (Kingsbury and Alvaro, VLDB 2020) finds them from what clients were
-told.  An edge says that one wrote before another (ww), was read by it (wr), missed its write (rw) or had
-ended before it began (rt).  A cycle is a violation, named after its edges.
+An edge says that one transaction wrote before another (ww), was read by it (wr), missed its write
+(rw), or finished before it started (rt). `workloads.py` derives the edges as Elle does (Kingsbury
+and Alvaro, VLDB 2020), and the anomalies have the names that Adya gave them (MIT, 1999).
 
-Levels of isolation differ only in the kinds of cycles that they forbid.  Snapshot isolation
-allows a cycle only where two `rw` follow each other (Cerone and Gotsman, Analysing Snapshot Isolation, PODC
-2016).
+Isolation levels differ only in which cycles they forbid. Snapshot isolation allows a cycle only if
+it has two consecutive rw edges (Cerone and Gotsman, Analysing Snapshot Isolation, PODC 2016).
 
-Strongly connected components (Tarjan, SIAM J. Computing 1972) tell in linear time whether there is a cycle of
-a kind; then a short one is searched for, which ends after `LOOKS_MAX` edges with the best so far.
-
-Not here: where the edges come from (`workloads.py`).
+Strongly connected components (Tarjan, SIAM J. Computing 1972) show in linear time whether a kind of
+cycle exists. A breadth-first search then looks for a short one, and settles for the best so far
+after `MAX_EDGES_VISITED` edges.
 """
 
 from __future__ import annotations
@@ -23,35 +21,37 @@ from heapq import heapify, heappop, heappush
 from typing import Any, Generic, TypeVar
 
 from demi.history.operations import Operation, brief
-from demi.history.transactions import Anomaly, in_time
+from demi.history.transactions import Anomaly, boundaries_in_order
 
 E = TypeVar("E")
 
 
 class Graph(Generic[E]):
-    """Nodes 0..size-1; several edges between two nodes are kept in the order they were added."""
+    """A directed multigraph on the nodes 0 to size - 1. Parallel edges keep their insertion order."""
 
     def __init__(self, size: int) -> None:
         self.edges: list[dict[int, list[E]]] = [{} for _ in range(size)]
 
-    def add(self, one: int, other: int, edge: E) -> None:
-        """An edge from `one` to `other`."""
-        self.edges[one].setdefault(other, []).append(edge)
+    def add(self, source: int, target: int, edge: E) -> None:
+        """Add an edge from `source` to `target`."""
+        self.edges[source].setdefault(target, []).append(edge)
 
     def new_node(self) -> int:
-        """One more node."""
+        """Add a node and return its number."""
         self.edges.append({})
         return len(self.edges) - 1
 
 
-def components(nodes: Iterable[int], after: Callable[[int], Iterable[int]]) -> Iterator[list[int]]:
-    """The strongly connected components, each sorted, without recursion.  after: where edges lead."""
+def components(
+    nodes: Iterable[int], successors: Callable[[int], Iterable[int]]
+) -> Iterator[list[int]]:
+    """Yield the strongly connected components, each sorted. This is Tarjan's algorithm, without recursion."""
     number: dict[int, int] = {}
     low: dict[int, int] = {}
     stack: list[int] = []
     done: set[int] = set()
     for root in nodes:
-        path = [] if root in number else [(root, iter(after(root)))]
+        path = [] if root in number else [(root, iter(successors(root)))]
         while path:
             node, rest = path[-1]
             if node not in number:
@@ -59,7 +59,7 @@ def components(nodes: Iterable[int], after: Callable[[int], Iterable[int]]) -> I
                 stack.append(node)
             for other in rest:
                 if other not in number:
-                    path.append((other, iter(after(other))))
+                    path.append((other, iter(successors(other))))
                     break
                 if other not in done:
                     low[node] = min(low[node], number[other])
@@ -85,24 +85,29 @@ LEVELS: dict[str, tuple[str, ...]] = {
         "G0-realtime", "G1c-realtime", "G-single-realtime", "G2-realtime",
     ),
 }  # fmt: skip
-"""Level -> the cycles it forbids, the worst first.  What a single read can show, each of them forbids."""
+"""The cycles that each level forbids, most severe first. All levels forbid single-read anomalies."""
 COMMITTED, SNAPSHOT, STRICT = "read-committed", "snapshot-isolation", "strict-serializable"
 _KINDS = {
     "G0": {WW, TO}, "G1c": {WW, WR, TO}, "G-single": {WW, WR, TO}, "G-nonadjacent": {WW, WR, TO},
     "G2": {WW, WR, RW, TO},
 }  # fmt: skip
-"""Edges of each cycle; G-single has one `rw` besides, and G-nonadjacent any number, no two in a row."""
-LOOKS_MAX = (
-    1_000_000  # edges that the search for a short cycle of one kind looks at: about a second
-)
+"""The edges that each kind of cycle may use.
+
+G-single also has exactly one rw edge, and G-nonadjacent has any number of non-consecutive ones.
+"""
+MAX_EDGES_VISITED = 1_000_000  # per kind of cycle; this takes about a second
 
 
 @dataclass(frozen=True, slots=True)
 class Edge:
-    """first must come before second.  kind: ww, wr, rw or rt.
+    """A dependency that orders one transaction before another.
 
-    real_time: it follows only where what had ended must come before what began later.
-    "" is the second half of an edge that leads through a node of its own: see `missed_all`.
+    Attributes:
+        kind: ww, wr, rw or rt. `TO` marks the second half of an rw edge that passes through an
+            auxiliary node; see `add_missed_writes`.
+        key: The key that the two transactions conflict on.
+        value: The value that was written, read or missed.
+        real_time: Whether the edge holds only at levels that respect real time.
     """
 
     kind: str
@@ -111,42 +116,44 @@ class Edge:
     real_time: bool = False
 
 
-def missed_all(
+def add_missed_writes(
     graph: Graph[Edge], readers: Sequence[int], writers: Sequence[tuple[int, Any]], key: Any
 ) -> None:
-    """`rw` from each reader to each writer but itself, with as many edges as there are readers and writers.
+    """Add an rw dependency from each reader to each other writer, using a linear number of edges.
 
-    writers: (transaction, value).  All edges lead through one node.  Of those that read *and* wrote, the
-    first two have edges of their own to all, and the others one to the first, which says as much.
+    `writers` holds pairs of a transaction and its value. Pure readers are connected to the writers
+    through one auxiliary node. That would give a transaction that both read and wrote a false edge
+    to itself, so the first two of those get direct edges to all writers, and the rest get one edge
+    to the first, which implies the same.
     """
     if not writers:
         return
     wrote = dict(writers)
-    both = [one for one in readers if one in wrote]
-    for one in both[:2]:
-        for other, value in writers:
-            if one != other:
-                graph.add(one, other, Edge(RW, key, value))
-    for one in both[2:]:
-        graph.add(one, both[0], Edge(RW, key, wrote[both[0]]))
-    others = [one for one in readers if one not in wrote]
-    if len(others) * len(writers) <= len(others) + len(writers):
-        for one in others:
-            for other, value in writers:
-                graph.add(one, other, Edge(RW, key, value))
+    both = [reader for reader in readers if reader in wrote]
+    for reader in both[:2]:
+        for writer, value in writers:
+            if reader != writer:
+                graph.add(reader, writer, Edge(RW, key, value))
+    for reader in both[2:]:
+        graph.add(reader, both[0], Edge(RW, key, wrote[both[0]]))
+    pure_readers = [reader for reader in readers if reader not in wrote]
+    if len(pure_readers) * len(writers) <= len(pure_readers) + len(writers):
+        for reader in pure_readers:
+            for writer, value in writers:
+                graph.add(reader, writer, Edge(RW, key, value))
         return
-    gate = graph.new_node()
-    for one in others:
-        graph.add(one, gate, Edge(RW, key))
-    for other, value in writers:
-        graph.add(gate, other, Edge(TO, key, value))
+    hub = graph.new_node()
+    for reader in pure_readers:
+        graph.add(reader, hub, Edge(RW, key))
+    for writer, value in writers:
+        graph.add(hub, writer, Edge(TO, key, value))
 
 
 def add_real_time(transactions: Sequence[Operation], graph: Graph[Edge]) -> None:
-    """Edges from what had ended to what began; a frontier keeps out what follows from others."""
+    """Add an rt edge from each finished transaction to later ones, omitting edges implied by others."""
     frontier: dict[int, None] = {}
     before: dict[int, tuple[int, ...]] = {}
-    for index, begins in in_time(transactions):
+    for index, begins in boundaries_in_order(transactions):
         if begins:
             before[index] = tuple(frontier)
             for earlier in frontier:
@@ -157,180 +164,192 @@ def add_real_time(transactions: Sequence[Operation], graph: Graph[Edge]) -> None
             frontier[index] = None
 
 
-def in_order(transactions: Sequence[Operation], graph: Graph[Edge]) -> list[int]:
-    """The transactions in an order that follows every edge, else by their ends; without those on cycles."""
-    late = len(transactions) and max(max(one.call, one.back or 0) for one in transactions) + 1
-    ends = [late if one.back is None else one.back for one in transactions]
-    before = [0] * len(graph.edges)
+def topological_order(transactions: Sequence[Operation], graph: Graph[Edge]) -> list[int]:
+    """Sort the transactions topologically, breaking ties by completion. Those on cycles are left out."""
+    never = (
+        len(transactions)
+        and max(max(transaction.call, transaction.back or 0) for transaction in transactions) + 1
+    )
+    ends = [never if transaction.back is None else transaction.back for transaction in transactions]
+    in_degree = [0] * len(graph.edges)
     for edges in graph.edges:
-        for other in edges:
-            before[other] += 1
-    free = [
+        for successor in edges:
+            in_degree[successor] += 1
+    ready = [
         (ends[node] if node < len(ends) else -1, node)
-        for node, count in enumerate(before)
+        for node, count in enumerate(in_degree)
         if not count
     ]
-    heapify(free)
-    found = []
-    while free:
-        _, node = heappop(free)
+    heapify(ready)
+    order = []
+    while ready:
+        _, node = heappop(ready)
         if node < len(transactions):
-            found.append(node)
-        for other in graph.edges[node]:
-            before[other] -= 1
-            if not before[other]:
-                heappush(free, (ends[other] if other < len(ends) else -1, other))
-    return found
+            order.append(node)
+        for successor in graph.edges[node]:
+            in_degree[successor] -= 1
+            if not in_degree[successor]:
+                heappush(ready, (ends[successor] if successor < len(ends) else -1, successor))
+    return order
 
 
-def cycles(
-    transactions: Sequence[Operation], graph: Graph[Edge], level: str, says: Mapping[str, str]
+def find_cycles(
+    transactions: Sequence[Operation], graph: Graph[Edge], level: str, edge_texts: Mapping[str, str]
 ) -> Iterator[Anomaly]:
-    """One cycle that `level` forbids for each component of the graph, the worst kind first.
+    """Yield one forbidden cycle, of the most severe kind, for each component of the graph.
 
-    graph: its first nodes are the positions in `transactions`.  says: each kind of edge in words, with {key}
-    and {value}.
+    Args:
+        transactions: The transactions, whose positions are the first nodes of the graph.
+        graph: Their dependencies.
+        level: A key of `LEVELS`.
+        edge_texts: A description of each kind of edge, with the placeholders {key} and {value}.
     """
     for members in components(range(len(graph.edges)), graph.edges.__getitem__):
         for name in LEVELS[level] if len(members) > 1 else ():
-            cycle = _Kind(graph, members, name).shortest()
+            cycle = _CycleSearch(graph, members, name).shortest()
             if cycle:
-                yield _told(transactions, name, cycle, says)
+                yield _describe_cycle(transactions, name, cycle, edge_texts)
                 break
 
 
-_Found = list[tuple[int, Edge]]
-"""[(node, edge to the next)] of a cycle"""
+_Path = list[tuple[int, Edge]]
+"""A path or cycle, as pairs of a node and the edge that leaves it."""
 
 
-class _Kind:
-    """The cycles of one name within a component.
+class _CycleSearch:
+    """A search for one kind of cycle within a strongly connected component.
 
-    They lead from place to place.  A place is a node; where no `rw` may follow another one, it is 2n for a
-    node that was reached by another edge, and 2n + 1 for one that was reached by `rw`, which none leaves.
+    The search moves between vertices. Normally a vertex is a node. If consecutive rw edges are not
+    allowed, node n is split in two: vertex 2n + 1 is entered by an rw edge and cannot be left by
+    one, and vertex 2n is entered by any other edge.
     """
 
     def __init__(self, graph: Graph[Edge], members: Sequence[int], name: str) -> None:
         self._edges = graph.edges
         self._members = members
         self._within = set(members)
-        self._timed = name.endswith("-realtime")
+        self._real_time = name.endswith("-realtime")
         self._name = name.removesuffix("-realtime")
         self._kinds = _KINDS[self._name]
-        self._apart = self._name in ("G-single", "G-nonadjacent")
-        self._looks = 0
+        self._separate_rw = self._name in ("G-single", "G-nonadjacent")
+        self._edges_visited = 0
 
-    def shortest(self) -> _Found:
-        """A shortest cycle, or a short one where there are very many; [] if there is none."""
-        places = self._members
-        if self._apart:
-            places = [place for node in places for place in (2 * node, 2 * node + 1)]
-        best: _Found = []
-        for members in components(places, lambda place: [to for to, _ in self._after(place)]):
+    def shortest(self) -> _Path:
+        """Return a shortest cycle, or a short one if the budget runs out, or [] if there is none."""
+        vertices = self._members
+        if self._separate_rw:
+            vertices = [vertex for node in vertices for vertex in (2 * node, 2 * node + 1)]
+        best: _Path = []
+        for members in components(
+            vertices, lambda vertex: [to for to, _ in self._successors(vertex)]
+        ):
             if len(members) > 1:
-                found = self._single(members) if self._name == "G-single" else self._any(members)
+                found = (
+                    self._find_single_rw_cycle(members)
+                    if self._name == "G-single"
+                    else self._find_any_cycle(members)
+                )
                 if found and (not best or len(found) < len(best)):
                     best = found
         return best
 
-    def _after(self, place: int) -> Iterator[tuple[int, Edge]]:
-        """Where the edges of this kind lead."""
-        node, missing = divmod(place, 2) if self._apart else (place, 0)
+    def _successors(self, vertex: int) -> Iterator[tuple[int, Edge]]:
+        """Yield the vertices that follow this one, each with an edge that this kind of cycle may use."""
+        node, after_rw = divmod(vertex, 2) if self._separate_rw else (vertex, 0)
         for other, edges in self._edges[node].items():
             if other not in self._within:
                 continue
-            edge = next((one for one in edges if self._allowed(one)), None)
+            edge = next((parallel for parallel in edges if self._is_allowed(parallel)), None)
             if edge is not None:
-                yield (2 * other + (edge.kind == TO) if self._apart else other), edge
-            if self._apart and not missing:
-                edge = next((one for one in edges if self._missed(one)), None)
+                yield (2 * other + (edge.kind == TO) if self._separate_rw else other), edge
+            if self._separate_rw and not after_rw:
+                edge = next((parallel for parallel in edges if self._is_allowed_rw(parallel)), None)
                 if edge is not None:
                     yield 2 * other + 1, edge
 
-    def _allowed(self, edge: Edge) -> bool:
+    def _is_allowed(self, edge: Edge) -> bool:
         if edge.real_time:
-            return self._timed and (edge.kind in self._kinds or edge.kind == RT)
+            return self._real_time and (edge.kind in self._kinds or edge.kind == RT)
         return edge.kind in self._kinds
 
-    def _missed(self, edge: Edge) -> bool:
-        return edge.kind == RW and (self._timed or not edge.real_time)
+    def _is_allowed_rw(self, edge: Edge) -> bool:
+        return edge.kind == RW and (self._real_time or not edge.real_time)
 
-    def _any(self, members: Sequence[int]) -> _Found:
-        """A short cycle among places that are all on cycles with each other."""
+    def _find_any_cycle(self, members: Sequence[int]) -> _Path:
+        """Return a short cycle among strongly connected vertices."""
         within = set(members)
-        best: _Found = []
+        best: _Path = []
         for start in members:
             limit = len(best) if best else len(members) + 1
-            best = self._path(start, start, within, limit) or best
-            if best and (len(best) <= 2 or self._looks > LOOKS_MAX):
+            best = self._find_path(start, start, within, limit) or best
+            if best and (len(best) <= 2 or self._edges_visited > MAX_EDGES_VISITED):
                 break
         return best
 
-    def _single(self, members: Sequence[int]) -> _Found:
-        """The same with one `rw`, which comes first."""
+    def _find_single_rw_cycle(self, members: Sequence[int]) -> _Path:
+        """Return a short cycle that starts with an rw edge and has no other."""
         within = set(members)
-        best: _Found = []
+        best: _Path = []
         for start in members:
-            for place, edge in self._after(start):
-                if edge.kind != RW or place not in within:
+            for vertex, edge in self._successors(start):
+                if edge.kind != RW or vertex not in within:
                     continue
                 limit = len(best) - 1 if best else len(members)
-                back = self._path(place, start, within, limit, missed=False)
+                back = self._find_path(vertex, start, within, limit, allow_rw=False)
                 if back is not None:
                     best = [(start >> 1, edge), *back]
-                if (best and len(best) <= 2) or self._looks > LOOKS_MAX:
+                if (best and len(best) <= 2) or self._edges_visited > MAX_EDGES_VISITED:
                     return best
         return best
 
-    def _path(
-        self, start: int, end: int, within: set[int], limit: int, *, missed: bool = True
-    ) -> _Found | None:
-        """A shortest way from start to end of fewer than `limit` edges.
-
-        missed: `rw` may be among them, where they are of this kind at all.
-        """
-        came: dict[int, tuple[int, Edge]] = {}
+    def _find_path(
+        self, start: int, end: int, within: set[int], limit: int, *, allow_rw: bool = True
+    ) -> _Path | None:
+        """Return a shortest path with fewer than `limit` edges, or None if there is none."""
+        parents: dict[int, tuple[int, Edge]] = {}
         queue = deque([(start, 0)])
         while queue:
-            place, far = queue.popleft()
-            if far + 1 >= limit:
+            vertex, distance = queue.popleft()
+            if distance + 1 >= limit:
                 break
-            for following, edge in self._after(place):
-                self._looks += 1
-                if following in came or following not in within:
+            for following, edge in self._successors(vertex):
+                self._edges_visited += 1
+                if following in parents or following not in within:
                     continue
-                if edge.kind == RW and not missed:
+                if edge.kind == RW and not allow_rw:
                     continue
-                came[following] = (place, edge)
+                parents[following] = (vertex, edge)
                 if following == end:
-                    return self._way(came, start, end)
-                queue.append((following, far + 1))
+                    return self._reconstruct_path(parents, start, end)
+                queue.append((following, distance + 1))
         return None
 
-    def _way(self, came: Mapping[int, tuple[int, Edge]], start: int, end: int) -> _Found:
-        path: _Found = []
-        place = end
-        while not path or place != start:
-            place, edge = came[place]
-            path.append((place >> 1 if self._apart else place, edge))
+    def _reconstruct_path(
+        self, parents: Mapping[int, tuple[int, Edge]], start: int, end: int
+    ) -> _Path:
+        path: _Path = []
+        vertex = end
+        while not path or vertex != start:
+            vertex, edge = parents[vertex]
+            path.append((vertex >> 1 if self._separate_rw else vertex, edge))
         return path[::-1]
 
 
-def _told(
-    transactions: Sequence[Operation], name: str, cycle: _Found, says: Mapping[str, str]
+def _describe_cycle(
+    transactions: Sequence[Operation], name: str, cycle: _Path, edge_texts: Mapping[str, str]
 ) -> Anomaly:
     if cycle[0][1].kind == TO:
         cycle = [*cycle[1:], cycle[0]]
-    found: _Found = []
+    found: _Path = []
     for index, edge in cycle:
-        if edge.kind == TO:  # the second half of the edge before
+        if edge.kind == TO:  # merge the two halves of an edge through an auxiliary node
             reader, half = found.pop()
             found.append((reader, replace(half, value=edge.value)))
         else:
             found.append((index, edge))
     steps = tuple(
         f"{transactions[index].text} --{edge.kind}--> "
-        + says[edge.kind].format(key=brief(edge.key), value=brief(edge.value))
+        + edge_texts[edge.kind].format(key=brief(edge.key), value=brief(edge.value))
         for index, edge in found
     )
     names = " -> ".join(f"T{index + 1}" for index, _ in [*found, found[0]])

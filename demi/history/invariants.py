@@ -1,19 +1,15 @@
-"""What histories of clients must satisfy: an order of all operations, or of all transactions.
+"""The invariants `Linearizable` and `Transactional`, and the checks of transaction histories.
 
-*Linearizable* and *Transactional* are invariants, judged while the run goes on, at the step where an
-operation ends.  Just-in-time configurations are an immutable value, so they *are* the
-memory of the invariant; the run stops at the first return that no order explains, which is the smallest
-failing prefix, and the minimizer then works on it as on any other violation.
+Both invariants are checked during a run, whenever an operation completes. The run therefore stops
+at the shortest failing prefix, and the minimizer treats it like any other violation. Clients record
+their operations in a `Journal`. A client that restarts counts as a new client, and the operation
+that it had in progress may take effect at any time. Once a key needs more than `CONFIGURATIONS_MAX`
+configurations, it is no longer checked.
 
-The clients note what they do in a `Journal` and let `observe` show its `events`.  A client that comes back
-after a crash is a new client; what it had under way may happen at any time.  Once a key needs more than
-`CONFIGURATIONS_MAX` configurations nothing more is claimed about it.
-
-*Transactions* are lists of steps (function, key, value): `append` with reads of whole lists, or `w` with
-reads of single values, as Jepsen's tests write them.  Cycles explain what is wrong (`workloads.py`,
-`cycles.py`); where there is none, a search for an order settles what cycles leave open, for the strictest
-level only: a whole database is one object whose operations are transactions.  Not here: predicates, or
-values that are written twice (they are refused).
+Transactions either append to lists or write registers, as in Jepsen's tests. Anomalies are found as
+dependency cycles (`workloads.py`, `cycles.py`). For strict serializability, a search for a valid
+order then settles what the cycles leave open, by treating the whole database as one linearizable
+object. Predicate reads and values that are written twice are not supported.
 """
 
 from __future__ import annotations
@@ -24,12 +20,18 @@ from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError, UsageError
 from demi.core.invariant import Detail, View
-from demi.history.cycles import LEVELS, STRICT, cycles, in_order
-from demi.history.just_in_time import PendingOperation, Sweep, beginning
-from demi.history.linearizability import Judgement, PartFinding, check_linearizable, why, worst
+from demi.history.cycles import LEVELS, STRICT, find_cycles, topological_order
+from demi.history.just_in_time import PendingOperation, Sweep, initial_sweep
+from demi.history.linearizability import (
+    Judgement,
+    PartFinding,
+    check_linearizable,
+    explain_failure,
+    worst,
+)
 from demi.history.models import Model
 from demi.history.operations import FAIL, INVOKE, OK, ClientEvent, Journal, Operation, pair
-from demi.history.transactions import APPEND, READ, WRITE, Anomaly, steps_of, was_told
+from demi.history.transactions import APPEND, READ, WRITE, Anomaly, has_result, steps_of
 from demi.history.workloads import LISTS, REGISTERS, ListAppend, RwRegister
 
 LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
@@ -37,11 +39,11 @@ WORKLOADS = (LIST_APPEND, RW_REGISTER)
 
 
 def workload_of(operations: Sequence[Operation]) -> str:
-    """The kind of transactions that these are.  Raises UsageError when they are neither or both."""
+    """Return whether the transactions use lists or registers. Raises UsageError for neither or both."""
     used: set[str] = set()
     lists = False
-    for one in operations:
-        for f, _, value in steps_of(one):
+    for operation in operations:
+        for f, _, value in steps_of(operation):
             used.add(f)
             lists = lists or (f == READ and isinstance(value, tuple))
     if used <= {APPEND, READ} and (APPEND in used or lists or WRITE not in used):
@@ -57,24 +59,25 @@ def workload_of(operations: Sequence[Operation]) -> str:
 def find_anomalies(
     operations: Sequence[Operation], level: str = STRICT, workload: str = ""
 ) -> list[Anomaly]:
-    """What is wrong at that level: at most one cycle per component.  Raises UsageError.
+    """Return the anomalies that `level` forbids, with at most one cycle per strongly connected component.
 
-    workload: one of `WORKLOADS`, "" for what the operations look like.
+    `workload` is one of `WORKLOADS`, or empty to detect it. Raises UsageError for an unknown level
+    or malformed transactions.
     """
     if level not in LEVELS:
         raise UsageError(f"unknown level {level!r}", remedy="known: " + ", ".join(LEVELS))
     if (workload or workload_of(operations)) == LIST_APPEND:
         lists = ListAppend(operations)
-        found = cycles(operations, lists.graph(level), level, LISTS)
+        found = find_cycles(operations, lists.graph(level), level, LISTS)
         return [*lists.faults(), *found, *lists.lost_updates(level)]
     registers = RwRegister(operations)
-    found = cycles(operations, registers.graph(level), level, REGISTERS)
+    found = find_cycles(operations, registers.graph(level), level, REGISTERS)
     return [*registers.faults(level), *found]
 
 
 @dataclass(frozen=True, slots=True)
 class Database:
-    """All keys as one object; its state is the set of (key, value) that are there."""
+    """A model of all keys as one object, whose state is a set of (key, value) pairs."""
 
     name: str = "database"
     functions: frozenset[str] = frozenset({"txn"})
@@ -82,7 +85,7 @@ class Database:
     initial: Any = frozenset()
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
-        """The answer: what each step read, None for one that writes."""
+        """Apply a transaction. Its result lists the value that each step read, or None for a write."""
         values, answer = dict(state), []
         for step, key, value in argument or ():
             if step == READ:
@@ -93,62 +96,68 @@ class Database:
         return frozenset(values.items()), answer
 
     def agrees(self, f: str, answer: Any, told: Any) -> bool:
-        """A list that is not there may be read as nothing or as an empty one."""
+        """Compare the reads of a transaction. A missing list may be read as None or as empty."""
         return told is None or all(
             step != READ or value == found or (value in (None, ()) and found in (None, ()))
             for (step, _, value), found in zip(told, answer, strict=True)
         )
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        """Those of which no value was read."""
+        """Return the transactions none of whose writes were read."""
         known = list(operations)
         read: set[tuple[Any, Any]] = set()
-        for one in known:
-            for f, key, value in steps_of(one) if was_told(one) else ():
+        for operation in known:
+            for f, key, value in steps_of(operation) if has_result(operation) else ():
                 if f == READ:
                     read.update(
                         (key, part) for part in (value if isinstance(value, tuple) else (value,))
                     )
         return frozenset(
-            (one.f, one.argument)
-            for one in known
-            if not any(f != READ and (key, value) in read for f, key, value in one.argument or ())
+            (operation.f, operation.argument)
+            for operation in known
+            if not any(
+                f != READ and (key, value) in read for f, key, value in operation.argument or ()
+            )
         )
 
 
 def find_order(operations: Sequence[Operation], seconds: float) -> PartFinding:
-    """Is there one order of all transactions, in real time, that explains every read?
+    """Decide strict serializability: does one order that respects real time explain every read?
 
-    What must come before what gives an order, which is tried first: it explains all histories of lists that
-    have one.  Where it does not, keys that no transaction uses together are searched apart.
+    A topological order of the dependency graph is tried first, and succeeds for every valid
+    list-append history. Otherwise, groups of keys that no transaction uses together are searched
+    separately.
     """
-    happened = [one for one in operations if one.status != FAIL]
-    if _explains(happened):
+    happened = [entry for entry in operations if entry.status != FAIL]
+    if _dependency_order_is_valid(happened):
         return PartFinding(Judgement.YES, operations=len(happened))
-    parts = _parts(happened)
-    whole = [replace(one, key=parts[at], argument=steps_of(one)) for at, one in enumerate(happened)]
+    parts = _group_by_shared_keys(happened)
+    whole = [
+        replace(entry, key=parts[index], argument=steps_of(entry))
+        for index, entry in enumerate(happened)
+    ]
     found = check_linearizable(Database(), whole, seconds=seconds)
     answer = worst(found)
-    return replace(next(one for one in found if one.answer is answer), key=None)
+    return replace(next(entry for entry in found if entry.answer is answer), key=None)
 
 
-def _explains(operations: Sequence[Operation]) -> bool:
-    """Does the order that follows from what was read give every read?"""
+def _dependency_order_is_valid(operations: Sequence[Operation]) -> bool:
+    """Return whether running the transactions in dependency order reproduces every read."""
     lists = workload_of(operations) == LIST_APPEND
-    made = ListAppend(operations) if lists else RwRegister(operations)
+    workload = ListAppend(operations) if lists else RwRegister(operations)
     state: dict[Any, Any] = {}
-    missing = {at for at, one in enumerate(operations) if one.status == OK}
-    for at in in_order(operations, made.graph(STRICT)):
-        one = operations[at]
-        if one.status != OK and not made.happened(at):
+    missing = {index for index, operation in enumerate(operations) if operation.status == OK}
+    for index in topological_order(operations, workload.graph(STRICT)):
+        operation = operations[index]
+        if operation.status != OK and not workload.happened(index):
             continue
-        missing.discard(at)
-        for f, key, value in steps_of(one):
+        missing.discard(index)
+        for f, key, value in steps_of(operation):
             if f == WRITE:
                 state[key] = value
             elif f == APPEND:
                 state.setdefault(key, []).append(value)
-            elif was_told(one):
+            elif has_result(operation):
                 now = state.get(key)
                 if (tuple(now) if isinstance(now, list) else now) != (
                     value or None if lists else value
@@ -157,43 +166,47 @@ def _explains(operations: Sequence[Operation]) -> bool:
     return not missing
 
 
-def _parts(operations: Sequence[Operation]) -> list[int]:
-    """For each transaction the part that its keys are in: none uses keys of two parts."""
-    above = list(range(len(operations)))
+def _group_by_shared_keys(operations: Sequence[Operation]) -> list[int]:
+    """Return a group number for each transaction, such that different groups share no keys (union-find)."""
+    parents = list(range(len(operations)))
 
-    def top(at: int) -> int:
-        while above[at] != at:
-            above[at] = at = above[above[at]]
-        return at
+    def find_root(index: int) -> int:
+        while parents[index] != index:
+            parents[index] = index = parents[parents[index]]
+        return index
 
     first: dict[Any, int] = {}
-    for at, one in enumerate(operations):
-        for _, key, _ in steps_of(one):
-            above[top(at)] = top(first.setdefault(key, at))
-    return [top(at) for at in range(len(operations))]
+    for index, operation in enumerate(operations):
+        for _, key, _ in steps_of(operation):
+            parents[find_root(index)] = find_root(first.setdefault(key, index))
+    return [find_root(index) for index in range(len(operations))]
 
 
 Read = Callable[[Any], Sequence[ClientEvent]]
-"""From what `observe` says of a node to the events of its journal."""
+"""A function that extracts the journal's events from a node's observed state."""
 
 
 def history_of(state: Any) -> Sequence[ClientEvent]:
-    """The field `history`, a journal or its events; nothing for a node that has none."""
+    """Return the events in a node's field `history`, which may hold a journal or its events."""
     found = state.get("history", ()) if isinstance(state, dict) else getattr(state, "history", ())
     return found.events if isinstance(found, Journal) else found
 
 
 class _Progress(NamedTuple):
-    """How much of a node's journal was read.  life: how often it came back with a new one."""
+    """The number of events read from a node's journal, and the number of journals that it has lost."""
 
     read: int = 0
     life: int = 0
 
 
-def fresh(
+def read_new_events(
     view: View, progress: tuple[_Progress, ...], read: Read
 ) -> tuple[tuple[_Progress, ...], list[tuple[str, ClientEvent]]]:
-    """What the touched nodes noted since: (progress, [(node, event with its full process name)])."""
+    """Read the events that the last step added to the journals.
+
+    Returns the updated progress, and the new events with their nodes. Each event's `process` is
+    qualified with the name of its node.
+    """
     found: list[tuple[str, ClientEvent]] = []
     if not progress:
         progress = tuple(_Progress() for _ in view.names)
@@ -206,95 +219,104 @@ def fresh(
         seen = progress[node]
         if state is None:
             if seen.read:
-                progress = _put(progress, node, _Progress(0, seen.life + 1))
+                progress = _with_progress(progress, node, _Progress(0, seen.life + 1))
             continue
         events = read(state)
         if len(events) == seen.read:
             continue
-        if len(events) < seen.read:  # another object: it crashed and is back
+        if len(events) < seen.read:  # the node restarted with a new journal
             seen = _Progress(0, seen.life + 1)
         name = view.names[node] + "'" * seen.life
         for event in events[seen.read :]:
             process = f"{name}/{event.process}" if event.process else name
             found.append((view.names[node], event._replace(process=process)))
-        progress = _put(progress, node, _Progress(len(events), seen.life))
+        progress = _with_progress(progress, node, _Progress(len(events), seen.life))
     return progress, found
 
 
 def _expect_journals(view: View) -> None:
-    """Raises TargetError when all nodes are up and none shows a journal: nothing would ever be judged."""
+    """Raise TargetError if all nodes are up and none exposes a journal, since nothing would be checked."""
     states = [view.state(node) for node in range(len(view.names))]
     for state in states:
         shown = state if isinstance(state, dict) else dir(state)
         if state is None or "history" in shown:
             return
     raise TargetError(
-        "an invariant judges the history of the clients, and no node shows a field `history`",
-        remedy="keep a demi.Journal as self.history in the clients, and let observe show it",
+        "an invariant checks the clients' history, but no node exposes a field `history`",
+        remedy="keep a demi.Journal as self.history in the clients, and return it from observe",
     )
 
 
-def some_ended(view: View, read: Read = history_of) -> bool:
-    """Has an operation of a client at one of the touched nodes ended?"""
+def has_completed_operation(view: View, read: Read = history_of) -> bool:
+    """Return whether an operation has completed on one of the nodes that the last step touched."""
     states = [view.state(node) for node in view.touched if node >= 0]
     return any(
         event.type != INVOKE for state in states if state is not None for event in read(state)
     )
 
 
-def _put(progress: tuple[_Progress, ...], node: int, now: _Progress) -> tuple[_Progress, ...]:
+def _with_progress(
+    progress: tuple[_Progress, ...], node: int, now: _Progress
+) -> tuple[_Progress, ...]:
     return (*progress[:node], now, *progress[node + 1 :])
 
 
 class _Key(NamedTuple):
-    """One key: where it may be, and which slot each client's operation has."""
+    """The checker's state for one key: its configurations, and each client's pending operation and slot."""
 
     key: Any
     sweep: Sweep
     open: tuple[tuple[str, int, ClientEvent], ...] = ()
 
 
-class _OfClients:
-    """An invariant that begins with no operation."""
+class _HistoryInvariant:
+    """The base of the invariants on client histories."""
 
     __slots__ = ()
     read: Read
 
     def premise(self, view: View) -> bool:
-        """See `demi.invariant.Conditional`."""
-        return some_ended(view, self.read)
+        """Return whether there is anything to check yet; see `demi.core.invariant.Conditional`."""
+        return has_completed_operation(view, self.read)
 
     def start(self) -> Any:
         return (), ()
 
 
 @dataclass(frozen=True, slots=True)
-class Linearizable(_OfClients):
-    """Every operation seems to happen at one moment between its begin and its end.
+class Linearizable(_HistoryInvariant):
+    """The invariant that every operation appears to take effect atomically between its call and its return.
 
-    model: of one key.  read: where a node's journal is.
+    Attributes:
+        model: The sequential specification of one key, such as `demi.Register()`.
+        name: The name of the violation.
+        doc: A one-line description of the invariant.
+        read: Extracts the journal's events from a node's observed state. By default, they are in
+            its field `history`.
     """
 
     model: Model
     name: str = "Linearizability"
-    doc: str = "one order of the clients' operations explains what they were told"
+    doc: str = "one order of the clients' operations explains their results"
     read: Read = history_of
 
     def check(self, view: View, memory: Any) -> tuple[Any, Detail | None]:
         progress, keys = memory
-        progress, events = fresh(view, progress, self.read)
+        progress, events = read_new_events(view, progress, self.read)
         if not events:
             return (memory if progress is memory[0] else (progress, keys)), None
         for node, event in events:
-            at = next((i for i, one in enumerate(keys) if one.key == event.key), len(keys))
-            before = keys[at] if at < len(keys) else _Key(event.key, beginning(self.model))
-            after, detail = self._take(before, node, event)
+            index = next((i for i, entry in enumerate(keys) if entry.key == event.key), len(keys))
+            before = (
+                keys[index] if index < len(keys) else _Key(event.key, initial_sweep(self.model))
+            )
+            after, detail = self._apply_event(before, node, event)
             if detail is not None:
                 return memory, detail
-            keys = (*keys[:at], after, *keys[at + 1 :])
+            keys = (*keys[:index], after, *keys[index + 1 :])
         return (progress, keys), None
 
-    def _take(self, key: _Key, node: str, event: ClientEvent) -> tuple[_Key, Detail | None]:
+    def _apply_event(self, key: _Key, node: str, event: ClientEvent) -> tuple[_Key, Detail | None]:
         sweep = key.sweep
         if event.type == INVOKE:
             if event.f not in self.model.functions:
@@ -319,13 +341,20 @@ class Linearizable(_OfClients):
             one = Operation(
                 event.process, call.f, call.value, event.value, event.type, 0, 1, event.key
             )
-            return key, Detail((node,), why(one, sweep), self.model.name)
+            return key, Detail((node,), explain_failure(one, sweep), self.model.name)
         return _Key(key.key, after, tuple(o for o in key.open if o is not found)), None
 
 
 @dataclass(frozen=True, slots=True)
-class Transactional(_OfClients):
-    """No cycle that `level` forbids among the clients' transactions (f = "txn"), of lists or of registers."""
+class Transactional(_HistoryInvariant):
+    """The invariant that the clients' transactions, recorded as `txn`, satisfy an isolation level.
+
+    Attributes:
+        level: `read-committed`, `snapshot-isolation`, `serializable` or `strict-serializable`.
+        name: The name of the violation.
+        doc: A one-line description of the invariant.
+        read: Extracts the journal's events from a node's observed state.
+    """
 
     level: str = "strict-serializable"
     name: str = "Transactions"
@@ -334,7 +363,7 @@ class Transactional(_OfClients):
 
     def check(self, view: View, memory: Any) -> tuple[Any, Detail | None]:
         progress, so_far = memory
-        progress, events = fresh(view, progress, self.read)
+        progress, events = read_new_events(view, progress, self.read)
         if not events:
             return (memory if progress is memory[0] else (progress, so_far)), None
         known = (*so_far, *(event for _, event in events))
@@ -343,7 +372,9 @@ class Transactional(_OfClients):
             if anomalies:
                 first = anomalies[0]
                 nodes = tuple(
-                    dict.fromkeys(one.process.split("/")[0] for one in first.transactions)
+                    dict.fromkeys(
+                        operation.process.split("/")[0] for operation in first.transactions
+                    )
                 )
                 return memory, Detail(nodes, first.sentence, first.name)
         return (progress, known), None

@@ -1,19 +1,18 @@
-"""Just-in-time linearization: the states an object may be in, carried along a history.
+"""Check linearizability incrementally, by tracking every state that the object could be in.
 
-Lowe, Testing for linearizability (2017).  A *configuration* is a state with the pending operations that
-have taken effect already.  When an operation returns, each configuration is led on until that operation
-has taken effect, in every way; those in which it cannot are dropped.  When none is left, the history is
-wrong *at this return*, which makes it the smallest failing prefix.
+This is just-in-time linearization (Lowe, Testing for linearizability, 2017). A *configuration* is a
+state of the object, together with the pending operations that have already taken effect. When an
+operation returns, every configuration is advanced in all possible ways until that operation has
+taken effect, and those in which it cannot are dropped. If none remains, the history up to this
+return is the shortest failing prefix.
 
-The set of configurations is an immutable value, so it is exactly what an invariant may
-remember between two steps of a system, and a search may go back to an earlier one.
+The set of configurations is immutable, so an invariant can keep it as its memory between steps and
+a search can backtrack to it.
 
-The work is bounded by how many operations overlap, not by length.  Operations whose outcome nobody knows may
-happen at any time after their call, or never: those with the same function and argument are interchangeable,
-so only *how many* of each kind took effect counts; and whatever can follow where fewer of them did can follow
-where more did, so the latter is left out.
-
-Not here: who feeds it (`linearizability.py` for files, `invariants.py` for runs).
+The cost depends on how many operations overlap, not on the length of the history. An operation with
+an unknown outcome can take effect at any time after its call, or never. Such operations with the
+same function and argument are interchangeable, so only the number of each kind that took effect is
+tracked. A configuration that has used fewer of them subsumes one that has used more.
 """
 
 from __future__ import annotations
@@ -24,82 +23,94 @@ from typing import Any, NamedTuple
 
 from demi.history.models import Model, Refused
 
-FIELD = 24  # bits per kind; the highest stays free for the comparison
-MASK = (1 << FIELD - 1) - 1
+# The counts of operations with an unknown outcome are packed into one integer, `used`, with a field
+# for each kind. The top bit of each field stays free as a guard for `Visited.is_new`.
+FIELD_BITS = 24
+COUNT_MASK = (1 << FIELD_BITS - 1) - 1
 
 
-def one_of(kind: int) -> int:
-    """What one more operation of that kind adds."""
-    return 1 << FIELD * kind
+def count_increment(kind: int) -> int:
+    """Return the amount to add to the packed counts for one operation of this kind."""
+    return 1 << FIELD_BITS * kind
 
 
-def used_of(used: int, kind: int) -> int:
-    """How many of that kind took effect."""
-    return used >> FIELD * kind & MASK
+def count_of(used: int, kind: int) -> int:
+    """Return the count of one kind from the packed counts."""
+    return used >> FIELD_BITS * kind & COUNT_MASK
 
 
-def total(used: int) -> int:
-    """How many took effect, of all kinds."""
+def total_count(used: int) -> int:
+    """Return the sum of the packed counts."""
     found = 0
     while used:
-        found += used & MASK
-        used >>= FIELD
+        found += used & COUNT_MASK
+        used >>= FIELD_BITS
     return found
 
 
 class Visited:
-    """The places that a search has seen, without those that another one covers.
+    """The search states seen so far, which recognizes states that an earlier one subsumes.
 
-    kinds: how many kinds of operations of unknown outcome there are.
+    `kinds` is the number of kinds of operations with an unknown outcome.
     """
 
     def __init__(self, kinds: int) -> None:
-        self._guards = sum(1 << FIELD * kind + FIELD - 1 for kind in range(kinds))
+        self._guards = sum(1 << FIELD_BITS * kind + FIELD_BITS - 1 for kind in range(kinds))
         self._least: dict[Hashable, list[int]] = {}
 
-    def is_new(self, place: Hashable, used: int) -> bool:
-        """Was this place never seen with the same operations of unknown outcome or fewer?  Then it is now."""
-        known = self._least.get(place)
+    def is_new(self, state: Hashable, used: int) -> bool:
+        """Record a search state, and return False if it was seen before with no higher count of any kind."""
+        known = self._least.get(state)
         if known is None:
-            self._least[place] = [used]
+            self._least[state] = [used]
             return True
         guards = self._guards
         most = used | guards
         for least in known:
+            # One subtraction compares all fields: a guard bit survives unless its field borrows.
             if (most - least) & guards == guards:
                 return False
         known.append(used)
         return True
 
 
-CONFIGURATIONS_MAX = 20_000  # of one return in a run: beyond, a step takes seconds
+CONFIGURATIONS_MAX = 20_000  # per return during a run; more would take seconds per step
 
 
 class PendingOperation(NamedTuple):
-    """An operation under way.  foreseen: `told` is what it will be told; never true in a live run.
+    """An operation that has been invoked and has not returned.
 
-    back: the position of its return, when foreseen.
+    Attributes:
+        slot: Its bit in the set of operations that have taken effect.
+        result_known: Whether its result is known in advance, as it is when checking a file.
+        result: That result.
+        back: The position of its return, if the result is known.
     """
 
     slot: int
     f: str
     argument: Any
-    foreseen: bool = False
-    told: Any = None
+    result_known: bool = False
+    result: Any = None
     back: int = 0
 
 
 Configuration = tuple[Any, int, tuple[tuple[int, Any], ...], int]
-"""(state, slots that took effect, (slot, what it would be told) of those whose outcome is open,
-how many operations of unknown outcome took effect, of each kind)."""
+"""The object's state, the bit set of pending slots that have taken effect, the results that the model
+predicts for those of them whose result is not known yet, and the packed counts of operations with an
+unknown outcome that have taken effect."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sweep:
-    """Where a history may have led.  configurations: empty = no order explains it.
+    """All configurations that are consistent with a history so far.
 
-    unknown: (function, argument, how many) of the operations whose outcome nobody will ever know.
-    lost: the cap was reached; from there on nothing is claimed.
+    Attributes:
+        configurations: Empty if the history is not linearizable.
+        pending: The operations in progress.
+        unknown: The function, argument and number of each kind of operation with an unknown
+            outcome.
+        lost: Whether the limit on configurations was exceeded. Nothing is checked from then on.
     """
 
     model: Model
@@ -110,152 +121,178 @@ class Sweep:
 
     @property
     def states(self) -> list[Any]:
-        return list(dict.fromkeys(one[0] for one in self.configurations))
+        return list(dict.fromkeys(configuration[0] for configuration in self.configurations))
 
     def free_slot(self) -> int:
-        """The lowest slot that no pending operation has."""
-        taken = {one.slot for one in self.pending}
+        """Return the lowest slot that no pending operation uses."""
+        taken = {operation.slot for operation in self.pending}
         return next(slot for slot in range(len(taken) + 1) if slot not in taken)
 
     def invoked(self, operation: PendingOperation) -> Sweep:
+        """Return the sweep after an operation was invoked."""
         if self.lost:
             return self
         return Sweep(self.model, self.configurations, (*self.pending, operation), self.unknown)
 
-    def returned(self, slot: int, told: Any, cap: int = CONFIGURATIONS_MAX) -> Sweep:
-        """It happened and was told this."""
-        return self.led_on(slot, told, cap)[0]
+    def returned(self, slot: int, result: Any, cap: int = CONFIGURATIONS_MAX) -> Sweep:
+        """Return the sweep after an operation succeeded with this result."""
+        return self.advance(slot, result, cap)[0]
 
     def failed(self, slot: int) -> Sweep:
-        """It did not happen and never will: wherever it took effect was wrong."""
+        """Return the sweep after an operation failed, without the configurations in which it took effect."""
         if self.lost:
             return self
-        kept = tuple(one for one in self.configurations if not one[1] >> slot & 1)
-        return replace(self, configurations=kept, pending=self._others(slot))
+        kept = tuple(
+            configuration
+            for configuration in self.configurations
+            if not configuration[1] >> slot & 1
+        )
+        return replace(self, configurations=kept, pending=self._pending_without(slot))
 
     def abandoned(self, slot: int) -> Sweep:
-        """Nobody will know what became of it: it may have happened, may happen later, or never."""
-        ours = next((one for one in self.pending if one.slot == slot), None)
-        if self.lost or ours is None:
+        """Return the sweep after an operation timed out. It may have taken effect, or may do so later."""
+        operation = next((entry for entry in self.pending if entry.slot == slot), None)
+        if self.lost or operation is None:
             return self
-        kinds = [one[:2] for one in self.unknown]
-        kind = kinds.index((ours.f, ours.argument)) if (ours.f, ours.argument) in kinds else -1
+        kinds = [entry[:2] for entry in self.unknown]
+        kind = (
+            kinds.index((operation.f, operation.argument))
+            if (operation.f, operation.argument) in kinds
+            else -1
+        )
         unknown, more = self.unknown, 0
-        if ours.f not in self.model.pure:
+        if operation.f not in self.model.pure:
             if kind < 0:
-                kind, unknown = len(kinds), (*unknown, (ours.f, ours.argument, 0))
-            f, argument, many = unknown[kind]
-            unknown = (*unknown[:kind], (f, argument, many + 1), *unknown[kind + 1 :])
-            more = one_of(kind)
+                kind, unknown = len(kinds), (*unknown, (operation.f, operation.argument, 0))
+            f, argument, count = unknown[kind]
+            unknown = (*unknown[:kind], (f, argument, count + 1), *unknown[kind + 1 :])
+            more = count_increment(kind)
         found = [
-            (state, done & ~(1 << slot), _without(guesses, slot), used + more * (done >> slot & 1))
-            for state, done, guesses, used in self.configurations
+            (
+                state,
+                done & ~(1 << slot),
+                _without_slot(predictions, slot),
+                used + more * (done >> slot & 1),
+            )
+            for state, done, predictions, used in self.configurations
         ]
         visited = Visited(len(unknown))
-        found.sort(key=lambda one: total(one[3]))
-        kept = tuple([one for one in found if visited.is_new(one[:3], one[3])])
-        return Sweep(self.model, kept, self._others(slot), unknown)
+        found.sort(key=lambda entry: total_count(entry[3]))
+        kept = tuple([entry for entry in found if visited.is_new(entry[:3], entry[3])])
+        return Sweep(self.model, kept, self._pending_without(slot), unknown)
 
-    def led_on(self, slot: int, told: Any, cap: int) -> tuple[Sweep, int]:
-        """`returned`, with how many configurations that took: at most `cap`, or the result is lost.
+    def advance(self, slot: int, result: Any, cap: int) -> tuple[Sweep, int]:
+        """Do the work of `returned`, and also return the number of configurations visited.
 
-        Those that used fewer operations of unknown outcome are led on first, so that they cover others.
+        If that would exceed `cap`, the resulting sweep is `lost`. Configurations that have used
+        fewer operations with an unknown outcome are advanced first, so that they subsume the
+        others.
         """
         if self.lost:
             return self, 0
-        pending = {one.slot: one for one in sorted(self.pending, key=lambda one: one.back)}
-        ended = pending[slot] = pending[slot]._replace(foreseen=True, told=told)
+        pending = {
+            entry.slot: entry for entry in sorted(self.pending, key=lambda entry: entry.back)
+        }
+        ended = pending[slot] = pending[slot]._replace(result_known=True, result=result)
         visited, steps = Visited(len(self.unknown)), 0
         found: dict[Configuration, None] = {}
         waiting: dict[int, list[Configuration]] = {}
-        for one in reversed(self.configurations):
-            waiting.setdefault(total(one[3]), []).append(one)
+        for entry in reversed(self.configurations):
+            waiting.setdefault(total_count(entry[3]), []).append(entry)
         while waiting:
-            many = min(waiting)
-            stack = waiting[many]
+            count = min(waiting)
+            stack = waiting[count]
             while stack:
-                one = stack.pop()
-                if not visited.is_new(one[:3], one[3]):
+                entry = stack.pop()
+                if not visited.is_new(entry[:3], entry[3]):
                     continue
                 steps += 1
                 if steps > cap:
                     return Sweep(self.model, (), lost=True), steps
-                state, done, guesses, used = one
+                state, done, predictions, used = entry
                 if done >> slot & 1:
-                    if self._told_so(guesses, ended):
-                        rest = (state, done & ~(1 << slot), _without(guesses, slot), used)
+                    if self._matches_prediction(predictions, ended):
+                        rest = (state, done & ~(1 << slot), _without_slot(predictions, slot), used)
                         found[rest] = None
                     continue
-                onwards, last = self._onwards(one, pending.values())
+                successors, last = self._pending_successors(entry, pending.values())
                 if not last:
-                    further = self._unknown_onwards(one)
+                    further = self._unknown_successors(entry)
                     if further:
-                        waiting.setdefault(many + 1, []).extend(further)
-                stack += reversed(onwards)
-            del waiting[many]
-        return Sweep(self.model, tuple(found), self._others(slot), self.unknown), steps
+                        waiting.setdefault(count + 1, []).extend(further)
+                stack += reversed(successors)
+            del waiting[count]
+        return Sweep(self.model, tuple(found), self._pending_without(slot), self.unknown), steps
 
-    def _others(self, slot: int) -> tuple[PendingOperation, ...]:
-        return tuple([one for one in self.pending if one.slot != slot])
+    def _pending_without(self, slot: int) -> tuple[PendingOperation, ...]:
+        return tuple([operation for operation in self.pending if operation.slot != slot])
 
-    def _told_so(self, guesses: tuple[tuple[int, Any], ...], ended: PendingOperation) -> bool:
-        """Was an operation that took effect before it returned told what it should have been?"""
+    def _matches_prediction(
+        self, predictions: tuple[tuple[int, Any], ...], ended: PendingOperation
+    ) -> bool:
+        """Return whether the result predicted for an operation that took effect early is its real one."""
         return all(
-            guess[0] != ended.slot or self.model.agrees(ended.f, guess[1], ended.told)
-            for guess in guesses
+            prediction[0] != ended.slot or self.model.agrees(ended.f, prediction[1], ended.result)
+            for prediction in predictions
         )
 
-    def _onwards(
-        self, one: Configuration, pending: Iterable[PendingOperation]
+    def _pending_successors(
+        self, configuration: Configuration, pending: Iterable[PendingOperation]
     ) -> tuple[list[Configuration], bool]:
-        """(one more pending operation takes effect, in each way that counts; is nothing else needed?)
+        """Return the configurations in which one more pending operation has taken effect.
 
-        A foreseen read that fits now is taken at once and alone: it changes nothing, so whatever can
-        follow without it can follow with it.  Of foreseen operations that say the same, the one that
-        returns first is taken.
+        The second value is True if no other successors need to be tried. That is the case when a
+        read with a known result fits now: it changes nothing, so taking it first loses no order. Of
+        identical operations with known results, only the one that returns first is tried.
         """
-        state, done, guesses, used = one
+        state, done, predictions, used = configuration
         model = self.model
         branches: list[Configuration] = []
-        alike: set[tuple[str, Any, Any]] = set()
+        seen: set[tuple[str, Any, Any]] = set()
         for operation in pending:
             slot = operation.slot
             if done >> slot & 1:
                 continue
             try:
-                after, answer = model.apply(state, operation.f, operation.argument)
+                after, predicted = model.apply(state, operation.f, operation.argument)
             except Refused:
                 continue
-            if not operation.foreseen:
-                branches.append((after, done | 1 << slot, (*guesses, (slot, answer)), used))
-            elif model.agrees(operation.f, answer, operation.told):
+            if not operation.result_known:
+                branches.append((after, done | 1 << slot, (*predictions, (slot, predicted)), used))
+            elif model.agrees(operation.f, predicted, operation.result):
                 if operation.f in model.pure:
-                    return [(after, done | 1 << slot, guesses, used)], True
-                says = (operation.f, operation.argument, operation.told)
-                if says not in alike:
-                    alike.add(says)
-                    branches.append((after, done | 1 << slot, guesses, used))
+                    return [(after, done | 1 << slot, predictions, used)], True
+                signature = (operation.f, operation.argument, operation.result)
+                if signature not in seen:
+                    seen.add(signature)
+                    branches.append((after, done | 1 << slot, predictions, used))
         return branches, False
 
-    def _unknown_onwards(self, one: Configuration) -> list[Configuration]:
-        """An operation of unknown outcome takes effect."""
-        state, done, guesses, used = one
+    def _unknown_successors(self, configuration: Configuration) -> list[Configuration]:
+        """Return the configurations in which one more operation with an unknown outcome has taken effect."""
+        state, done, predictions, used = configuration
         found: list[Configuration] = []
-        for kind, (f, argument, many) in enumerate(self.unknown):
-            if used_of(used, kind) < many:
+        for kind, (f, argument, count) in enumerate(self.unknown):
+            if count_of(used, kind) < count:
                 try:
                     after, _ = self.model.apply(state, f, argument)
                 except Refused:
                     continue
                 if after != state:
-                    found.append((after, done, guesses, used + one_of(kind)))
+                    found.append((after, done, predictions, used + count_increment(kind)))
         return found
 
 
-def _without(guesses: tuple[tuple[int, Any], ...], slot: int) -> tuple[tuple[int, Any], ...]:
-    return tuple([guess for guess in guesses if guess[0] != slot]) if guesses else guesses
+def _without_slot(
+    predictions: tuple[tuple[int, Any], ...], slot: int
+) -> tuple[tuple[int, Any], ...]:
+    return (
+        tuple([prediction for prediction in predictions if prediction[0] != slot])
+        if predictions
+        else predictions
+    )
 
 
-def beginning(model: Model) -> Sweep:
-    """Before the first operation."""
+def initial_sweep(model: Model) -> Sweep:
+    """Return the sweep of an empty history."""
     return Sweep(model, ((model.initial, 0, (), 0),))

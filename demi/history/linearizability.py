@@ -1,19 +1,19 @@
-"""Linearizability: one order of all operations that respects "ended before it began" and the model.
+"""Check whether a complete history is linearizable (Herlihy and Wing, TOPLAS 1990).
 
-Herlihy and Wing (TOPLAS 1990).  Key by key, since linearizability is local; for each a depth-first search,
-which is quick when the answer is yes, and just-in-time configurations (`just_in_time.py`), which are quick
-when it is no, take turns with a budget that grows fourfold.
+Linearizability is a local property, so each key is checked separately. Two algorithms take turns,
+with a budget that quadruples each round: a depth-first search, which is fast when the history is
+linearizable, and just-in-time linearization (`just_in_time.py`), which is fast when it is not.
 
-The depth-first search is that of Wing and Gong (JPDC 1993) with the memo of Lowe (2017): the next operation
-of the order is one that began before any operation that is still missing had ended; where no operation fits,
-the last choice is taken back.  The memo is (which operations are done, state), and "which" is a small window
-of bits.  A read that fits now is taken at once, and of operations that say the same the one that ends first.
-Where dozens overlap, some histories are quick when each operation happens as early as it can, and others when
-it happens only as the operation that ends first needs it; so both are tried.
+The search is that of Wing and Gong (JPDC 1993), with Lowe's memoization (2017). The next operation
+of the order must have started before any remaining operation finished, and the search backtracks
+when none fits. The memo holds the state and the set of completed operations, stored as a base index
+and a small window of bits. A read that fits is taken immediately, and of identical operations only
+the one that finishes first is tried. When dozens of operations overlap, some histories are easy if
+operations take effect as early as possible and others if they do so as late as possible, so both
+are tried.
 
-The budget is given in seconds and counted in steps, `STEPS_PER_SECOND` each, so that the verdict depends on
-the history alone and never on the machine.  What neither search answers is *unknown*, never "not
-linearizable".  Not here: transactions over several keys (`invariants.py`).
+The budget is given in seconds but counted in steps, so the verdict does not depend on the machine.
+If neither algorithm finishes, the verdict is *unknown*.
 """
 
 from __future__ import annotations
@@ -23,7 +23,14 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any
 
-from demi.history.just_in_time import PendingOperation, Sweep, Visited, beginning, one_of, used_of
+from demi.history.just_in_time import (
+    PendingOperation,
+    Sweep,
+    Visited,
+    count_increment,
+    count_of,
+    initial_sweep,
+)
 from demi.history.models import KeyValue, Model, Refused, Register
 from demi.history.operations import FAIL, OK, Operation, brief
 
@@ -32,9 +39,12 @@ _NEVER = 1 << 62  # later than every position
 
 @dataclass(frozen=True, slots=True)
 class SearchedOrders:
-    """What a search says.  holds: is there an order?  None when the steps were not enough.
+    """The result of a depth-first search for a linearization.
 
-    steps: how many it took.  last: when there is none, the operation whose end no order gets past.
+    Attributes:
+        holds: Whether one exists, or None if the budget ran out.
+        steps: The number of steps used.
+        last: If none exists, the operation whose return no order gets past.
     """
 
     holds: bool | None
@@ -45,45 +55,49 @@ class SearchedOrders:
 def search(
     model: Model, operations: Sequence[Operation], steps: int, *, late: bool = False
 ) -> SearchedOrders:
-    """Is there an order?  operations: by call; those without `back` may never happen.
+    """Search for a linearization within a budget of steps.
 
-    late: try first the orders in which each operation happens as late as it can, not as early.
+    `operations` are sorted by invocation; those without `back` need not take effect. With `late`,
+    orders in which operations take effect as late as possible are tried first.
     """
     return _Search(model, operations, late).run(steps)
 
 
 _Move = tuple[int, Any, int]
-"""(entry of the call, or 0 for one of unknown outcome; state after it; what it adds to `used`)"""
+"""The list entry of a call (0 if its outcome is unknown), the next state, and the increment of `used`."""
 
 
 class _Search:
-    """Entries 1..2n of a linked list: 2i + 1 the call, 2i + 2 the return of operation i; 0 is its head."""
+    """The depth-first search, over a doubly linked list of the remaining calls and returns.
+
+    Entry 0 is the head of the list, 2i + 1 is the call of operation i, and 2i + 2 is its return.
+    """
 
     def __init__(self, model: Model, operations: Sequence[Operation], late: bool) -> None:
         self._model, self._late = model, late
-        self._operations = [one for one in operations if one.back is not None]
-        ends = [(one.call, 2 * i + 1) for i, one in enumerate(self._operations)]
-        ends += [(one.back or 0, 2 * i + 2) for i, one in enumerate(self._operations)]
+        self._operations = [operation for operation in operations if operation.back is not None]
+        ends = [(operation.call, 2 * i + 1) for i, operation in enumerate(self._operations)]
+        ends += [(operation.back or 0, 2 * i + 2) for i, operation in enumerate(self._operations)]
         ends.sort()
         order = [entry for _, entry in ends]
         size = len(ends) + 1
-        self._at = [_NEVER] * size
-        self._next, self._before = [0] * size, [0] * size
+        self._position = [_NEVER] * size
+        self._next, self._previous = [0] * size, [0] * size
         for position, entry in ends:
-            self._at[entry] = position
+            self._position[entry] = position
         for left, right in zip([0, *order], [*order, 0], strict=True):
-            self._next[left], self._before[right] = right, left
+            self._next[left], self._previous[right] = right, left
         alike: dict[tuple[str, Any, Any], int] = {}
-        self._alike = [
-            alike.setdefault((one.f, one.argument, one.result), len(alike))
-            for one in self._operations
+        self._signatures = [
+            alike.setdefault((operation.f, operation.argument, operation.result), len(alike))
+            for operation in self._operations
         ]
         kinds: dict[tuple[str, Any], list[int]] = {}
-        for one in operations:
-            if one.back is None:
-                kinds.setdefault((one.f, one.argument), []).append(one.call)
+        for operation in operations:
+            if operation.back is None:
+                kinds.setdefault((operation.f, operation.argument), []).append(operation.call)
         self._kinds = [(f, argument, sorted(calls)) for (f, argument), calls in kinds.items()]
-        self._furthest = (0, 0)  # (position, entry) of the last return that some order came to
+        self._furthest = (0, 0)  # the position and entry of the latest return reached
 
     def run(self, steps: int) -> SearchedOrders:
         left, size = steps, len(self._operations)
@@ -100,7 +114,7 @@ class _Search:
                     )
                 entry, state, base, window, used, moves = trail.pop()
                 if entry:
-                    self._restore(entry)
+                    self._relink(entry)
                 continue
             if not left:
                 return SearchedOrders(None, steps)
@@ -117,25 +131,30 @@ class _Search:
             trail.append((entry, state, base, window, used, moves))
             state, base, window, used = after, at, wide, used + more
             if entry:
-                self._lift(entry)
+                self._unlink(entry)
             moves = self._moves(state, used)
         return SearchedOrders(True, steps - left)
 
     def _moves(self, state: Any, used: int) -> list[_Move]:
-        """What may come next, the best last."""
-        following, at, operations, alike = self._next, self._at, self._operations, self._alike
+        """Return the operations that can take effect next, with the most promising one last."""
+        following, at, operations, alike = (
+            self._next,
+            self._position,
+            self._operations,
+            self._signatures,
+        )
         apply, agrees, pure = self._model.apply, self._model.agrees, self._model.pure
         found: dict[int, _Move] = {}
         entry = following[0]
         while entry & 1:  # up to the first return
-            one = operations[entry >> 1]
+            operation = operations[entry >> 1]
             try:
-                after, answer = apply(state, one.f, one.argument)
+                after, answer = apply(state, operation.f, operation.argument)
             except Refused:
                 entry = following[entry]
                 continue
-            if agrees(one.f, answer, one.result):
-                if one.f in pure:
+            if agrees(operation.f, answer, operation.result):
+                if operation.f in pure:
                     return [(entry, after, 0)]
                 same = alike[entry >> 1]
                 other = found.get(same)
@@ -145,13 +164,13 @@ class _Search:
         self._furthest = max(self._furthest, (at[entry], entry))
         moves = []
         for kind, (f, argument, calls) in enumerate(self._kinds):
-            taken = used_of(used, kind)
+            taken = count_of(used, kind)
             if taken < len(calls) and calls[taken] < at[entry]:
                 try:
                     after, _ = apply(state, f, argument)
                 except Refused:
                     continue
-                moves.append((0, after, one_of(kind)))
+                moves.append((0, after, count_increment(kind)))
         moves += reversed(found.values())
         if self._late and len(moves) > 1:
             urgent = operations[(entry - 1) >> 1]
@@ -159,7 +178,7 @@ class _Search:
         return moves
 
     def _rank(self, move: _Move, urgent: Operation, back: int) -> tuple[bool, int]:
-        """Lowest first: leads to where the operation that ends next fits; ends early itself."""
+        """Return a sort key that prefers moves after which the next operation to return fits."""
         entry, after, _ = move
         if entry + 1 == back:
             return False, -1
@@ -168,31 +187,31 @@ class _Search:
             fits = self._model.agrees(urgent.f, answer, urgent.result)
         except Refused:
             fits = False
-        return not fits, self._at[entry + 1] if entry else _NEVER
+        return not fits, self._position[entry + 1] if entry else _NEVER
 
-    def _lift(self, call: int) -> None:
-        """Out of the list, with its return."""
-        following, before = self._next, self._before
+    def _unlink(self, call: int) -> None:
+        """Unlink a call and its return from the list."""
+        following, before = self._next, self._previous
         for entry in (call, call + 1):
             left, right = before[entry], following[entry]
             following[left], before[right] = right, left
 
-    def _restore(self, call: int) -> None:
-        following, before = self._next, self._before
+    def _relink(self, call: int) -> None:
+        following, before = self._next, self._previous
         for entry in (call + 1, call):
             following[before[entry]] = before[following[entry]] = entry
 
 
 STEPS_PER_SECOND = 100_000
-"""What one core of a laptop does; a slower one takes longer, with the same answer."""
-SECONDS = 10.0  # of all keys together
-_FIRST_STEPS = 2_000  # of a key in the first round, or as many for each operation as below
+"""Roughly the speed of one laptop core. A slower machine takes longer and gives the same verdict."""
+SECONDS = 10.0  # the default budget for all keys together
+_FIRST_STEPS = 2_000  # the smallest budget for one key in the first round
 _STEPS_PER_OPERATION = 4  # an easy history needs one or two
 _GROWTH = 4
 
 
 class Judgement(Enum):
-    """What a checker says."""
+    """The verdict of a history checker."""
 
     YES = "holds"
     NO = "violated"
@@ -201,10 +220,13 @@ class Judgement(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PartFinding:
-    """The verdict on one key.
+    """The verdict on the operations of one key.
 
-    last: the operation whose end no order explains; the history up to there is the smallest failing
-    prefix.  text: why, in one line.  prefix: its operations on this key, by begin.
+    Attributes:
+        operations: The number of operations on the key.
+        last: The operation whose result no order explains. The shortest failing prefix ends there.
+        text: A one-line explanation.
+        prefix: The operations of that prefix, in order of invocation.
     """
 
     answer: Judgement
@@ -218,21 +240,18 @@ class PartFinding:
 def check_linearizable(
     model: Model, operations: Sequence[Operation], *, seconds: float = SECONDS
 ) -> list[PartFinding]:
-    """One finding per key, in order of first use.
-
-    seconds: for all keys together, as `STEPS_PER_SECOND` counts them.
-    """
+    """Return a verdict for each key, in order of first use. `seconds` is the budget for all keys."""
     keys: dict[Any, list[Operation]] = {}
-    for one in operations:
-        keys.setdefault(one.key, []).append(one)
+    for operation in operations:
+        keys.setdefault(operation.key, []).append(operation)
     left = int(seconds * STEPS_PER_SECOND)
     found: dict[Any, PartFinding] = {}
     factor = 1
     while len(found) < len(keys):
-        for key, ours in keys.items():
+        for key, key_operations in keys.items():
             if key not in found:
-                steps = factor * max(_FIRST_STEPS, _STEPS_PER_OPERATION * len(ours))
-                finding, spent = _one_key(model, key, ours, min(steps, max(left, 0)))
+                steps = factor * max(_FIRST_STEPS, _STEPS_PER_OPERATION * len(key_operations))
+                finding, spent = _check_key(model, key, key_operations, min(steps, max(left, 0)))
                 left -= spent
                 if finding.answer is not Judgement.UNKNOWN or left <= 0:
                     found[key] = finding
@@ -241,7 +260,7 @@ def check_linearizable(
 
 
 def worst(findings: Sequence[PartFinding]) -> Judgement:
-    """The verdict on the whole: one "violated" decides, then one "unknown"."""
+    """Combine the verdicts on all keys: a violation outweighs "unknown", which outweighs "holds"."""
     answers = {one.answer for one in findings}
     return next(
         one
@@ -250,13 +269,13 @@ def worst(findings: Sequence[PartFinding]) -> Judgement:
     )
 
 
-def first_value(
+def infer_initial_value(
     model: Model, operations: Sequence[Operation], findings: Sequence[PartFinding], seconds: float
 ) -> Any:
-    """What all keys would have to begin with for the history to hold; None where that does not help.
+    """Return an initial value for all keys that would make the history linearizable, or None.
 
-    findings: of the same history, where each begins with nothing.  A history does not say what was there
-    before it, and Jepsen's registers often begin with 0.
+    A history does not record initial values, and Jepsen's registers often start at 0. `findings`
+    are the verdicts on the same history with empty initial values.
     """
     if not isinstance(model, Register | KeyValue) or model.initial is not None:
         return None
@@ -269,78 +288,95 @@ def first_value(
     return value if worst(other) is Judgement.YES else None
 
 
-def _one_key(
+def _check_key(
     model: Model, key: Any, operations: list[Operation], steps: int
 ) -> tuple[PartFinding, int]:
-    """(the verdict when each of the two checkers may take that many steps, the steps of both)"""
-    counted = relevant(model, operations)
+    """Check one key, allowing each algorithm `steps` steps. Return the verdict and the steps used."""
+    counted = relevant_operations(model, operations)
     found, spent = search(model, counted, steps), 0
     if found.holds is None:
         spent, found = found.steps, search(model, counted, steps, late=True)
     spent += found.steps
     if found.holds:
         return PartFinding(Judgement.YES, key, len(operations)), spent
-    answer, sweep, broke, more = swept(model, counted, steps)
+    answer, sweep, failing, more = check_just_in_time(model, counted, steps)
     spent += more
     if answer is Judgement.YES:
         return PartFinding(Judgement.YES, key, len(operations)), spent
-    last = broke or found.last
+    last = failing or found.last
     if last is None:
-        text = "the budget was not enough to tell: too many operations overlap"
+        text = "too many operations overlap to decide this within the time limit"
         return PartFinding(Judgement.UNKNOWN, key, len(operations), None, text), spent
-    text = why(last, sweep) if broke else f"{last.text}; no order explains it"
-    prefix = tuple(one for one in operations if one.call <= (last.back or last.call))
+    text = explain_failure(last, sweep) if failing else f"{last.text}; no order explains it"
+    prefix = tuple(
+        operation for operation in operations if operation.call <= (last.back or last.call)
+    )
     return PartFinding(Judgement.NO, key, len(operations), last, text, prefix), spent
 
 
-def relevant(model: Model, operations: Sequence[Operation]) -> list[Operation]:
-    """Without what cannot matter: failures, reads of unknown result, indefinite writes nobody saw."""
-    counted = [one for one in operations if one.status != FAIL]
-    indefinite = any(one.back is None for one in counted)
+def relevant_operations(model: Model, operations: Sequence[Operation]) -> list[Operation]:
+    """Drop failed operations, reads without a result, and unacknowledged writes that nobody read."""
+    counted = [operation for operation in operations if operation.status != FAIL]
+    indefinite = any(operation.back is None for operation in counted)
     if not indefinite:
         return counted
-    spare = model.spare([one for one in counted if one.status == OK or one.f not in model.pure])
+    spare = model.spare(
+        [
+            operation
+            for operation in counted
+            if operation.status == OK or operation.f not in model.pure
+        ]
+    )
     return [
-        one
-        for one in counted
-        if one.back is not None or (one.f not in model.pure and (one.f, one.argument) not in spare)
+        operation
+        for operation in counted
+        if operation.back is not None
+        or (operation.f not in model.pure and (operation.f, operation.argument) not in spare)
     ]
 
 
-def swept(
+def check_just_in_time(
     model: Model, operations: Sequence[Operation], steps: int
 ) -> tuple[Judgement, Sweep, Operation | None, int]:
-    """(answer, the last configurations that were not empty, the operation whose end emptied them, steps)."""
-    ends = [(one.call, one, True) for one in operations]
-    ends += [(one.back, one, False) for one in operations if one.back is not None]
-    ends.sort(key=lambda end: end[0])
-    sweep, left = beginning(model), steps
+    """Check a history by just-in-time linearization.
+
+    Returns the verdict, the last non-empty sweep, the operation whose return emptied it (if any),
+    and the number of steps used.
+    """
+    boundaries = [(operation.call, operation, True) for operation in operations]
+    boundaries += [
+        (operation.back, operation, False) for operation in operations if operation.back is not None
+    ]
+    boundaries.sort(key=lambda end: end[0])
+    sweep, left = initial_sweep(model), steps
     slots: dict[int, int] = {}
-    for _, one, begins in ends:
-        if begins:
-            slot = slots[one.call] = sweep.free_slot()
-            known = one.back is not None
-            begun = PendingOperation(slot, one.f, one.argument, known, one.result, one.back or 0)
+    for _, operation, is_call in boundaries:
+        if is_call:
+            slot = slots[operation.call] = sweep.free_slot()
+            known = operation.back is not None
+            begun = PendingOperation(
+                slot, operation.f, operation.argument, known, operation.result, operation.back or 0
+            )
             sweep = sweep.invoked(begun)
             if not known:
                 sweep = sweep.abandoned(slot)
             continue
-        after, spent = sweep.led_on(slots.pop(one.call), one.result, left)
+        after, spent = sweep.advance(slots.pop(operation.call), operation.result, left)
         left -= spent
         if after.lost:
             return Judgement.UNKNOWN, sweep, None, steps
         if not after.configurations:
-            return Judgement.NO, sweep, one, steps - left
+            return Judgement.NO, sweep, operation, steps - left
         sweep = after
     return Judgement.YES, sweep, None, steps - left
 
 
-def why(broke: Operation, sweep: Sweep) -> str:
-    """`c2: read(x) -> 1, but every order leaves 2 there`."""
+def explain_failure(failing: Operation, sweep: Sweep) -> str:
+    """Explain why no order gives this operation's result, with the values that were possible."""
     states = sweep.states
     shown = " or ".join(brief(state) for state in states[:3]) + (
         " or ..." if len(states) > 3 else ""
     )
-    under = [one for one in sweep.pending if one.f not in sweep.model.pure]
-    also = f" or of {len(under)} operations under way" if len(under) > 1 else ""
-    return f"{broke.text}; no order explains it: before it the value is {shown}{also}"
+    writes = [operation for operation in sweep.pending if operation.f not in sweep.model.pure]
+    also = f" or of {len(writes)} operations in progress" if len(writes) > 1 else ""
+    return f"{failing.text}; no order explains it: before it the value is {shown}{also}"

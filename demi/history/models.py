@@ -11,13 +11,17 @@ from demi.history.operations import Operation
 
 
 class Refused(Exception):
-    """The operation cannot succeed in this state (a compare-and-set on another value)."""
+    """Raised by a model if an operation cannot succeed in a state, such as a failing compare-and-set."""
 
 
 class Model(Protocol):
-    """A sequential object.  States are immutable and hashable.
+    """The sequential specification of an object. Its states must be immutable and hashable.
 
-    name: for `--model`.  functions: operations it knows.  pure: those that never change the state.
+    Attributes:
+        name: The name by which `--model` selects it.
+        functions: The names of its operations.
+        pure: The operations that never change the state.
+        initial: The initial state.
     """
 
     @property
@@ -30,34 +34,42 @@ class Model(Protocol):
     def initial(self) -> Any: ...
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
-        """(state after, answer).  Raises Refused."""
+        """Apply the operation `f`, and return the new state and the result. May raise `Refused`."""
 
     def agrees(self, f: str, answer: Any, told: Any) -> bool:
-        """Is the model's answer what the client was told?"""
+        """Return whether the model's result, `answer`, matches the one that the client received, `told`."""
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        """(f, argument) of which nobody saw a trace: the indefinite ones may be left out."""
+        """Return the (f, argument) pairs whose effect no operation observed.
+
+        The checker ignores such operations if their outcome is unknown. An empty set is always
+        correct, but can be slower.
+        """
 
 
-def _unseen(
+def _unobserved_writes(
     f: str, operations: Iterable[Operation], reads: frozenset[str]
 ) -> frozenset[tuple[str, Any]]:
-    """(f, argument) of the operations `f` whose value no operation was told, or had to find."""
+    """Return (f, argument) for each operation `f` whose value no read or compare-and-set observed."""
     known = list(operations)
     seen: set[Any] = set()
-    for one in known:
-        if one.f in reads:
-            seen.add(one.result)
-            if isinstance(one.result, (tuple, frozenset)):
-                seen.update(one.result)
-        elif one.f == "cas" and isinstance(one.argument, tuple) and one.argument:
-            seen.add(one.argument[0])
-    return frozenset((f, one.argument) for one in known if one.f == f and one.argument not in seen)
+    for operation in known:
+        if operation.f in reads:
+            seen.add(operation.result)
+            if isinstance(operation.result, (tuple, frozenset)):
+                seen.update(operation.result)
+        elif operation.f == "cas" and isinstance(operation.argument, tuple) and operation.argument:
+            seen.add(operation.argument[0])
+    return frozenset(
+        (f, operation.argument)
+        for operation in known
+        if operation.f == f and operation.argument not in seen
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """read, write v, cas (old, new); begins with nothing.  A failed cas is a `fail`."""
+    """A register with `read`, `write v` and `cas (old, new)`. Record a failed `cas` as `fail`."""
 
     name: str = "register"
     functions: frozenset[str] = frozenset({"read", "write", "cas"})
@@ -78,12 +90,12 @@ class Register:
         return f != "read" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        return _unseen("write", operations, self.pure)
+        return _unobserved_writes("write", operations, self.pure)
 
 
 @dataclass(frozen=True, slots=True)
 class KeyValue:
-    """get, put v, append v, delete of one key; a key that is not there reads as nothing or ""."""
+    """One key of a store, with `get`, `put v`, `append v` and `delete`. A missing key reads as None or ""."""
 
     name: str = "kv"
     functions: frozenset[str] = frozenset({"get", "put", "append", "delete"})
@@ -103,13 +115,13 @@ class KeyValue:
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
         known = list(operations)
         if any(one.f == "append" for one in known):
-            return frozenset()  # its value would be seen as a part of others
-        return _unseen("put", known, self.pure)
+            return frozenset()  # a value could be observed as part of a longer one
+        return _unobserved_writes("put", known, self.pure)
 
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """enqueue v, dequeue: first in, first out; dequeue of an empty queue gives nothing."""
+    """A FIFO queue with `enqueue v` and `dequeue`, which returns None if the queue is empty."""
 
     name: str = "queue"
     functions: frozenset[str] = frozenset({"enqueue", "dequeue"})
@@ -125,12 +137,12 @@ class Queue:
         return f != "dequeue" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        return frozenset()  # one that stays in the queue hides those behind it
+        return frozenset()  # an unread element still hides those behind it
 
 
 @dataclass(frozen=True, slots=True)
 class Set:
-    """add v, remove v, read: all elements, in any order."""
+    """A set with `add v`, `remove v` and `read`, which returns all elements in any order."""
 
     name: str = "set"
     functions: frozenset[str] = frozenset({"add", "remove", "read"})
@@ -148,12 +160,12 @@ class Set:
         return isinstance(told, (tuple, frozenset)) and answer == frozenset(told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        return _unseen("add", operations, self.pure)
+        return _unobserved_writes("add", operations, self.pure)
 
 
 @dataclass(frozen=True, slots=True)
 class Counter:
-    """add n, read."""
+    """A counter with `add n` and `read`, initially 0."""
 
     name: str = "counter"
     functions: frozenset[str] = frozenset({"add", "read"})
@@ -167,7 +179,7 @@ class Counter:
         return f != "read" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
-        return frozenset()  # a sum shows all of them
+        return frozenset()  # every addition affects the sum
 
 
 MODELS: dict[str, Model] = {
@@ -176,7 +188,7 @@ MODELS: dict[str, Model] = {
 
 
 def find_model(name: str) -> Model:
-    """The model of that name.  Raises UsageError."""
+    """Return the built-in model with this name. Raises UsageError if there is none."""
     if name not in MODELS:
         raise UsageError(f"unknown model {name!r}", remedy="known: " + ", ".join(sorted(MODELS)))
     return MODELS[name]

@@ -14,11 +14,16 @@ TYPES = (INVOKE, OK, FAIL, INFO)
 
 
 class ClientEvent(NamedTuple):
-    """One line of a history: `process` begins (`invoke`) or ends an operation.
+    """One entry of a history: the invocation or the completion of an operation.
 
-    type: ok = it happened; fail = it surely did not; info = nobody knows.  f: the operation's name.
-    value: its argument at invoke, its result at ok.  key: the object; operations on different keys are
-    judged apart.  at: where it stands, for people: a line of a file or a step of a run; 0 unknown.
+    Attributes:
+        process: The client.
+        type: `invoke`, `ok` (it took effect), `fail` (it did not) or `info` (its outcome is
+            unknown).
+        f: The name of the operation.
+        value: The argument of an invocation, or the result of a successful operation.
+        key: The object that it applies to. Different keys are checked separately.
+        at: The line of the file or the step of the run, for messages; 0 if unknown.
     """
 
     process: str
@@ -30,27 +35,35 @@ class ClientEvent(NamedTuple):
 
 
 CLIENT_EVENT = frozenset(ClientEvent._fields)
-
-"""The keys of an event in a trace."""
+"""The keys that identify a client event in a trace."""
 
 
 def sentence(event: Mapping[str, Any]) -> str:
-    """An event of a trace in the words of the pictures: `write(x, 1) begins`, `read(x) ok 1`."""
-    called = event["type"] == INVOKE
-    inside = [event["key"], event["value"] if called else None]
-    call = f"{event['f']}({', '.join(brief(part) for part in inside if part is not None)})"
-    if called:
+    """Format a recorded client event for display, as in `write(x, 1) begins` or `read(x) ok 1`."""
+    is_invocation = event["type"] == INVOKE
+    arguments = [event["key"], event["value"] if is_invocation else None]
+    call = f"{event['f']}({', '.join(brief(part) for part in arguments if part is not None)})"
+    if is_invocation:
         return f"{call} begins"
-    told = event["type"] == OK and (event["value"] is not None or event["f"] in READS)
-    return f"{call} {event['type']}" + (f" {brief(event['value'])}" if told else "")
+    has_result = event["type"] == OK and (event["value"] is not None or event["f"] in READS)
+    return f"{call} {event['type']}" + (f" {brief(event['value'])}" if has_result else "")
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """An invoke with its end.
+    """An invocation together with its completion.
 
-    argument, result: what it was given and what it gave (None while unknown).  status: ok, fail or info.
-    call, back: positions in the history; `back` is None when it never ended or ended with info.
+    Attributes:
+        process: The client that invoked it.
+        f: The name of the operation.
+        argument: Its argument.
+        result: Its result, or None if it has none.
+        status: `ok`, `fail`, or `info` if its outcome is unknown.
+        call: The position of the invocation in the history.
+        back: The position of the completion, or None if its outcome is unknown.
+        key: The object that it applies to.
+        at: The line or step of the invocation, for messages.
+        ended_at: The line or step of the completion.
     """
 
     process: str
@@ -66,9 +79,9 @@ class Operation:
 
     @property
     def text(self) -> str:
-        """`c1: write(x, 3)`, `c2: read(x) -> 3`, `c1: write(x, 3) -> ?`."""
+        """The operation as text, such as `c2: read(x) -> 3`. An unknown outcome is shown as `-> ?`."""
         if self.f == "txn":
-            return f"{self.process}: {_steps(self.result or self.argument)}"
+            return f"{self.process}: {_format_steps(self.result or self.argument)}"
         inside = ", ".join(brief(part) for part in (self.key, self.argument) if part is not None)
         call = f"{self.process}: {self.f}({inside})"
         if self.status == INFO:
@@ -81,15 +94,14 @@ class Operation:
 
 
 READS = frozenset({"read", "get", "dequeue", "txn"})
-
-"""Operations whose result is worth showing even when it is nothing."""
-
-
-_SHOWN = 60  # characters of one value in a sentence
+"""Operations whose result is shown even if it is None."""
 
 
-def _steps(steps: Any) -> str:
-    """A transaction: `r x [1], append y 2`."""
+_MAX_VALUE_LENGTH = 60
+
+
+def _format_steps(steps: Any) -> str:
+    """Format the steps of a transaction, as in `r x [1], append y 2`."""
     if not isinstance(steps, tuple) or not all(isinstance(step, tuple) for step in steps):
         return brief(steps)
     shown = [[list(part) if isinstance(part, tuple) else part for part in step] for step in steps]
@@ -97,15 +109,16 @@ def _steps(steps: Any) -> str:
 
 
 def brief(value: Any) -> str:
+    """Format a value for a message, shortened if it is long."""
     if isinstance(value, frozenset):
         text = "{" + ", ".join(sorted(brief(part) for part in value)) + "}"
     else:
         text = "nothing" if value is None else str(value) if isinstance(value, str) else repr(value)
-    return text if len(text) <= _SHOWN else text[: _SHOWN - 3] + "..."
+    return text if len(text) <= _MAX_VALUE_LENGTH else text[: _MAX_VALUE_LENGTH - 3] + "..."
 
 
 def hashable(value: Any) -> Any:
-    """The same value out of tuples and frozen sets, so that it may be a state."""
+    """Convert lists, sets and dicts recursively into tuples and frozensets, for use in a model's state."""
     if isinstance(value, (list, tuple)):
         return tuple(hashable(part) for part in value)
     if isinstance(value, (set, frozenset)):
@@ -118,9 +131,12 @@ def hashable(value: Any) -> Any:
 
 
 class Journal:
-    """What one client, or several in one node, noted; append only, and an immutable value at heart.
+    """An append-only record of the operations of one client, or of several clients on one node.
 
-    events: the history so far; put it into what the node's `observe` returns.
+    Call `invoke` before an operation starts, and `ok`, `fail` or `info` when it ends.
+
+    Attributes:
+        events: The history so far. Expose it in the field `history` of the node's observed state.
     """
 
     def __init__(self) -> None:
@@ -128,46 +144,46 @@ class Journal:
         self._open: tuple[ClientEvent, ...] = ()
 
     def invoke(self, f: str, value: Any = None, *, key: Any = None, process: str = "") -> None:
-        """An operation begins.  process: which client, "" when the node is one."""
-        if any(one.process == process for one in self._open):
+        """Record the start of the operation `f`. `process` names the client if the node has several."""
+        if any(pending.process == process for pending in self._open):
             raise ContractError(
                 f"client {process or 'of this node'} began {f!r} before its last operation ended",
-                remedy="note ok, fail or info first, or give each concurrent client a process name",
+                remedy="call ok, fail or info first, or give each concurrent client a process name",
             )
         event = ClientEvent(process, INVOKE, f, hashable(value), hashable(key))
         self.events += (event,)
         self._open += (event,)
 
     def ok(self, value: Any = None, *, process: str = "") -> None:
-        """It happened and gave `value`."""
+        """Record that the operation succeeded with the result `value`."""
         self._end(OK, value, process)
 
     def fail(self, *, process: str = "") -> None:
-        """It did not happen and never will."""
+        """Record that the operation had no effect and never will."""
         self._end(FAIL, None, process)
 
     def info(self, *, process: str = "") -> None:
-        """It may have happened, or may happen later."""
+        """Record that the outcome is unknown: the operation may have taken effect, or may do so later."""
         self._end(INFO, None, process)
 
     @property
     def busy(self) -> bool:
-        """Is an operation under way?"""
+        """Whether an operation is in progress."""
         return bool(self._open)
 
     def _end(self, kind: str, value: Any, process: str) -> None:
-        begun = next((one for one in self._open if one.process == process), None)
+        begun = next((pending for pending in self._open if pending.process == process), None)
         if begun is None:
             raise ContractError(
                 f"client {process or 'of this node'} ended an operation that it had not begun",
-                remedy="note invoke first",
+                remedy="call invoke first",
             )
         self.events += (ClientEvent(process, kind, begun.f, hashable(value), begun.key),)
-        self._open = tuple(one for one in self._open if one is not begun)
+        self._open = tuple(pending for pending in self._open if pending is not begun)
 
 
 def pair(events: Sequence[ClientEvent]) -> list[Operation]:
-    """The operations of a history, by begin.  Ends without a begin are the reader's to refuse."""
+    """Pair invocations with their completions, in order of invocation. Stray completions are ignored."""
     open_: dict[str, int] = {}
     found: list[Operation] = []
     for position, event in enumerate(events):

@@ -1,9 +1,7 @@
-"""Transactions as their clients tell them: steps, and who wrote what.
+"""Split transactions into steps, and determine which transaction wrote each value.
 
-A step is (function, key, value): `append` a value to a list, `w`rite a register, or `r`ead either of them.
-Each value is written once, so it says who wrote it.
-
-Not here: what follows from that (`workloads.py`).
+A step is a tuple (function, key, value). The function is `append` for a list, `w` for a register,
+or `r` to read either. Each value is written only once, so a read identifies its writer.
 """
 
 from __future__ import annotations
@@ -21,9 +19,13 @@ Step = tuple[str, Any, Any]
 
 @dataclass(frozen=True, slots=True)
 class Anomaly:
-    """What is wrong.  name: as in the literature.  transactions: those of the cycle, in order.
+    """A violation of an isolation level.
 
-    text: one line.  steps: one line per edge of the cycle.
+    Attributes:
+        name: The name used in the literature, such as G2.
+        transactions: The transactions involved; for a cycle, in its order.
+        text: A one-line description, which may refer to transactions by number.
+        steps: One line for each edge of the cycle.
     """
 
     name: str
@@ -33,88 +35,95 @@ class Anomaly:
 
     @property
     def sentence(self) -> str:
-        """The same for who has no list of transactions at hand: each is written out."""
+        """A description that spells out each transaction instead of giving its number."""
         return f"{self.name}: {'; '.join(self.steps)}" if self.steps else self.text
 
 
-def in_time(transactions: Sequence[Operation]) -> Iterator[tuple[int, bool]]:
-    """(transaction, does it begin?) for each begin and each successful end, in order."""
-    ends = [(one.call, index, True) for index, one in enumerate(transactions)]
-    for index, one in enumerate(transactions):
-        if one.back is not None and one.status == OK:
-            ends.append((one.back, index, False))
-    return ((index, begins) for _, index, begins in sorted(ends))
+def boundaries_in_order(transactions: Sequence[Operation]) -> Iterator[tuple[int, bool]]:
+    """Yield (index, is_start) for every start and every successful completion, in history order."""
+    boundaries = [(transaction.call, index, True) for index, transaction in enumerate(transactions)]
+    for index, transaction in enumerate(transactions):
+        if transaction.back is not None and transaction.status == OK:
+            boundaries.append((transaction.back, index, False))
+    return ((index, is_start) for _, index, is_start in sorted(boundaries))
 
 
-def steps_of(one: Operation) -> tuple[Step, ...]:
-    """The steps of a transaction: as it was told, or as it asked.  Raises UsageError for anything else."""
-    steps = one.result if was_told(one) else one.argument
+def steps_of(operation: Operation) -> tuple[Step, ...]:
+    """Return the steps of a transaction, from its result if it has one and otherwise from its invocation.
+
+    Raises UsageError if the operation is not a transaction.
+    """
+    steps = operation.result if has_result(operation) else operation.argument
     if steps is None:
         return ()
     if not isinstance(steps, tuple) or not all(
         isinstance(step, tuple) and len(step) == 3 and isinstance(step[0], str) for step in steps
     ):
         raise UsageError(
-            f"{one.process}: not a transaction: {brief(steps)}",
-            where=f"line {one.at}" if one.at else "",
+            f"{operation.process}: not a transaction: {brief(steps)}",
+            where=f"line {operation.at}" if operation.at else "",
             remedy='as in [["append", "x", 1], ["r", "x", [1]]] or [["w", "x", 1], ["r", "x", 1]]',
         )
     return steps
 
 
-def was_told(one: Operation) -> bool:
-    """Does the history say what it read?"""
-    return one.status == OK and one.result is not None
+def has_result(operation: Operation) -> bool:
+    """Return whether the history records what the transaction read."""
+    return operation.status == OK and operation.result is not None
 
 
 class Writers:
-    """Who wrote each value of each key.
+    """An index of which transaction wrote each value. Raises UsageError if a value is written twice.
 
-    writer: (key, value) -> position of the transaction.  last: (position, key) -> what it left there.
-    Raises UsageError when a value is written twice.
+    Attributes:
+        writer: The position of the transaction that wrote each (key, value).
+        last: The last value that was written for each (position, key).
     """
 
     def __init__(self, operations: Sequence[Operation], verb: str) -> None:
-        self._all = operations
-        self._past = {APPEND: "appended", WRITE: "wrote"}[verb]
+        self._operations = operations
+        self._past_tense = {APPEND: "appended", WRITE: "wrote"}[verb]
         self.writer: dict[tuple[Any, Any], int] = {}
         self.last: dict[tuple[int, Any], Any] = {}
-        for index, one in enumerate(operations):
-            for f, key, value in steps_of(one):
+        for index, operation in enumerate(operations):
+            for f, key, value in steps_of(operation):
                 if f == verb:
                     if (key, value) in self.writer:
                         raise UsageError(
                             f"{brief(value)} is {'appended' if verb == APPEND else 'written'} to "
                             f"{brief(key)} twice",
-                            where=f"line {one.at}" if one.at else "",
-                            remedy="write each value once: the order follows from the values",
+                            where=f"line {operation.at}" if operation.at else "",
+                            remedy="write each value only once, so that a read identifies its writer",
                         )
                     self.writer[(key, value)] = index
                     self.last[(index, key)] = value
 
     def fault(self, reader: int, key: Any, value: Any, *, newest: bool = True) -> Anomaly | None:
-        """What is wrong with reading that value, whatever the order of transactions: G1a, G1b, phantom.
+        """Return the anomaly that reading this value is in any order of transactions, if there is one.
 
-        newest: it was the last value there, so it must be the last that its transaction wrote.
+        `newest` says that the value was the key's current one, in which case it must also be the
+        last that its writer wrote there.
         """
         writer = self.writer.get((key, value))
         if writer is None:
-            return self._told("phantom", reader, writer, key, value, f"which nobody {self._past}")
-        if self._all[writer].status == FAIL:
-            what = f"which an aborted transaction {self._past}"
-            return self._told("G1a", reader, writer, key, value, what)
+            return self._describe_read(
+                "phantom", reader, writer, key, value, f"which nobody {self._past_tense}"
+            )
+        if self._operations[writer].status == FAIL:
+            what = f"which an aborted transaction {self._past_tense}"
+            return self._describe_read("G1a", reader, writer, key, value, what)
         if writer == reader:
-            return self._told(
-                "future-read", reader, writer, key, value, f"which it {self._past} later"
+            return self._describe_read(
+                "future-read", reader, writer, key, value, f"which it {self._past_tense} later"
             )
         if newest and self.last[(writer, key)] != value:
-            what = f"which was not the last that its transaction {self._past}"
-            return self._told("G1b", reader, writer, key, value, what)
+            what = f"which was not the last that its transaction {self._past_tense}"
+            return self._describe_read("G1b", reader, writer, key, value, what)
         return None
 
-    def _told(
+    def _describe_read(
         self, name: str, reader: int, writer: int | None, key: Any, value: Any, what: str
     ) -> Anomaly:
-        one = self._all[reader]
-        both = (one,) if writer is None else (one, self._all[writer])
-        return Anomaly(name, both, f"{one.text} read {brief(value)} in {brief(key)}, {what}")
+        operation = self._operations[reader]
+        both = (operation,) if writer is None else (operation, self._operations[writer])
+        return Anomaly(name, both, f"{operation.text} read {brief(value)} in {brief(key)}, {what}")

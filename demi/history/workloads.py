@@ -1,19 +1,17 @@
-"""What histories of three kinds of transactions reveal: appends to lists, writes to registers, transfers.
+"""Derive dependencies and anomalies from list-append, register and bank histories.
 
-*Lists* (Elle, Kingsbury and Alvaro, VLDB 2020): the longest read of a key is the order in which its values
-were appended, and what a committed transaction appended but nobody read came after all of it.  So the order
-need not be searched for.
+*Lists* (Elle; Kingsbury and Alvaro, VLDB 2020). The longest read of a key gives the order in which
+its values were appended, and committed values that nobody read come after those. No search is
+needed.
 
-*Registers*, each value written once: a read says which write it saw, but not which writes came before that
-one.  What is known is a partial order: nothing is before the first write; what a transaction read comes
-before what it then wrote there; and, where the level promises real time, what had ended comes before what
-began later.  Each cycle found is real, but "no anomaly" says less than for lists; `invariants.py` adds a
-search.
+*Registers*. A read identifies the write that it saw, but not the writes before it, so only a
+partial order of versions is known. The empty value comes first, a value that a transaction read
+precedes the one that it then wrote, and at levels that respect real time a finished transaction's
+value precedes a later one's. Every cycle found is real, but finding none says less than it does for
+lists, so `invariants.py` adds a search.
 
-*Bank*: transfers move money, so every read of all accounts has the same total.  Whether the single balances
-fit the transfers is not checked, since no history says how much there was at first.
-
-Not here: the cycles themselves (`cycles.py`).
+*Bank*. Transfers only move money, so every read of all accounts must have the same total.
+Individual balances are not checked, because a history does not record the initial ones.
 """
 
 from __future__ import annotations
@@ -35,8 +33,8 @@ from demi.history.cycles import (
     WW,
     Edge,
     Graph,
+    add_missed_writes,
     add_real_time,
-    missed_all,
 )
 from demi.history.operations import FAIL, OK, Operation, brief
 from demi.history.transactions import (
@@ -44,9 +42,9 @@ from demi.history.transactions import (
     WRITE,
     Anomaly,
     Writers,
-    in_time,
+    boundaries_in_order,
+    has_result,
     steps_of,
-    was_told,
 )
 
 LISTS = {
@@ -59,18 +57,20 @@ List = tuple[Any, ...]
 
 
 class ListAppend:
-    """Who appended what, and what each committed transaction read.
+    """The analysis of a list-append history.
 
-    reads: of each transaction, (key, list without its own appends).  order: of each key, the longest read.
+    Attributes:
+        reads: For each transaction, the (key, list) pairs that it read, without its own appends.
+        order: For each key, the longest list that was read.
     """
 
     def __init__(self, operations: Sequence[Operation]) -> None:
-        self._all = operations
+        self._operations = operations
         self._writers = Writers(operations, APPEND)
         self._faults: list[Anomaly] = []
         self.order: dict[Any, List] = {}
-        self._whole: list[tuple[int, Any, List]] = []
-        self.reads = [list(self._outside(index)) for index in range(len(operations))]
+        self._complete_reads: list[tuple[int, Any, List]] = []
+        self.reads = [list(self._external_reads(index)) for index in range(len(operations))]
         read = {(key, value) for key, values in self.order.items() for value in values}
         self._seen = happened = {self._writers.writer.get(pair) for pair in read}
         self._unread: dict[Any, list[tuple[int, Any]]] = {}
@@ -78,83 +78,89 @@ class ListAppend:
             if (key, value) not in read and (operations[index].status == OK or index in happened):
                 self._unread.setdefault(key, []).append((index, value))
 
-    def _outside(self, index: int) -> Iterator[tuple[Any, List]]:
-        one = self._all[index]
-        if not was_told(one):
+    def _external_reads(self, index: int) -> Iterator[tuple[Any, List]]:
+        """Yield what a transaction read from other transactions, and record its internal anomalies."""
+        transaction = self._operations[index]
+        if not has_result(transaction):
             return
         own: dict[Any, List] = {}
         found: dict[tuple[Any, List], None] = {}
-        for f, key, value in steps_of(one):
-            mine = own.get(key, ())
+        for f, key, value in steps_of(transaction):
+            own_appends = own.get(key, ())
             if f == APPEND:
-                own[key] = (*mine, value)
+                own[key] = (*own_appends, value)
                 continue
             seen = () if value is None else value
             if not isinstance(seen, tuple):
                 raise UsageError(
-                    f"{one.process}: a read of a list gave {brief(value)}",
-                    where=f"line {one.at}" if one.at else "",
+                    f"{transaction.process}: a read of a list gave {brief(value)}",
+                    where=f"line {transaction.at}" if transaction.at else "",
                     remedy="append and r with lists, or w and r with single values",
                 )
             if len(set(seen)) < len(seen):
                 twice = Counter(seen).most_common(1)[0][0]
                 text = (
-                    f"{one.text} read {brief(twice)} twice in {brief(key)}, which was appended once"
+                    f"{transaction.text} read {brief(twice)} twice in {brief(key)}, "
+                    "which was appended once"
                 )
-                self._faults.append(Anomaly("duplicate-elements", (one,), text))
+                self._faults.append(Anomaly("duplicate-elements", (transaction,), text))
                 continue
-            if seen[len(seen) - len(mine) :] != mine or len(seen) < len(mine):
-                text = (
-                    f"{one.text} read {brief(list(seen))} in {brief(key)}, without its own appends"
-                )
-                self._faults.append(Anomaly("internal", (one,), text))
+            if seen[len(seen) - len(own_appends) :] != own_appends or len(seen) < len(own_appends):
+                text = f"{transaction.text} read {brief(list(seen))} in {brief(key)}, without its own appends"
+                self._faults.append(Anomaly("internal", (transaction,), text))
                 continue
-            self._whole.append((index, key, seen))
+            self._complete_reads.append((index, key, seen))
             if len(seen) >= len(self.order.get(key, ())):
                 self.order[key] = seen
-            found[(key, seen[: len(seen) - len(mine)])] = None
+            found[(key, seen[: len(seen) - len(own_appends)])] = None
         yield from found
 
     def faults(self) -> Iterator[Anomaly]:
-        """What no order of transactions could give, at any level."""
+        """Yield the anomalies that every isolation level forbids."""
         yield from self._faults
         for index, reads in enumerate(self.reads):
             for key, seen in reads:
-                for at, value in enumerate(seen):
-                    newest = at == len(seen) - 1
+                for position, value in enumerate(seen):
+                    newest = position == len(seen) - 1
                     fault = self._writers.fault(index, key, value, newest=newest)
                     if fault is not None:
                         yield fault
-        for index, key, seen in self._whole:
+        for index, key, seen in self._complete_reads:
             longest = self.order[key]
             if longest[: len(seen)] != seen:
                 text = f"{brief(key)} was read as {brief(list(seen))} and as {brief(list(longest))}"
-                yield Anomaly("incompatible-order", (self._all[index],), text)
+                yield Anomaly("incompatible-order", (self._operations[index],), text)
 
     def happened(self, index: int) -> bool:
-        """Did anybody read what it appended?"""
+        """Return whether any transaction read a value that this one appended."""
         return index in self._seen
 
     def lost_updates(self, level: str) -> Iterator[Anomaly]:
-        """Two that read the same list and appended to it, and nobody knows in which order.
+        """Yield pairs of transactions that read the same list and appended to it in an unknown order.
 
-        Where the order is known, or at higher levels, it is a cycle.
+        This is needed for snapshot isolation only. At higher levels, or if the order is known, the
+        pair forms a cycle.
         """
         for key, unread in self._unread.items() if level == SNAPSHOT else ():
             last = self.order.get(key, ())
-            ours = [one for one in dict(unread) if (key, last) in self.reads[one]]
-            if len(ours) > 1:
-                yield lost_update(self._all[ours[0]], self._all[ours[1]], key, list(last))
+            candidates = [one for one in dict(unread) if (key, last) in self.reads[one]]
+            if len(candidates) > 1:
+                yield lost_update(
+                    self._operations[candidates[0]],
+                    self._operations[candidates[1]],
+                    key,
+                    list(last),
+                )
 
     def graph(self, level: str) -> Graph[Edge]:
-        """All edges among transactions that may have happened."""
-        graph: Graph[Edge] = Graph(len(self._all))
+        """Return the dependency graph of the transactions that may have committed."""
+        graph: Graph[Edge] = Graph(len(self._operations))
         writer = self._writers.writer
         up_to_date: dict[Any, dict[int, None]] = {}
 
-        def link(one: int | None, other: int | None, kind: str, key: Any, value: Any) -> None:
-            if one is not None and other is not None and one != other:
-                graph.add(one, other, Edge(kind, key, value))
+        def link(source: int | None, target: int | None, kind: str, key: Any, value: Any) -> None:
+            if source is not None and target is not None and source != target:
+                graph.add(source, target, Edge(kind, key, value))
 
         for key, values in self.order.items():
             for old, new in pairwise(values):
@@ -172,16 +178,16 @@ class ListAppend:
                 else:
                     up_to_date.setdefault(key, {})[index] = None
         for key, readers in up_to_date.items():
-            missed_all(graph, list(readers), self._unread.get(key, ()), key)
+            add_missed_writes(graph, list(readers), self._unread.get(key, ()), key)
         if level == STRICT:
-            add_real_time(self._all, graph)
+            add_real_time(self._operations, graph)
         return graph
 
 
-def lost_update(one: Operation, other: Operation, key: Any, value: Any) -> Anomaly:
-    """Both read that value and replaced it."""
-    text = f"{one.text} and {other.text} both replaced {brief(value)} in {brief(key)}"
-    return Anomaly("lost-update", (one, other), text)
+def lost_update(first: Operation, second: Operation, key: Any, value: Any) -> Anomaly:
+    """Describe two transactions that both read the same value and replaced it."""
+    text = f"{first.text} and {second.text} both replaced {brief(value)} in {brief(key)}"
+    return Anomaly("lost-update", (first, second), text)
 
 
 REGISTERS = {
@@ -194,38 +200,40 @@ _ABSENT = object()
 
 
 class RwRegister:
-    """What each transaction read from outside itself, and what it left.
+    """The analysis of a history of register reads and writes.
 
-    reads: of each transaction, key -> the value it found there.  writes: key -> the last it wrote.
+    Attributes:
+        reads: For each transaction, the value that it read from other transactions, by key.
+        writes: For each transaction that may have committed, the last value that it wrote, by key.
     """
 
     def __init__(self, operations: Sequence[Operation]) -> None:
-        self._all = operations
+        self._operations = operations
         self._writers = Writers(operations, WRITE)
         self._internal: list[tuple[bool, Anomaly]] = []
         self.reads: list[dict[Any, Any]] = []
         self.writes: list[dict[Any, Any]] = []
-        for one in operations:
-            self._take(one)
+        for transaction in operations:
+            self._add_transaction(transaction)
         seen = {pair for reads in self.reads for pair in reads.items()}
-        for one, writes in zip(operations, self.writes, strict=True):
-            happened = one.status == OK or any(pair in seen for pair in writes.items())
-            if one.status == FAIL or not happened:
+        for transaction, writes in zip(operations, self.writes, strict=True):
+            happened = transaction.status == OK or any(pair in seen for pair in writes.items())
+            if transaction.status == FAIL or not happened:
                 writes.clear()
 
-    def _take(self, one: Operation) -> None:
+    def _add_transaction(self, transaction: Operation) -> None:
         found: dict[Any, Any] = {}
         reads: dict[Any, Any] = {}
         writes: dict[Any, Any] = {}
-        for f, key, value in steps_of(one):
+        for f, key, value in steps_of(transaction):
             if f == WRITE:
                 writes[key] = found[key] = value
-            elif was_told(one):
+            elif has_result(transaction):
                 if found.get(key, value) != value:
-                    text = (
-                        f"{one.text} read {brief(value)} in {brief(key)} after {brief(found[key])}"
+                    text = f"{transaction.text} read {brief(value)} in {brief(key)} after {brief(found[key])}"
+                    self._internal.append(
+                        (key in writes, Anomaly("internal", (transaction,), text))
                     )
-                    self._internal.append((key in writes, Anomaly("internal", (one,), text)))
                 elif key not in writes:
                     reads[key] = value
                 found[key] = value
@@ -233,11 +241,11 @@ class RwRegister:
         self.writes.append(writes)
 
     def happened(self, index: int) -> bool:
-        """Did it commit, or did anybody read what it wrote?"""
+        """Return whether the transaction has writes that were committed or read."""
         return bool(self.writes[index])
 
     def faults(self, level: str) -> Iterator[Anomaly]:
-        """What no order of transactions could give at that level."""
+        """Yield the anomalies that the level forbids and that need no cycle."""
         committed = level == COMMITTED
         yield from (one for own, one in self._internal if own or not committed)
         found: dict[tuple[Any, Any], int] = {}
@@ -250,11 +258,11 @@ class RwRegister:
                     continue
                 other = found.setdefault((key, value), index)
                 if other != index:
-                    yield lost_update(self._all[other], self._all[index], key, value)
+                    yield lost_update(self._operations[other], self._operations[index], key, value)
 
     def graph(self, level: str) -> Graph[Edge]:
-        """All edges among transactions that may have happened."""
-        graph: Graph[Edge] = Graph(len(self._all))
+        """Return the dependency graph of the transactions that may have committed."""
+        graph: Graph[Edge] = Graph(len(self._operations))
         readers: dict[tuple[Any, Any], list[int]] = {}
         writer = self._writers.writer
         for index, reads in enumerate(self.reads):
@@ -263,10 +271,10 @@ class RwRegister:
                 one = writer.get((key, value))
                 if one is not None and one != index:
                     graph.add(one, index, Edge(WR, key, value))
-        for key, (values, order) in self._versions(level).items():
-            for at, old in enumerate(values):
-                for later, ways in order.edges[at].items():
-                    new, timed = values[later], all(ways)
+        for key, (values, order) in self._version_orders(level).items():
+            for position, old in enumerate(values):
+                for later, labels in order.edges[position].items():
+                    new, timed = values[later], all(labels)
                     one, other = writer.get((key, old)), writer.get((key, new))
                     if other is None:
                         continue
@@ -276,13 +284,13 @@ class RwRegister:
                         if reader != other:
                             graph.add(reader, other, Edge(RW, key, new, timed))
         if level == STRICT:
-            add_real_time(self._all, graph)
+            add_real_time(self._operations, graph)
         return graph
 
-    def _versions(self, level: str) -> dict[Any, tuple[list[Any], Graph[bool]]]:
-        """For each key its values, nothing first, and which surely came before which.
+    def _version_orders(self, level: str) -> dict[Any, tuple[list[Any], Graph[bool]]]:
+        """Return, for each key, its values (None first) and a graph of which is known to precede which.
 
-        An edge is True when it follows from real time alone.
+        An edge is labelled True if it follows from real time alone.
         """
         found: dict[Any, tuple[list[Any], Graph[bool]]] = {}
         numbers: dict[tuple[Any, Any], int] = {}
@@ -294,8 +302,8 @@ class RwRegister:
         for key, (values, order) in found.items():
             numbers[(key, None)] = 0
             order.edges.extend({} for _ in values)
-            for at in range(1, len(values)):
-                order.add(0, at, False)
+            for position in range(1, len(values)):
+                order.add(0, position, False)
         if level != COMMITTED:
             for reads, writes in zip(self.reads, self.writes, strict=True):
                 for key, value in writes.items():
@@ -304,16 +312,16 @@ class RwRegister:
                         order = found[key][1]
                         order.add(old, numbers[(key, value)], False)
         if level == STRICT:
-            self._real_time(found, numbers)
+            self._add_real_time_order(found, numbers)
         return found
 
-    def _real_time(
+    def _add_real_time_order(
         self, found: dict[Any, tuple[list[Any], Graph[bool]]], numbers: dict[tuple[Any, Any], int]
     ) -> None:
-        """A value that an ended transaction left or found comes before what a later one finds or leaves."""
+        """Order the versions that a finished transaction used before those that a later one uses."""
         frontiers: dict[Any, dict[int, None]] = {}
         before: dict[tuple[int, Any], tuple[int, ...]] = {}
-        for index, begins in in_time(self._all):
+        for index, is_start in boundaries_in_order(self._operations):
             for key in dict.fromkeys((*self.reads[index], *self.writes[index])):
                 if key not in found:
                     continue
@@ -321,9 +329,9 @@ class RwRegister:
                 first = self.reads[index].get(key, self.writes[index].get(key))
                 last = self.writes[index].get(key, first)
                 new, left = numbers.get((key, first)), numbers.get((key, last))
-                if new is None or left is None:  # a read of what nobody wrote
+                if new is None or left is None:  # it read a value that nobody wrote
                     continue
-                if begins:
+                if is_start:
                     before[(index, key)] = tuple(frontier)
                     for earlier in frontier:
                         if earlier != new:
@@ -339,7 +347,13 @@ TRANSFERS = frozenset({"transfer", "read"})
 
 @dataclass(frozen=True, slots=True)
 class Totals:
-    """What the reads add up to.  total: of most reads.  reads: how many.  wrong: (read, its total)."""
+    """The totals that the reads of a bank history add up to.
+
+    Attributes:
+        total: The most common total.
+        reads: The number of reads.
+        wrong: Each read with another total, and that total.
+    """
 
     total: float
     reads: int
@@ -347,35 +361,41 @@ class Totals:
 
 
 def are_accounts(operations: Sequence[Operation]) -> bool:
-    """Are there only reads, each of the balances of several accounts?"""
-    told = [one.result for one in operations if one.f == "read" and one.result is not None]
-    return bool(told) and all(
+    """Return whether every read returned the balances of several accounts."""
+    results = [one.result for one in operations if one.f == "read" and one.result is not None]
+    return bool(results) and all(
         isinstance(accounts, tuple)
         and len(accounts) > 1
         and all(isinstance(part, tuple) and len(part) == 2 for part in accounts)
         and all(type(balance) in (int, float) for _, balance in accounts)
-        for accounts in told
+        for accounts in results
     )
 
 
 def check_totals(operations: Sequence[Operation]) -> Totals:
-    """Raises UsageError when a read is not a map from accounts to numbers."""
-    found = [(one, _total(one)) for one in operations if one.f == "read" and one.status == OK]
+    """Compare the totals of all reads. Raises UsageError if a read is not a map of account balances."""
+    found = [
+        (read, _total_balance(read))
+        for read in operations
+        if read.f == "read" and read.status == OK
+    ]
     if not found:
         return Totals(0, 0, ())
     usual = Counter(total for _, total in found).most_common(1)[0][0]
-    return Totals(usual, len(found), tuple((one, total) for one, total in found if total != usual))
+    return Totals(
+        usual, len(found), tuple((read, total) for read, total in found if total != usual)
+    )
 
 
-def _total(one: Operation) -> float:
-    accounts = one.result
+def _total_balance(read: Operation) -> float:
+    accounts = read.result
     if isinstance(accounts, tuple) and all(
         isinstance(part, tuple) and len(part) == 2 and isinstance(part[1], (int, float))
         for part in accounts
     ):
         return float(sum(balance for _, balance in accounts))
     raise UsageError(
-        f"{one.process}: a read of a bank gave {brief(accounts)}",
-        where=f"line {one.ended_at}" if one.ended_at else "",
+        f"{read.process}: a read of a bank gave {brief(accounts)}",
+        where=f"line {read.ended_at}" if read.ended_at else "",
         remedy="as in {0 5, 1 10}: the balance of each account",
     )

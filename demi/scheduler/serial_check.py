@@ -27,7 +27,7 @@ from demi.core.errors import TargetError
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.invariant import Detail, View
 from demi.core.world import World, due_of
-from demi.history.invariants import fresh, history_of
+from demi.history.invariants import history_of, read_new_events
 from demi.history.operations import FAIL, INFO, INVOKE, OK, ClientEvent, brief
 from demi.history.request_history import (
     AnsweredRequest,
@@ -141,7 +141,7 @@ class InputOrders:
     def _seen(self, view: View, past: _Past) -> _Past:
         """With the last event, and with what the clients have noted since."""
         event: Event = self._world.current.event
-        progress, events = fresh(view, past.progress, history_of)
+        progress, events = read_new_events(view, past.progress, history_of)
         past = past._replace(progress=progress, moment=past.moment + 1)
         source = None
         if event != past.last and event[1] >= 0:

@@ -10,13 +10,13 @@ import pytest
 
 import demi
 from demi import Context, Node, TargetError
-from demi.history.just_in_time import PendingOperation, beginning
+from demi.history.just_in_time import PendingOperation, initial_sweep
 from demi.history.linearizability import (
     Judgement,
+    check_just_in_time,
     check_linearizable,
-    relevant,
+    relevant_operations,
     search,
-    swept,
     worst,
 )
 from demi.history.models import MODELS, Model, Refused, Register
@@ -101,7 +101,7 @@ def explains(model: Model, order: tuple[Operation, ...]) -> bool:
 
 def live(model: Model, events: list[ClientEvent]) -> bool:
     """The same, as a run tells it: no outcome is known before its end."""
-    sweep, slots, calls = beginning(model), {}, {}
+    sweep, slots, calls = initial_sweep(model), {}, {}
     for event in events:
         if event.type == INVOKE:
             slots[event.process] = sweep.free_slot()
@@ -127,9 +127,9 @@ def test_all_checkers_agree_with_brute_force(name: str) -> None:
         operations = pair(events)
         expected = brute(model, operations)
         verdicts[expected] += 1
-        counted = relevant(model, operations)
+        counted = relevant_operations(model, operations)
         found = search(model, counted, STEPS)
-        answer, _, broke, _ = swept(model, counted, STEPS)
+        answer, _, broke, _ = check_just_in_time(model, counted, STEPS)
         assert (found.holds, found.last) == (expected, broke), events
         assert (answer is Judgement.YES) is expected, events
         answer = Judgement.YES if expected else Judgement.NO

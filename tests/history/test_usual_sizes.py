@@ -10,10 +10,10 @@ from histories import register_history
 from demi.history.invariants import find_anomalies, find_order
 from demi.history.linearizability import (
     Judgement,
+    check_just_in_time,
     check_linearizable,
-    relevant,
+    relevant_operations,
     search,
-    swept,
     worst,
 )
 from demi.history.models import Register
@@ -76,9 +76,9 @@ def test_a_thousand_of_them() -> None:
 def test_both_checkers_give_the_same_answer_at_the_same_operation() -> None:
     both = 0
     for seed in range(1, 81, 2):
-        counted = relevant(Register(), register_history(seed, corrupt=True))
+        counted = relevant_operations(Register(), register_history(seed, corrupt=True))
         found = search(Register(), counted, STEPS)
-        answer, _, broke, _ = swept(Register(), counted, STEPS)
+        answer, _, broke, _ = check_just_in_time(Register(), counted, STEPS)
         if found.holds is None or answer is Judgement.UNKNOWN:
             continue
         both += 1

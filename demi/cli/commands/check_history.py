@@ -203,7 +203,7 @@ def _objects(
     from demi.history.linearizability import (
         Judgement,
         check_linearizable,
-        first_value,
+        infer_initial_value,
         worst,
     )
 
@@ -218,7 +218,7 @@ def _objects(
         findings = check_linearizable(model, operations, seconds=seconds)
         answer = worst(findings)
         if answer is Judgement.NO and not told_first:
-            begins = first_value(model, operations, findings, seconds)
+            begins = infer_initial_value(model, operations, findings, seconds)
             if begins is not None:
                 return _asked(session, file, model, begins, len(operations))
     except (TypeError, ValueError) as error:
