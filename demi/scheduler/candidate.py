@@ -1,12 +1,13 @@
-"""A run as a candidate: a list of requested events, which another run follows as far as it can.
+"""Represent a run as a plan: a list of requested events that another run can follow.
 
-A request says what an event was (its type, its content, what caused it) and not where it
-stood, so any subsequence of a run is a request too, which `lenient.py` follows.  A trace has names and JSON,
-not the fingerprints of the world that made it, so its content is compared in its JSON form; that is what
-makes a trace of one release a question to the next.  Timers of equal threads or tasks are told apart by a
-number (`serve.2`), which is another one after a thread less, so names are compared without it.
+A requested event is described by its type, content and cause rather than by its position, so any
+subsequence of a run is also a valid plan. `lenient.py` follows plans, and the minimizer chooses
+which subsequences to try.
 
-Not here: which subsequences to try (`demi/minimizer`).
+A plan that is built from a trace compares message contents in their JSON form, which lets a trace
+be replayed against another version of the program. Timers of identical threads or tasks are
+distinguished by a number (`serve.2`) that shifts when a thread is removed, so timer names are
+compared without it.
 """
 
 from __future__ import annotations
@@ -24,16 +25,22 @@ from demi.interpose.network.model import timer_slot
 from demi.scheduler.record import Taken
 from demi.trace.model import Trace
 
-_NUMBER = re.compile(r"\.\d+(?=:|$)")
+_THREAD_NUMBER = re.compile(r"\.\d+(?=:|$)")
 DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
-NOWHERE = -1  # a node that the world does not have: its events are absent
+NOWHERE = -1  # the index of a node that the world lacks; its events are absent
 
 
 class Match(Enum):
-    """How a wanted delivery finds its message.
+    """How a requested delivery selects a message on its link.
 
-    CAUSE: what the same event sent, whatever it says now; SAME: that too, if it is still of its type.
-    BEHIND: as SAME, else the oldest of its type; what stands before it in its channel is delivered first.
+    Attributes:
+        EXACT: The oldest message with the same type and content.
+        CAUSE: The message that the same event sent, whatever its type and content are now.
+        SAME: Like CAUSE, but only if the message still has the same type.
+        BEHIND: Like SAME, or else the oldest of that type. Messages ahead of it are delivered
+            first.
+        NEWEST: The newest message of the same type.
+        OLDEST: The oldest message of the same type.
     """
 
     EXACT = "exact"
@@ -45,7 +52,7 @@ class Match(Enum):
 
     @property
     def by_cause(self) -> bool:
-        """Does it depend on who sent what?"""
+        """Whether matching depends on which event sent the message."""
         return self in (Match.CAUSE, Match.SAME, Match.BEHIND)
 
 
@@ -53,12 +60,17 @@ class Match(Enum):
 class RequestedEvent:
     """One event of a plan.
 
-    name: its id in the run it came from.  choice: the event there, or the External.  label: message
-    type or timer.  content: the message's fingerprint.  match: how far it may be from the content.
-    place: its position in the run it came from, -1 if it came from none.  source: place of the event
-    that sent the message or armed the timer, and which of the messages to this receiver, or of the timers
-    of this name, it was there, from 0; () unknown.
-    arming: for a timer of a trace, which one of its kind it was at its node, from 1; 0 unknown.
+    Attributes:
+        name: Its id in the original run.
+        choice: The internal event in that run, or the external event.
+        label: The message type or timer name.
+        content: The fingerprint of the message.
+        match: How to select a message for it.
+        place: Its position in the original run, or -1 if it has none.
+        source: The position of the event that sent the message or set the timer, and its index
+            among that event's messages to this receiver or timers with this name. Empty if unknown.
+        arming: For a timer from a trace, its number (from 1) among the node's timers of that kind,
+            or 0 if unknown.
     """
 
     name: str
@@ -76,17 +88,17 @@ class RequestedEvent:
 
     @property
     def is_timer(self) -> bool:
-        """Does it ask for a timer to fire?"""
+        """Whether the event is the expiry of a timer."""
         return not isinstance(self.choice, External) and self.choice[0] == TIMER
 
 
 Made = dict[Event, tuple[int, ...]]
-"""For each pending event the position of its cause and its number there."""
+"""Maps each pending event to its `RequestedEvent.source`."""
 Row = tuple[str, Taken, str, Any, tuple[int, ...]]
 
 
-def sends(step: Step) -> Iterator[tuple[int, int, Event]]:
-    """(receiver, which of the messages to it, from 0, event) for each message that a step sent."""
+def sent_messages(step: Step) -> Iterator[tuple[int, int, Event]]:
+    """Yield (receiver, index among the messages to it, event) for each message that a step sent."""
     counts: dict[int, int] = {}
     for event in step.sent:
         nth = counts.get(event[1], 0)
@@ -96,32 +108,33 @@ def sends(step: Step) -> Iterator[tuple[int, int, Event]]:
 
 @lru_cache(maxsize=10_000)
 def unnumbered(label: str) -> str:
-    """The name of a timer without the number that tells equal threads apart."""
-    return _NUMBER.sub("", label)
+    """Return a timer's name without the number that distinguishes identical threads."""
+    return _THREAD_NUMBER.sub("", label)
 
 
-def wait_of(label: str) -> str:
-    """How a timer waits: `timeout` for `Client.read.timeout.2`; "" where only its program says so.
+def wait_kind(label: str) -> str:
+    """Return the kind of wait in a timer's name, such as `timeout` for `Client.read.timeout.2`.
 
-    The function before it may have another name in the next release of a library.
+    The function before it may be renamed in a later version of a library, but the kind stays. The
+    result is empty for a timer that the program named itself.
     """
     return unnumbered(label).rpartition(".")[2] if "." in unnumbered(label) else ""
 
 
-def _armings(trace: Trace) -> dict[str, int]:
-    """For each timer of a trace which one of its kind it was at its node, from 1."""
+def _number_timers(trace: Trace) -> dict[str, int]:
+    """Number the timers of a trace, from 1, separately for each node and kind of wait."""
     counts: dict[tuple[str, str], int] = {}
     found = {}
     for armed in (trace.header.boot.get("armed", ()), *(entry.armed for entry in trace.entries)):
         for timer in armed:
             name = parse_id(timer)
-            kind = name.node, wait_of(name.label)
+            kind = name.node, wait_kind(name.label)
             found[timer] = counts[kind] = counts.get(kind, 0) + 1
     return found
 
 
-def arms(world: World, step: Step) -> Iterator[tuple[str, int, Event]]:
-    """(name, which of those of that name, from 0, event) for each timer that a step armed."""
+def armed_timers(world: World, step: Step) -> Iterator[tuple[str, int, Event]]:
+    """Yield (name, index among those with that name, event) for each timer that a step set."""
     counts: dict[str, int] = {}
     for event in step.armed:
         name = unnumbered(world.label(event))
@@ -131,21 +144,23 @@ def arms(world: World, step: Step) -> Iterator[tuple[str, int, Event]]:
 
 
 class CandidateRecorder:
-    """An Observer that writes down a run as a plan.
+    """An observer that records a run as a plan.
 
-    rows: per event its name, choice, label, content and source, as in `RequestedEvent`, which most runs never
-    need to become; written: those that did.
+    Attributes:
+        rows: The name, choice, label, content and source of each event. Most runs are discarded, so
+            these tuples are only converted to `RequestedEvent` objects on demand.
+        written: The rows that have been converted so far.
     """
 
     def __init__(self, world: World) -> None:
         self._world = world
         self.rows: list[Row] = []
-        self._made: Made = {}
+        self._sources: Made = {}
         self.written: list[RequestedEvent] = []
 
     @property
     def plan(self) -> list[RequestedEvent]:
-        """The run so far."""
+        """The run so far, as a plan."""
         done = self.written
         for place in range(len(done), len(self.rows)):
             name, choice, label, content, source = self.rows[place]
@@ -154,26 +169,23 @@ class CandidateRecorder:
 
     @property
     def causes(self) -> list[int]:
-        """For each event the position of the one during which it was sent or armed.
-
-        -1 for externals and what existed at the start.
-        """
+        """For each event, the position of the event that sent or set it, or -1 if there is none."""
         return [row[4][0] if row[4] else -1 for row in self.rows]
 
     def made(self) -> Made:
-        """What is pending, for `resume`."""
-        return dict(self._made)
+        """Return the sources of the pending events, for a later `resume`."""
+        return dict(self._sources)
 
     def resume(self, other: CandidateRecorder, done: int, made: Made) -> None:
-        """Go on from another run's first events."""
+        """Continue recording after the first `done` events of another recorder."""
         self.rows[:], self.written[:] = other.rows[:done], other.written[:done]
-        self._made = dict(made)
+        self._sources = dict(made)
 
     def began(self, boot: Step) -> None:
         self.rows.clear()
         self.written.clear()
-        self._made.clear()
-        self._note(-1, boot)
+        self._sources.clear()
+        self._record_sources(-1, boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         world = self._world
@@ -182,25 +194,25 @@ class CandidateRecorder:
             self.rows.append((external.id, external, external.label, None, ()))
             return
         content = world.fingerprint(event) if event[0] == DELIVER else None
-        self.rows.append(("", event, world.label(event), content, self._made.pop(event, ())))
+        self.rows.append(("", event, world.label(event), content, self._sources.pop(event, ())))
 
     def after(self, step: Step) -> None:
-        self._note(len(self.rows) - 1, step)
+        self._record_sources(len(self.rows) - 1, step)
 
-    def _note(self, here: int, step: Step) -> None:
-        made = self._made
+    def _record_sources(self, position: int, step: Step) -> None:
+        made = self._sources
         if step.sent:
-            for _, nth, event in sends(step):
-                made[event] = here, nth
+            for _, nth, event in sent_messages(step):
+                made[event] = position, nth
         if step.armed:
-            for _, nth, event in arms(self._world, step):
-                made[event] = here, nth
+            for _, nth, event in armed_timers(self._world, step):
+                made[event] = position, nth
 
 
 def trace_to_candidate(trace: Trace, names: Sequence[str]) -> list[RequestedEvent]:
-    """The entries of a trace as a plan for a world with these node names."""
+    """Convert a trace into a plan for a world with these node names."""
     index = {name: i for i, name in enumerate(names)}
-    armings = _armings(trace)
+    armings = _number_timers(trace)
     plan = []
     for entry in trace.entries:
         if entry.is_external:

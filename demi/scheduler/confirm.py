@@ -1,12 +1,12 @@
-"""Does a violation that was found with models of services show with the services themselves?
+"""Check whether a violation that was found with service models also occurs with the real services.
 
-After counterexample-guided abstraction refinement (Clarke, Grumberg, Jha, Lu, Veith, CAV 2000): a
-model may allow what its service never does, so a run found with it is a claim, and the same schedule with the
-real service decides it; where the two part says what is wrong with the model.
+A model may allow behaviour that its service never shows. As in counterexample-guided abstraction
+refinement (Clarke et al., CAV 2000), the same schedule is therefore run against the real service.
+If the violation disappears, the first response that differs shows what is wrong with the model.
 
-The schedule keeps its order.  What a model did at once takes the service some messages, which come as soon as
-they can; an outcome that was chosen later arrives where it was chosen.  Not here: models
-(`demi/interpose/service_model.py`), saying it (`demi/console/hunt.py`).
+The events keep their order. What a model did within one step takes the real service several
+messages, which are delivered as early as possible. A response whose outcome the scheduler chose
+later is delivered at that later point.
 """
 
 from __future__ import annotations
@@ -26,20 +26,26 @@ from demi.trace.model import Entry, Trace
 
 CONFIRMED, SPURIOUS, UNDECIDED = "confirmed", "spurious", "undecided"
 DELIVER = int(Kind.DELIVER)
-MORE_STEPS = 1_000  # than the run with models had: a service needs messages of its own
+EXTRA_STEPS = 1_000  # real services exchange messages that their models skip
 
 
 @dataclass(frozen=True, slots=True)
 class Confirmation:
-    """verdict: `CONFIRMED`, `SPURIOUS` or `UNDECIDED`.  text: one sentence.  choices: the real run again."""
+    """The result of repeating a run with the real services.
+
+    Attributes:
+        verdict: `CONFIRMED`, `SPURIOUS` or `UNDECIDED`.
+        text: A one-sentence explanation.
+        choices: If confirmed, the schedule of the real run.
+    """
 
     verdict: str
     text: str
     choices: tuple[Taken, ...] = ()
 
 
-class _WithServices:
-    """A Strategy: the schedule of a trace, in a world where these nodes are no models."""
+class _RealServicesStrategy:
+    """A strategy that follows a trace in a world where the modelled nodes are real services."""
 
     name = "services"
     offers = True
@@ -47,14 +53,14 @@ class _WithServices:
     def __init__(self, trace: Trace, modeled: Sequence[str]) -> None:
         self._plan = list(trace.entries)
         self._modeled = modeled
-        self._later = {
-            _call(entry) for entry in trace.entries if entry.name.peer in modeled
-        }  # calls whose outcome was chosen
+        self._deferred_calls = {
+            _call_id(entry) for entry in trace.entries if entry.name.peer in modeled
+        }  # the calls whose response was a separate event in the trace
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         self._world = world
         self._namer = Namer(world, boot)
-        self._places = {world.names.index(name) for name in self._modeled}
+        self._modeled_nodes = {world.names.index(name) for name in self._modeled}
         assert supports(world, SupportsCalls)  # only services have models
         self._packet = world.packet
         return True
@@ -63,7 +69,7 @@ class _WithServices:
         if last is not None:
             self._namer.happened(last)
         messages = enabled[: bisect_left(enabled, (DELIVER + 1, -1, -1, -1))]
-        own = next((one for one in messages if self._is_own(one)), None)
+        own = next((message for message in messages if self._was_inside_model(message)), None)
         if own is not None:
             return own
         while self._plan:
@@ -72,12 +78,14 @@ class _WithServices:
                 return event
         return messages[0] if messages else None
 
-    def _is_own(self, event: Event) -> bool:
-        """Did it happen inside a step where there was a model?"""
+    def _was_inside_model(self, event: Event) -> bool:
+        """Return whether this message was part of another step in the run with models."""
         _, receiver, sender, _ = event
-        if receiver in self._places:
+        if receiver in self._modeled_nodes:
             return True
-        return sender in self._places and self._packet(event).call not in self._later
+        return (
+            sender in self._modeled_nodes and self._packet(event).call not in self._deferred_calls
+        )
 
     def _find(self, entry: Entry, messages: Sequence[Event]) -> Event | None:
         if entry.is_external:
@@ -86,17 +94,19 @@ class _WithServices:
                 self._world.withdraw(found)
             return found
         if entry.name.peer in self._modeled:
-            call = _call(entry)
-            self._later.discard(call)
-            return next((one for one in messages if self._packet(one).call == call), None)
+            call = _call_id(entry)
+            self._deferred_calls.discard(call)
+            return next(
+                (message for message in messages if self._packet(message).call == call), None
+            )
         return self._namer.find(entry.id)
 
     def draw(self, kind: str, bound: int) -> int:
         return 0
 
 
-class _Moments:
-    """An Observer.  ends: how much of the calls was written down after each step."""
+class _CallLogLengths:
+    """An observer that records the length of the call log after each step, in `ends`."""
 
     def __init__(self, world: World) -> None:
         assert supports(world, SupportsCalls)  # only services have models
@@ -107,58 +117,66 @@ class _Moments:
         self.ends.clear()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def after(self, step: Step) -> None:
         self.ends.append(len(self._world.calls.notes))
 
 
 def confirm(modeled: Subject, trace: Trace, real: Subject) -> Confirmation:
-    """Run a violating trace with the real services.  modeled, real: the target with and without models.
+    """Repeat a failing trace with the real services.
 
-    Raises DivergenceError where the trace does not repeat with the models.
+    `modeled` and `real` are the target with and without its models. Raises DivergenceError if the
+    trace does not replay with the models.
     """
     wanted, seed = trace.violation, trace.header.seed
     assert wanted is not None
     names = sorted(modeled.world.models)  # type: ignore[attr-defined]
     services = ", ".join(names)
-    strategy, choices = _WithServices(trace, names), Choices(real.world)
-    steps = len(trace) + MORE_STEPS
+    strategy, choices = _RealServicesStrategy(trace, names), Choices(real.world)
+    steps = len(trace) + EXTRA_STEPS
     seen = execute(real, strategy, seed, steps=steps, observer=choices).violation
     if seen is not None and same_bug(wanted.fingerprint, seen.fingerprint):
         text = f"the same violation shows with the real {services}, at step {seen.step + 1}"
         return Confirmation(CONFIRMED, text, tuple(choices.taken))
     with_services: CallTree = real.world.observe().calls
     schedule = replay(modeled, trace).choices
-    moments = _Moments(modeled.world)
+    moments = _CallLogLengths(modeled.world)
     execute(modeled, Scripted(schedule), seed, observer=moments)
-    for call, said in _parted(modeled.world.observe().calls, with_services, names):
+    for call, difference in _differing_responses(
+        modeled.world.observe().calls, with_services, names
+    ):
         step = bisect_left(moments.ends, call.sent) + 1
         return Confirmation(
-            SPURIOUS, f"with the real {call.server} it does not show; step {step}: {said}"
+            SPURIOUS, f"with the real {call.server} it does not show; step {step}: {difference}"
         )
     text = f"it does not show with the real {services}, though all answers are those of the model"
     return Confirmation(UNDECIDED, text)
 
 
-def _parted(modeled: CallTree, real: CallTree, names: Sequence[str]) -> Iterator[tuple[Call, str]]:
-    """Calls that a model answered in another way than its service, in order."""
+def _differing_responses(
+    modeled: CallTree, real: CallTree, names: Sequence[str]
+) -> Iterator[tuple[Call, str]]:
+    """Yield the calls to which a model and its service responded differently, each with a description."""
     for call in modeled:
         if call.server not in names or not call.given:
             continue
         other = real.find(call.id)
         if other is None or not other.given:
             continue
-        (status, body), (really, content) = (
+        (status, body), (real_status, real_body) = (
             modeled.answer_of(call.reply),
             real.answer_of(other.reply),
         )
-        if status != really or (body is not None and body != content):
-            said = f"{status} {body}" if status == really else str(status)
-            truth = f"{really} {content}" if status == really else str(really)
-            yield call, f"the model answers {call.label} with {said}, {call.server} with {truth}"
+        if status != real_status or (body is not None and body != real_body):
+            difference = f"{status} {body}" if status == real_status else str(status)
+            truth = f"{real_status} {real_body}" if status == real_status else str(real_status)
+            yield (
+                call,
+                f"the model answers {call.label} with {difference}, {call.server} with {truth}",
+            )
 
 
-def _call(entry: Entry) -> str:
-    """The id of the call that a message belongs to; "" for none."""
+def _call_id(entry: Entry) -> str:
+    """Return the id of the call that a message belongs to, or an empty string."""
     return str(entry.msg.get("call", "")) if isinstance(entry.msg, dict) else ""

@@ -1,8 +1,8 @@
-"""Does a run need a timer that ends before a message on its way arrives?
+"""Determine whether a run depends on a timer that fires before a message in flight arrives.
 
-With `free` timers any timeout may come first, however long it is.  What is found so may need a network that
-is slower than any timeout of the program, and whoever reads it has to know.  So the run is taken again where
-timers wait for messages as usual, and the first timer that may not fire there is what it depends on.
+With `free` timers any timeout can come first, however long it is, so a violation may need a network
+that is slower than the program's timeouts. The user has to know that. The run is therefore repeated
+under the target's usual timer policy, and the first timer that cannot fire there is the assumption.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from demi.trace.model import Trace
 
 
 def describe_timer_assumption(subject: Subject, trace: Trace, usual: Subject) -> str:
-    """`client.timeout of client (1 s) ends before server > client yes arrives`; "" where the run needs none.
+    """Describe the timer that must fire before a message arrives, or return "" if the run needs none.
 
-    subject: with the timers of the trace.  usual: with those of the target.
+    `subject` uses the timer policy of the trace, and `usual` uses that of the target.
     """
     choices = replay(subject, trace).choices
     taken = Scripted(choices)
@@ -26,17 +26,15 @@ def describe_timer_assumption(subject: Subject, trace: Trace, usual: Subject) ->
         return ""
     event = choices[len(choices) - taken.left]
     if isinstance(event, External) or event[0] != Kind.TIMER:
-        return ""  # it is another run already, for a reason that nothing shows
-    return _ends_early(usual.world, event)
+        return ""  # the runs have diverged for some other reason
+    return _describe_early_timer(usual.world, event)
 
 
-def _ends_early(world: World, event: Event) -> str:
-    messages = [one for one in world.enabled() if one[0] == Kind.DELIVER]
+def _describe_early_timer(world: World, event: Event) -> str:
+    messages = [other for other in world.enabled() if other[0] == Kind.DELIVER]
     left = due_of(world, event) - now_of(world)
     if not messages or left <= 0:
         return ""
-    first = next((one for one in messages if one[1] == event[1]), messages[0])
-    way = f"{world.names[first[2]]} > {world.names[first[1]]} {world.label(first)}"
-    return (
-        f"{world.label(event)} of {world.names[event[1]]} ({left:.3g} s) ends before {way} arrives"
-    )
+    first = next((other for other in messages if other[1] == event[1]), messages[0])
+    message = f"{world.names[first[2]]} > {world.names[first[1]]} {world.label(first)}"
+    return f"{world.label(event)} of {world.names[event[1]]} ({left:.3g} s) ends before {message} arrives"

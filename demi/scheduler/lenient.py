@@ -1,23 +1,18 @@
-"""Lenient replay: the STS oracle (Scott et al., SIGCOMM 2014; STSScheduler of DEMi, NSDI 2016, section 4.3).
+"""Lenient replay: follow a plan as far as its events can still happen.
 
-The requested events are walked in order.  Each is matched against what is in flight, by steps: the same
-content on the same link (oldest first); content that is equal after the target's mask; and, where the
-request is a wildcard, the newest or oldest message of the same type on the link.  What matches nothing is
-absent and skipped; what is in flight and not requested is never delivered.
+This is the oracle of STS (Scott et al., SIGCOMM 2014) and of DEMi's STSScheduler (NSDI 2016,
+section 4.3). Requested events are processed in order. A request that matches nothing is *absent*
+and is skipped, and a message that no request matches is never delivered. Skipping is what lets the
+minimizer remove large parts of a run at once.
 
-A subsequence of a failing run is a *request*, not a schedule; skipping what it lost is
-what lets large parts of a run be cut at once.
+A message is matched on its link by content, by content after the target's mask, by type, or by
+cause; see `Match`. Matching by cause finds a response whose content has changed: with one write
+removed, a service may respond `3` instead of `4`. It also finds a timer whose thread number has
+shifted.
 
-By cause, an answer is found though it says something else now: where a write less came before, a service
-answers `3` and not `4`, which may well be the name of the message.
-
-Timers of equal threads or tasks are told apart by a number (`serve.2`), which is another one after a thread
-less; by cause, a timer is found as the one that the same event armed, whatever its number.
-
-On a lossy fifo channel a match behind the head loses what it overtakes, and order is kept.  On a strict
-one only the head can match, so one message that is no longer requested blocks all behind it; `Match.BEHIND`
-delivers it.  Messages in flight do not change, so each is read once and found by its content or type.
-Not here: choosing which subsequences to try (`demi/minimizer`).
+On a lossy FIFO link, delivering a message from behind the head loses those that it overtakes. On a
+reliable one only the head can be delivered, so a message that is no longer requested blocks the
+link, unless `Match.BEHIND` delivers it.
 """
 
 from __future__ import annotations
@@ -32,65 +27,68 @@ from demi.scheduler.candidate import (
     NOWHERE,
     Match,
     RequestedEvent,
-    arms,
-    sends,
+    armed_timers,
+    sent_messages,
     unnumbered,
-    wait_of,
+    wait_kind,
 )
 from demi.scheduler.record import Namer
 
-Shelf = dict[Event, None]
-"""Events, oldest first."""
+_Bucket = dict[Event, None]
+"""An ordered set of events, oldest first."""
 
 
 class PendingEvents:
-    """The messages of one run, each on the shelf of its channel and of what `key` says of it."""
+    """An index of the messages in flight, by link and by the result of `key`.
 
-    __slots__ = ("_key", "_known", "_shelves", "_world")
+    A message does not change while it is in flight, so it only needs to be indexed once.
+    """
+
+    __slots__ = ("_buckets", "_key", "_known", "_world")
 
     def __init__(self, world: World, key: Callable[[Event], Hashable]) -> None:
         self._world = world
         self._key = key
-        self._known: dict[tuple[int, int], Shelf] = {}
-        self._shelves: dict[tuple[int, int, Hashable], Shelf] = {}
+        self._known: dict[tuple[int, int], _Bucket] = {}
+        self._buckets: dict[tuple[int, int, Hashable], _Bucket] = {}
 
     def oldest(self, dst: int, src: int, key: Hashable) -> Event | None:
-        """The oldest with this key that may happen now."""
+        """Return the oldest enabled message on the link that has this key."""
         world = self._world
         flight = world.in_flight(dst, src)
         if not flight:
             return None
-        head = flight[0]  # what follows a run finds most messages there
+        head = flight[0]  # fast path: a replay usually wants the head of the link
         if self._key(head) == key and world.allowed(head):
             return head
         return self._find(flight, dst, src, key, newest=False)
 
     def newest(self, dst: int, src: int, key: Hashable) -> Event | None:
-        """The newest with this key that may happen now."""
+        """Return the newest enabled message on the link that has this key."""
         flight = self._world.in_flight(dst, src)
         return self._find(flight, dst, src, key, newest=True) if flight else None
 
     def _find(
         self, flight: Sequence[Event], dst: int, src: int, key: Hashable, newest: bool
     ) -> Event | None:
-        self._read(flight, dst, src)
-        shelf = self._shelves.get((dst, src, key))
-        if not shelf:
+        self._index_new_messages(flight, dst, src)
+        bucket = self._buckets.get((dst, src, key))
+        if not bucket:
             return None
         found, passed = None, 0
-        for event in reversed(shelf) if newest else shelf:
+        for event in reversed(bucket) if newest else bucket:
             if self._world.allowed(event):
                 found = event
                 break
             passed += 1
         if passed:
-            there = set(flight)
-            for event in [event for event in shelf if event not in there]:
-                del shelf[event]
+            in_flight = set(flight)
+            for event in [event for event in bucket if event not in in_flight]:
+                del bucket[event]
         return found
 
-    def _read(self, flight: Sequence[Event], dst: int, src: int) -> None:
-        """What was sent since the last look stands at the end of what is in flight."""
+    def _index_new_messages(self, flight: Sequence[Event], dst: int, src: int) -> None:
+        """Index the messages that were sent since the last call. They are at the end of `flight`."""
         known = self._known.get((dst, src))
         if known is None:
             known = self._known[dst, src] = {}
@@ -99,26 +97,33 @@ class PendingEvents:
             new -= 1
         for event in flight[new:]:
             known[event] = None
-            self._shelves.setdefault((dst, src, self._key(event)), {})[event] = None
+            self._buckets.setdefault((dst, src, self._key(event)), {})[event] = None
 
 
 TIMER = int(Kind.TIMER)
 BEHIND = Match.BEHIND
-NOBODY = -2  # the place of what no plan asks for
+NOBODY = -2  # the position of an event that was executed without being requested
 
 
 Mask = Callable[[str, Any], Any]
 Arming = tuple[int, int, str, int]
-"""Which arming a timer is: place of the event that armed it, node, name, and which of those it was."""
+"""Identifies a timer by the position of the event that set it, its node, its name and its index."""
 
 
 class Lenient:
-    """A strategy that follows a plan.  used: positions that matched; absent: positions skipped.
+    """A strategy that follows a plan and skips the events that cannot happen.
 
-    watch: ways of matching to compare with the one of the plan as it runs; apart: those of them that
-    would have chosen another message somewhere.  By one that is not apart the plan runs the same.
-    alone: nothing but its fields decides a replay; each class says so for itself.  results: fields that
-    say how it went.  taken: of `chosen` steps, what was asked for, where that is none of a plan's events.
+    `watch` lists other ways of matching to evaluate alongside the plan's own. If one of them would
+    have chosen the same events throughout, the minimizer need not run it.
+
+    Attributes:
+        used: The positions in the plan that were executed.
+        absent: The positions that were skipped.
+        apart: The watched ways of matching that would have chosen differently at some step.
+        alone: Whether the strategy's fields fully determine the replay. Each subclass declares
+            this.
+        results: The names of the fields that describe how the replay went.
+        taken: The requests behind the `chosen` steps, if they are not events of the plan.
     """
 
     name = "sts"
@@ -154,25 +159,25 @@ class Lenient:
 
     @property
     def chosen(self) -> tuple[int, ...] | None:
-        """The steps that the plan asked for; None where it asks for all."""
+        """The steps that the plan requested, or None if it requested all of them."""
         return None
 
     def rule(self) -> object:
-        """What decides, besides the plan, how events are matched; None: more than can be told.
+        """Return what determines matching apart from the plan, or None if that cannot be summarized.
 
-        Where it is equal, one replay may go on from a state of another (`prefix_cache.py`).
+        A replay can resume from a checkpoint of another one with an equal rule (`prefix_cache.py`).
         """
         bare = type(self) is Lenient and not self._follows and not self._watch
         return (self._mask,) if bare else None
 
     def resume(self, world: World, at: int, used: list[int], absent: list[int]) -> None:
-        """Begin in a world where the plan before `at` has been replayed."""
+        """Continue in a world in which the plan has been replayed up to position `at`."""
         self._world = world
         self._at, self.used, self.absent = at, used, absent
         self._look_again()
 
     def _look_again(self) -> None:
-        """What is in flight is not what it was."""
+        """Discard the indexes of messages in flight, after the world was reset or restored."""
         world = self._world
         self._typed = PendingEvents(world, world.label)
         self._alike = PendingEvents(
@@ -201,15 +206,15 @@ class Lenient:
         return 0
 
     def same(self) -> tuple[Match, ...]:
-        """The watched ways by which the run would have been the same."""
+        """Return the watched ways of matching that would have produced the same run."""
         return tuple([match for match in self._watch if match not in self.apart])
 
     def _remember(self, step: Step) -> None:
-        """What the event that matched last sent and armed in this replay."""
+        """Record which messages and timers the last executed event created, for matching by cause."""
         sent, place = self._sent, self._place
-        for receiver, nth, event in sends(step):
+        for receiver, nth, event in sent_messages(step):
             sent[place, receiver, nth] = event
-        for name, nth, event in arms(self._world, step):
+        for name, nth, event in armed_timers(self._world, step):
             self._armed[place, event[1], name, nth] = event
 
     def _match(self, want: RequestedEvent, enabled: Sequence[Event]) -> Event | None:
@@ -221,7 +226,7 @@ class Lenient:
         return self._delivery(want, choice)
 
     def _in_the_way(self, want: RequestedEvent) -> Event | None:
-        """The oldest message that has to arrive before the wanted one can."""
+        """Return the oldest message that must be delivered before the requested one can be."""
         if isinstance(want.choice, External) or want.is_timer or self._world.capabilities.lossy:
             return None
         world, _, dst, src = self._world, *want.choice[:3]
@@ -241,13 +246,13 @@ class Lenient:
         return None
 
     def _timer(self, want: RequestedEvent, choice: Event, enabled: Sequence[Event]) -> Event | None:
-        """By name; by cause, first what the same event armed."""
-        named = _current(choice, enabled)
+        """Match a timer by name or, when matching by cause, as the one that the same event set."""
+        named = _enabled_timer(choice, enabled)
         if not self._follows or not want.source:
             return named
         place, nth = want.source
         armed = self._armed.get((place, choice[1], unnumbered(want.label), nth))
-        if armed is None or armed == named or not _among(armed, enabled):
+        if armed is None or armed == named or not _is_enabled(armed, enabled):
             return named
         by_cause = want.match.by_cause
         for match in self._watch:
@@ -270,10 +275,12 @@ class Lenient:
             place, nth = want.source
             sent = self._sent.get((place, dst, nth))
             if sent is None or sent not in world.in_flight(dst, src):
-                pass  # as the newest of its type
+                pass  # fall back to the newest message of its type
             elif match is Match.CAUSE or world.label(sent) == want.label:
                 return sent if world.allowed(sent) else None
-        if match is Match.EXACT:  # by type too: records of two types may be equal
+        if (
+            match is Match.EXACT
+        ):  # the key includes the type, since two types can have equal content
             found = self._alike.oldest(dst, src, (want.label, want.content))
             return found or self._masked(want, dst, src)
         if match is Match.OLDEST:
@@ -292,13 +299,13 @@ class Lenient:
         return None
 
 
-def _among(event: Event, enabled: Sequence[Event]) -> bool:
+def _is_enabled(event: Event, enabled: Sequence[Event]) -> bool:
     at = bisect_left(enabled, event)
     return at < len(enabled) and enabled[at] == event
 
 
-def _current(choice: Event, enabled: Sequence[Event]) -> Event | None:
-    """The current arming of that timer: its generation is masked, always."""
+def _enabled_timer(choice: Event, enabled: Sequence[Event]) -> Event | None:
+    """Return the enabled instance of this timer, regardless of how often it has been set."""
     at = bisect_left(enabled, (TIMER, choice[1], choice[2], -1))
     if at < len(enabled) and enabled[at][:3] == choice[:3]:
         return enabled[at]
@@ -306,10 +313,13 @@ def _current(choice: Event, enabled: Sequence[Event]) -> Event | None:
 
 
 class FollowRecorded(Lenient):
-    """Lenient replay of a plan made by `trace_to_candidate`; also an Observer, since it names what it sees.
+    """A lenient replay of a plan from `trace_to_candidate`.
 
-    alike: positions that were matched by type only.  A timer whose name no timer has any more is found as the
-    n-th of its kind at its node.
+    It must also be the run's observer, so that it can assign ids to new events. If no timer has a
+    recorded name any more, it takes the n-th timer with that kind of wait at that node.
+
+    Attributes:
+        alike: The positions in the plan that were matched by type only.
     """
 
     def __init__(self, plan: Sequence[RequestedEvent], world: World) -> None:
@@ -317,8 +327,10 @@ class FollowRecorded(Lenient):
         self.alike: list[int] = []
         self._observed = world
         self._namer: Namer | None = None
-        self._slots: set[tuple[int, int]] = set()  # node and name of all timers so far
-        self._kinds: dict[tuple[int, str], list[Event]] = {}  # node and kind -> all so far
+        self._slots: set[tuple[int, int]] = set()  # the node and slot of every timer so far
+        self._kinds: dict[
+            tuple[int, str], list[Event]
+        ] = {}  # the timers so far, by node and kind of wait
 
     # observer
 
@@ -330,7 +342,7 @@ class FollowRecorded(Lenient):
         self._note_timers(boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def after(self, step: Step) -> None:
         assert self._namer is not None  # `began` comes first
@@ -339,7 +351,7 @@ class FollowRecorded(Lenient):
 
     def _note_timers(self, step: Step) -> None:
         for event in step.armed:
-            kind = event[1], wait_of(self._observed.label(event))
+            kind = event[1], wait_kind(self._observed.label(event))
             self._slots.add(event[1:3])
             self._kinds.setdefault(kind, []).append(event)
 
@@ -348,10 +360,10 @@ class FollowRecorded(Lenient):
     def _timer(self, want: RequestedEvent, choice: Event, enabled: Sequence[Event]) -> Event | None:
         if choice[1:3] in self._slots or not want.arming:
             return super()._timer(want, choice, enabled)
-        alike = self._kinds.get((choice[1], wait_of(want.label)), ())
+        alike = self._kinds.get((choice[1], wait_kind(want.label)), ())
         if len(alike) < want.arming:
             return None
-        found = _current(alike[want.arming - 1], enabled)
+        found = _enabled_timer(alike[want.arming - 1], enabled)
         if found is not None:
             self.alike.append(self._at - 1)
         return found
@@ -364,7 +376,7 @@ class FollowRecorded(Lenient):
         same = [e for e in pending if world.label(e) == want.label]
         assert self._namer is not None
         named = self._namer.find(want.name)
-        # Of equal messages the one of that name: two sessions of a database get the same `ok SELECT`.
+        # Among equal messages, prefer the recorded id: two database sessions both get `ok SELECT`.
         for event in (named, *same) if named in same else same:
             if world.payload(event) == want.content:
                 return event

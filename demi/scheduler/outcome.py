@@ -16,10 +16,10 @@ class ExitReason(Enum):
     """Why a run stopped."""
 
     VIOLATION = "violation"
-    QUIESCENCE = "quiescence"  # nothing enabled and nothing further to offer
+    QUIESCENCE = "quiescence"  # no event is enabled and no input is left
     TIME = "end of time"  # a timer would have fired after the last virtual second of the run
     STEPS = "step budget"
-    STRATEGY = "strategy ended"  # a replay at its end, or a search with nothing left
+    STRATEGY = "strategy ended"  # a replay or a search has no more events to choose
     STOPPED = "stopped"  # Ctrl-C or a time budget
 
 
@@ -33,20 +33,20 @@ class Outcome:
 
 
 class Observer(Protocol):
-    """Sees a run pass by: recorders, checkers, statistics."""
+    """Receives the steps of a run. Recorders, checkers and statistics implement this."""
 
     def began(self, boot: Step) -> None:
-        """The nodes were started."""
+        """Called after the nodes have started."""
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """`event` was chosen and is still pending."""
+        """Called when `event` has been chosen but not yet executed."""
 
     def after(self, step: Step) -> None:
-        """It happened."""
+        """Called after the event has been executed."""
 
 
 class Observers:
-    """Several observers as one."""
+    """Forwards each notification to several observers."""
 
     def __init__(self, *observers: Observer) -> None:
         self._observers = observers

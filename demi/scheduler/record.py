@@ -1,11 +1,10 @@
-"""What is written down of a run: the entries of its trace, and the names of events.
+"""Assign ids to events, and record the steps of a run as trace entries.
 
-Writing only observes, so a run reads the same whoever chooses, and a hunt may go bare and
-be recorded by running its choices again.  The n-th *of its label on its link* counts sends, so a name is
-fixed at the send and no later choice can change it.  What is written many steps at a time takes a third less
-time, since the processor stays with one thing.
+Recording only observes, so a run is the same whether or not it is recorded. A search can therefore
+run without recording, and record a failure afterwards by repeating its choices.
 
-Not here: files (`demi/trace/codec.py`), runs as lists of requested events (`candidate.py`).
+A message's number counts the messages with its label that were sent on its link, so its id is fixed
+when it is sent and no later choice can change it.
 """
 
 from __future__ import annotations
@@ -20,62 +19,64 @@ from demi.interpose.payload import to_json
 from demi.trace.model import ALSO, DRAWN, Entry
 
 Taken = Event | External
-"""One element of a schedule: an internal event, or an external to offer and take at once."""
+"""One element of a schedule: an internal event, or an external one to offer and execute."""
 
 _NO_NAMES: tuple[str, ...] = ()
 Named = tuple[str, str, tuple[str, ...], tuple[str, ...], tuple[str, ...]]
-"""The ids of a step: its own, that of its cause, and of what it sent, armed and lost."""
+"""The ids of a step, of its cause, and of the events that it sent, armed and lost."""
 
 
 class Namer:
-    """Names of pending deliveries and armed timers; memory follows what is pending."""
+    """Tracks the ids of pending messages and timers. An id is forgotten once its event is gone."""
 
     __slots__ = ("_by_name", "_counts", "_label", "_pending", "_timers", "_world", "boot")
 
     def __init__(self, world: World, boot: Step) -> None:
         self._world = world
         self._label = world.label
-        self._counts: dict[tuple[int, int, str], tuple[str, Iterator[int]]] = {}  # stem, next
-        self._timers: dict[tuple[int, int], str] = {}  # node and slot -> stem of the ids
-        self._pending: dict[Event, tuple[str, str]] = {}  # -> its id, the id of its cause
-        self._by_name: dict[str, Event] | None = None  # made when somebody asks for a name
+        self._counts: dict[
+            tuple[int, int, str], tuple[str, Iterator[int]]
+        ] = {}  # the id prefix and a counter
+        self._timers: dict[tuple[int, int], str] = {}  # the id prefix for each node and slot
+        self._pending: dict[Event, tuple[str, str]] = {}  # each event's id and its cause's id
+        self._by_name: dict[str, Event] | None = None  # built by the first call of `find`
         self._pending[boot.event] = "", ""
         self.boot = self.happened(boot)
 
     def happened(self, step: Step) -> Named:
-        """Name what a step sent and armed; itself, and what it lost, is no longer pending."""
+        """Assign ids to the events that a step created, and forget those that it executed or lost."""
         return self.labeled(step, [self._label(event) for event in step.sent])
 
     def labeled(self, step: Step, labels: Sequence[str]) -> Named:
-        """`happened`, where the labels of what was sent are known."""
+        """Do the same as `happened`, given the labels of the messages that the step sent."""
         pending, armed, lost = self._pending, _NO_NAMES, _NO_NAMES
         found = pending.pop(step.event, None)
         if found is None:
-            mine, cause = self._world.external(step.event).id, ""
+            event_id, cause = self._world.external(step.event).id, ""
         else:
-            mine, cause = found
+            event_id, cause = found
         out: list[str] = []
         counts = self._counts
-        for event, label in zip(step.sent, labels):  # noqa: B905 - for each step: an option takes long
+        for event, label in zip(step.sent, labels):  # noqa: B905 - strict= is slow on this hot path
             _, dst, src, _ = event
             key = src, dst, label
-            stem, nth = counts.get(key) or self._count(key)
+            stem, nth = counts.get(key) or self._start_counter(key)
             name = f"{stem}{next(nth)}"
-            pending[event] = name, mine
+            pending[event] = name, event_id
             out.append(name)
         if self._by_name is not None:
-            self._by_name.pop(mine, None)
+            self._by_name.pop(event_id, None)
             self._by_name.update(zip(out, step.sent, strict=True))
         if step.lost:
             lost = tuple([self._forget(gone) for gone in step.lost])
         if step.armed:
-            armed = tuple([self._name_timer(event, mine) for event in step.armed])
+            armed = tuple([self._name_timer(event, event_id) for event in step.armed])
         for event in step.cancelled:
             self._forget(event)
-        return mine, cause, tuple(out), armed, lost
+        return event_id, cause, tuple(out), armed, lost
 
-    def _count(self, key: tuple[int, int, str]) -> tuple[str, Iterator[int]]:
-        """The first message of its label on its link."""
+    def _start_counter(self, key: tuple[int, int, str]) -> tuple[str, Iterator[int]]:
+        """Start numbering the messages with one label on one link."""
         src, dst, label = key
         names = self._world.names
         found = delivery_id(names[src], names[dst], label, 0)[:-1], itertools.count(1)
@@ -95,55 +96,57 @@ class Namer:
         return name
 
     def named(self, event: Event) -> tuple[str, str]:
-        """The id of a pending event and of the step that created it; "" for boot and externals."""
+        """Return the ids of a pending event and of its cause. The latter is empty if it has none."""
         return self._pending.get(event) or (self._world.external(event).id, "")
 
     def name(self, event: Event) -> str:
-        """The id of a pending event, external ones included."""
+        """Return the id of a pending event, which may be external."""
         return self.named(event)[0]
 
     def find(self, name: str) -> Event | None:
-        """The pending delivery or timer of that id."""
+        """Return the pending delivery or timer with this id, if there is one."""
         if self._by_name is None:
             self._by_name = {known: event for event, (known, _) in self._pending.items()}
         return self._by_name.get(name)
 
     def _forget(self, event: Event) -> str:
-        """The event was lost or cancelled; returns its id."""
+        """Forget an event that was lost or cancelled, and return its id."""
         name, _ = self._pending.pop(event, ("", ""))
         if name and self._by_name is not None:
             del self._by_name[name]
         return name
 
 
-_NONE: dict[str, Any] = {}  # what did not change; never written to
+_EMPTY: dict[str, Any] = {}  # the shared empty delta, which must never be modified
 
 
 def _facts(world: World, step: Step) -> Facts:
-    """For a world that can only be asked now."""
+    """Query the facts of a step immediately, for a world without deferred recording."""
     event = step.event
     digest = world.node_digest(event[1]) if event[1] >= 0 else ""
     return world.payload(event), [world.label(one) for one in step.sent], digest
 
 
-BLOCK = 64  # steps that are written down together
+BLOCK = 64  # recording steps in batches is about a third faster
 Noticed = tuple[Step, External | None, int, dict[str, Any], dict[str, Any]]
-"""A step, the External behind it, how many events were enabled, `delta` and `extra` of its entry."""
+"""A step, its external event, the number of enabled events, and its entry's `delta` and `extra`."""
 
 
 class Recorder:
-    """An Observer.  sink(entry) gets each entry, at the latest after `write`; `namer` resolves ids.
+    """An observer that turns each step into a trace entry and passes it to `sink`.
 
-    block: how many steps may be written down together, where the world can tell of them later; that is
-    quicker, unless somebody needs each entry before the next step.
+    If the world supports deferred recording, up to `block` steps are converted together, and
+    `write` flushes them. Pass `block=1` if each entry is needed before the next step.
     """
 
     def __init__(self, world: World, sink: Callable[[Entry], object], block: int = BLOCK) -> None:
         self._world = world
         self._sink = sink
-        self._later = world if block > 1 and supports(world, SupportsDeferredRecording) else None
+        self._deferred_world = (
+            world if block > 1 and supports(world, SupportsDeferredRecording) else None
+        )
         self._block = block
-        self._waiting: list[Noticed] = []
+        self._buffered: list[Noticed] = []
         self._noted: list[Any] = []  # of the same steps
         self._seen: list[Any] = []
         self.boot: dict[str, Any] = {}
@@ -153,7 +156,7 @@ class Recorder:
 
     def began(self, boot: Step) -> None:
         world = self._world
-        self._waiting, self._noted = [], []
+        self._buffered, self._noted = [], []
         self._namer = Namer(world, boot)
         self._view = view = world.observe()
         self._state = view.state
@@ -168,28 +171,28 @@ class Recorder:
 
     @property
     def namer(self) -> Namer:
-        """The names of what is pending."""
+        """The ids of the pending events, brought up to date."""
         self.write()
         return self._namer
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         self._event = event
-        outside = event[0] >= FIRST_EXTERNAL
-        self._external = self._world.external(event) if outside else None
+        is_external = event[0] >= FIRST_EXTERNAL
+        self._external = self._world.external(event) if is_external else None
         self._enabled = count = len(enabled)
         if count and enabled[-1][0] >= FIRST_EXTERNAL:
             self._enabled = internal_count(enabled)
 
     def begun(self) -> Entry:
-        """The event that is about to happen, without what it does."""
-        mine, cause = self.namer.named(self._event)
+        """Return an entry for the event that is about to be executed, without its effects."""
+        event_id, cause = self.namer.named(self._event)
         group = self._external.group if self._external is not None else ""
-        said = self._world.payload(self._event)
-        return Entry(mine, cause, said, en=self._enabled, group=group)
+        payload = self._world.payload(self._event)
+        return Entry(event_id, cause, payload, en=self._enabled, group=group)
 
     def after(self, step: Step) -> None:
         node, external = step.event[1], self._external
-        delta, extra = _NONE, _NONE
+        delta, extra = _EMPTY, _EMPTY
         if node >= 0:
             state = self._state  # a local, as in `Context.send`
             now, before = state(node), self._seen[node]
@@ -197,28 +200,28 @@ class Recorder:
                 delta = changes(before, now)
                 self._seen[node] = now
         if external is not None or step.wide or step.involved:
-            extra = self._more(step, node)
+            extra = self._extra_keys(step, node)
         row = step, external, self._enabled, delta, extra
-        if self._later is None:
-            self._enter(row, _facts(self._world, step))
+        if self._deferred_world is None:
+            self._emit_entry(row, _facts(self._world, step))
             return
-        self._waiting.append(row)
-        self._noted.append(self._later.noted(step))
+        self._buffered.append(row)
+        self._noted.append(self._deferred_world.noted(step))
         if len(self._noted) >= self._block:
             self.write()
 
     def write(self) -> None:
-        """Hand over the entries of all steps so far."""
-        if self._later is None or not self._waiting:
+        """Pass the entries of all buffered steps to the sink."""
+        if self._deferred_world is None or not self._buffered:
             return
-        waiting, self._waiting = self._waiting, []
+        waiting, self._buffered = self._buffered, []
         noted, self._noted = self._noted, []
-        for row, facts in zip(waiting, self._later.facts(noted), strict=True):
-            self._enter(row, facts)
+        for row, facts in zip(waiting, self._deferred_world.facts(noted), strict=True):
+            self._emit_entry(row, facts)
 
-    def _enter(self, row: Noticed, facts: Facts) -> None:
-        (step, external, enabled, delta, extra), (said, labels, digest) = row, facts
-        mine, cause, out, armed, lost = self._namer.labeled(step, labels)
+    def _emit_entry(self, row: Noticed, facts: Facts) -> None:
+        (step, external, enabled, delta, extra), (payload, labels, digest) = row, facts
+        event_id, cause, out, armed, lost = self._namer.labeled(step, labels)
         fail = None
         if step.failure is not None:
             found = step.failure
@@ -226,24 +229,24 @@ class Recorder:
         sink = self._sink
         sink(
             Entry(
-                mine, cause, said, out, armed, lost, enabled, digest, not step.received, fail, delta,
+                event_id, cause, payload, out, armed, lost, enabled, digest, not step.received, fail, delta,
                 tuple(step.log) if step.log else (), external.group if external else "", extra,
             )
         )  # fmt: skip
 
-    def _more(self, step: Step, node: int) -> dict[str, Any]:
-        """What few entries have."""
+    def _extra_keys(self, step: Step, node: int) -> dict[str, Any]:
+        """Return the entry's optional keys, which few steps have."""
         extra: dict[str, Any] = {}
         if step.wide or step.involved:
-            also = self._elsewhere(node)
+            also = self._changes_at_other_nodes(node)
             if also:
                 extra[ALSO] = also
         if self._external is not None and self._external.drawn is not None:
             extra[DRAWN] = _drawn(self._external.drawn)
         return extra
 
-    def _elsewhere(self, home: int) -> dict[str, Any]:
-        """What a wide step changed at other nodes: node -> changes."""
+    def _changes_at_other_nodes(self, home: int) -> dict[str, Any]:
+        """Return the changes that a step made to nodes other than its own, by node name."""
         found: dict[str, Any] = {}
         for node in self._view.touched:
             now, before = self._view.state(node), self._seen[node]
@@ -258,7 +261,7 @@ def _drawn(drawn: Drawn) -> dict[str, Any]:
 
 
 def internal_count(enabled: Sequence[Event]) -> int:
-    """How many deliveries and timers are enabled: equal however the externals are offered."""
+    """Count the enabled deliveries and timers. This does not depend on how inputs are offered."""
     count = len(enabled)
     while count and enabled[count - 1][0] >= FIRST_EXTERNAL:
         count -= 1
@@ -266,9 +269,10 @@ def internal_count(enabled: Sequence[Event]) -> int:
 
 
 def changes(before: Any, now: Any) -> dict[str, Any]:
-    """The observed fields that differ, in JSON; a tuple that grew is `{"+": [new items]}`.
+    """Return the observed fields that differ, as JSON. A tuple that grew is `{"+": [new items]}`.
 
-    A node that is down is `{"up": false}`; one that came up gives all its fields.
+    A node that is down gives `{"up": false}`, and one that has just started gives all of its
+    fields.
     """
     if now is None:
         return {"up": False}
@@ -287,7 +291,7 @@ def changes(before: Any, now: Any) -> dict[str, Any]:
 
 
 def shown(seen: Any) -> dict[str, Any]:
-    """What a node shows, by the names of its fields."""
+    """Return a node's observed state as a dict of its fields."""
     if hasattr(seen, "_fields"):
         return dict(zip(seen._fields, seen, strict=True))
     return dict(seen) if isinstance(seen, dict) else {"state": seen}

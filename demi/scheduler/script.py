@@ -1,4 +1,4 @@
-"""Define `Script`, a fixed sequence of events that a run follows."""
+"""Define `Script`, which offers a run's inputs and faults to the world at the right steps."""
 
 from __future__ import annotations
 
@@ -15,16 +15,21 @@ NEVER = 1 << 62
 
 
 class Script:
-    """Walks a program.  due: the step at which `advance` must be called next.
+    """Steps through a `Program` of external events, waits and nudges.
 
-    condition: a predicate that also calls for `advance` when it holds.
+    The main loop only has to compare the step number with `due`, so a long run pays almost nothing
+    for it.
+
+    Attributes:
+        due: The step at which `advance` must be called next.
+        condition: A predicate on the view. If it becomes true, `advance` must be called earlier.
     """
 
-    __slots__ = ("_at", "_conditions", "_items", "_selectors", "_world", "condition", "due")
+    __slots__ = ("_conditions", "_items", "_position", "_selectors", "_world", "condition", "due")
 
     def __init__(self, program: Program, world: World, target: Target) -> None:
         self._items = program.items
-        self._at = 0
+        self._position = 0
         self._world = world
         self._conditions = target.conditions
         self._selectors = target.selectors
@@ -32,23 +37,23 @@ class Script:
         self.condition: Callable[[View], bool] | None = None
 
     def advance(self, now: int) -> Event | None:
-        """Offer externals up to the next wait; a nudge's event is returned, to be taken at once."""
+        """Offer the external events up to the next wait. For a nudge, return the event to execute now."""
         self.condition = None
         self.due = NEVER
         offered: list[External] = []
         event = None
-        while self._at < len(self._items):
-            item = self._items[self._at]
+        while self._position < len(self._items):
+            item = self._items[self._position]
             if isinstance(item, Nudge) and offered:
                 break
-            self._at += 1
+            self._position += 1
             if isinstance(item, External):
                 offered.append(item)
             elif isinstance(item, Wait):
                 self._wait(item, now)
                 break
             else:
-                event = _named(self._selectors, item.selector, "selector")(self._world)
+                event = _lookup(self._selectors, item.selector, "selector")(self._world)
                 if event is not None and not self._world.allowed(event):
                     raise TargetError(
                         f"selector {item.selector!r} chose an event that is not enabled",
@@ -58,7 +63,7 @@ class Script:
                 break
         else:
             self.due = NEVER
-        if self._at < len(self._items) and self.due == NEVER and self.condition is None:
+        if self._position < len(self._items) and self.due == NEVER and self.condition is None:
             self.due = now  # a nudge follows the offer
         if offered:
             self._world.offer(offered)
@@ -67,20 +72,20 @@ class Script:
     def _wait(self, wait: Wait, now: int) -> None:
         self.due = now + wait.steps if wait.steps else NEVER - 1
         if wait.condition:
-            self.condition = _named(self._conditions, wait.condition, "condition")
+            self.condition = _lookup(self._conditions, wait.condition, "condition")
         if wait.seconds:
-            self.condition = _after(self._world, wait.seconds, self.condition)
+            self.condition = _elapsed_condition(self._world, wait.seconds, self.condition)
 
     @property
     def finished(self) -> bool:
-        """Nothing further will be offered."""
-        return self._at >= len(self._items)
+        """Whether the whole program has been offered."""
+        return self._position >= len(self._items)
 
 
-def _after(
+def _elapsed_condition(
     world: World, seconds: float, sooner: Callable[[View], bool] | None
 ) -> Callable[[View], bool]:
-    """The condition that so much time has passed, or that `sooner` holds."""
+    """Return a condition that holds once `seconds` have passed, or as soon as `sooner` holds."""
     if not supports(world, SupportsSharedClock):
         raise TargetError(
             "demi.Wait(seconds=...) needs a target of processes, whose programs share a clock",
@@ -91,7 +96,7 @@ def _after(
     return lambda view: clock.now >= until or (sooner is not None and sooner(view))
 
 
-def _named(table: Mapping[str, Callable[..., Any]], name: str, what: str) -> Callable[..., Any]:
+def _lookup(table: Mapping[str, Callable[..., Any]], name: str, what: str) -> Callable[..., Any]:
     if name not in table:
         raise TargetError(f"the target has no {what} {name!r}", remedy=nearest(name, list(table)))
     return table[name]

@@ -1,11 +1,9 @@
-"""The files that a target is made of, and the versions of the distributions that they import.
+"""Find a target's source files and the versions of the distributions that they import.
 
-Python reads the files (`ast`), so a sentence of a docstring that begins with "from" is no import; what only a
-type checker imports does not count.  Imports are followed through the user's own files, and so are texts such
-as "program:main", by which a program is named that demi imports.  So the versions are deterministic, and need
-no import: how much else the process has loaded does not matter.
-
-Not here: modules that no source names, and what the distributions need themselves.
+The files are parsed rather than imported, so the result does not depend on what else the process
+has loaded. Imports are followed through the user's own files, and so are strings such as
+"program:main", which name a program for demi to import. Imports under `TYPE_CHECKING`, dynamic
+imports and the dependencies of distributions are not included.
 """
 
 from __future__ import annotations
@@ -26,32 +24,32 @@ from typing import Any
 from demi.core.errors import is_users
 from demi.core.target import Target
 
-FILES_MAX = 300  # of one target; a larger one is known by its first files
-DEPTH_MAX = 8  # of the objects between a target and its author's functions
+FILES_MAX = 300  # a larger target is identified by its first files only
+DEPTH_MAX = 8  # how many objects deep to search a target for the user's functions
 _MAIN = re.compile(r"([A-Za-z_][\w.]*):[A-Za-z_]\w*")
 
 
 def versions_of(target: Target) -> dict[str, str]:
-    """`{"python": "3.13.1", "aiohttp": "3.9.0"}`, Python first and the others sorted."""
-    return dict(_read(_first(target))[0])
+    """Return the versions of Python and then of the imported distributions, sorted by name."""
+    return dict(_scan_imports(_root_files(target))[0])
 
 
 def sources_of(target: Target, *more: Path) -> tuple[Path, ...]:
-    """The files that hold the target's code and these, with what they import and is not installed; sorted."""
-    return _read(_first(target, *map(str, more)))[1]
+    """Return the target's files, the files in `more`, and the uninstalled modules that they import."""
+    return _scan_imports(_root_files(target, *map(str, more)))[1]
 
 
 def code_of(target: Target, file: str) -> str:
-    """A digest of the target's own sources and of the versions that they import; changed code changes it.
+    """Return a digest of the target's sources and of the versions that they import.
 
-    file: of the module that defines it, "" where none does.
+    `file` is the module that defines the target, or empty if there is none.
     """
-    versions, sources = _read(_first(target, file))
+    versions, sources = _scan_imports(_root_files(target, file))
     return _digest([repr(versions).encode(), *_contents(sources)])
 
 
 def own_code_of(target: Target) -> str:
-    """A digest of the target's own sources, the same in another folder; "" where none is known."""
+    """Return a digest of the target's sources that does not depend on their paths, or "" if it has none."""
     contents = _contents(sources_of(target))
     return _digest(sorted(contents)) if contents else ""
 
@@ -68,7 +66,7 @@ def _digest(parts: Iterable[bytes]) -> str:
 
 
 def differences(recorded: Mapping[str, str], here: Mapping[str, str]) -> str:
-    """`aiohttp 3.9.0 (here 3.14.5), python ...`: what a trace was recorded with and is not here."""
+    """List the recorded versions that differ from the installed ones, as in `aiohttp 3.9 (here 3.14)`."""
     changed = [
         f"{name} {version} (here {here.get(name, 'none')})"
         for name, version in recorded.items()
@@ -77,50 +75,51 @@ def differences(recorded: Mapping[str, str], here: Mapping[str, str]) -> str:
     return ", ".join(changed)
 
 
-def _first(target: Target, *more: str) -> tuple[str, ...]:
+def _root_files(target: Target, *more: str) -> tuple[str, ...]:
+    """Return the user's files from which the search for imports starts."""
     files = {
         *more,
         *target.files,
-        *(function.__code__.co_filename for function in _functions(target)),
+        *(function.__code__.co_filename for function in _reachable_functions(target)),
     } - {""}
     return tuple(sorted(file for file in files if is_users(file)))
 
 
-def _functions(target: Target) -> Iterator[FunctionType]:
-    """The functions that a target is made of, through the objects that hold them."""
+def _reachable_functions(target: Target) -> Iterator[FunctionType]:
+    """Yield the functions that a target refers to, through closures, containers and demi's objects."""
     level: list[Any] = [target.make, target.invariants, target.profile]
     seen: set[int] = set()
     for _ in range(DEPTH_MAX):
         following: list[Any] = []
-        for one in level:
-            if id(one) in seen:
+        for value in level:
+            if id(value) in seen:
                 continue
-            seen.add(id(one))
-            if isinstance(one, FunctionType):
-                yield one
-                following += [_content(cell) for cell in one.__closure__ or ()]
-            elif isinstance(one, dict):
-                following += one.values()
-            elif isinstance(one, list | tuple):
-                following += one
-            elif isinstance(one, type):  # of a node
-                following += vars(one).values()
-            elif type(one).__module__.startswith("demi.") or callable(one):
-                following += [getattr(one, "__self__", None), getattr(one, "func", None)]
-                following += _fields(one)
+            seen.add(id(value))
+            if isinstance(value, FunctionType):
+                yield value
+                following += [_cell_contents(cell) for cell in value.__closure__ or ()]
+            elif isinstance(value, dict):
+                following += value.values()
+            elif isinstance(value, list | tuple):
+                following += value
+            elif isinstance(value, type):  # a node class
+                following += vars(value).values()
+            elif type(value).__module__.startswith("demi.") or callable(value):
+                following += [getattr(value, "__self__", None), getattr(value, "func", None)]
+                following += _attribute_values(value)
         level = following
 
 
-def _fields(one: object) -> Iterator[Any]:
-    """What an object holds, with slots or without."""
-    yield from getattr(one, "__dict__", {}).values()
-    for kind in type(one).__mro__:
+def _attribute_values(value: object) -> Iterator[Any]:
+    """Yield the attribute values of an object, whether it uses `__slots__` or `__dict__`."""
+    yield from getattr(value, "__dict__", {}).values()
+    for kind in type(value).__mro__:
         slots = kind.__dict__.get("__slots__", ())
         for name in (slots,) if isinstance(slots, str) else slots:
-            yield getattr(one, name, None)
+            yield getattr(value, name, None)
 
 
-def _content(cell: Any) -> Any:
+def _cell_contents(cell: Any) -> Any:
     try:
         return cell.cell_contents
     except ValueError:  # it is still empty
@@ -128,54 +127,54 @@ def _content(cell: Any) -> Any:
 
 
 @cache
-def _read(files: tuple[str, ...]) -> tuple[tuple[tuple[str, str], ...], tuple[Path, ...]]:
-    """The versions behind these sources and all that they import, and all sources."""
-    waiting, seen, found = [Path(file) for file in files], set[Path](), dict[str, str]()
-    while waiting and len(seen) < FILES_MAX:
-        file = waiting.pop()
+def _scan_imports(files: tuple[str, ...]) -> tuple[tuple[tuple[str, str], ...], tuple[Path, ...]]:
+    """Follow the imports of these files, and return the versions and all source files that were found."""
+    pending, seen, found = [Path(file) for file in files], set[Path](), dict[str, str]()
+    while pending and len(seen) < FILES_MAX:
+        file = pending.pop()
         if file in seen:
             continue
         seen.add(file)
-        for name in _named(file):
+        for name in _imported_modules(file):
             top = name.partition(".")[0]
             if top in sys.stdlib_module_names or (top == "demi" and "demi.targets." not in name):
                 continue
-            source = _source(name, file)
+            source = _find_source(name, file)
             if source is not None:
                 known = _distribution(top) if top and is_installed(source) else {}
                 found.update(known)
-                waiting += [] if known else [source]
+                pending += [] if known else [source]
     return (("python", platform.python_version()), *sorted(found.items())), tuple(sorted(seen))
 
 
-def _named(file: Path) -> Iterator[str]:
-    """The modules that a file imports or names as programs, `..name` for relative ones."""
+def _imported_modules(file: Path) -> Iterator[str]:
+    """Yield the modules that a file imports or names as programs. Relative names keep their dots."""
     try:
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # of a text such as "\d", which is the author's affair
-            waiting: list[ast.AST] = [ast.parse(file.read_bytes())]
-    except (OSError, SyntaxError, ValueError):  # gone, or no Python
+            warnings.simplefilter("ignore")  # such as invalid escapes in the user's strings
+            pending: list[ast.AST] = [ast.parse(file.read_bytes())]
+    except (OSError, SyntaxError, ValueError):  # the file is missing or is not Python
         return
-    while waiting:
-        node = waiting.pop()
+    while pending:
+        node = pending.pop()
         if isinstance(node, ast.Import):
-            yield from (one.name for one in node.names)
+            yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
             module = "." * node.level + (node.module or "")
             yield module
-            yield from (f"{module.rstrip('.')}.{one.name}" if node.module else module + one.name
-                        for one in node.names)  # fmt: skip
+            yield from (f"{module.rstrip('.')}.{alias.name}" if node.module else module + alias.name
+                        for alias in node.names)  # fmt: skip
         elif isinstance(node, ast.Constant):
             if isinstance(node.value, str) and (main := _MAIN.fullmatch(node.value)):
                 yield main[1]
         elif isinstance(node, ast.If) and ast.unparse(node.test).endswith("TYPE_CHECKING"):
-            waiting += node.orelse
+            pending += node.orelse
         else:
-            waiting += ast.iter_child_nodes(node)
+            pending += ast.iter_child_nodes(node)
 
 
-def _source(name: str, importer: Path) -> Path | None:
-    """The file of a module, or of the nearest package around it; None where there is none."""
+def _find_source(name: str, importer: Path) -> Path | None:
+    """Return the file of a module or of its nearest enclosing package, or None."""
     steps = len(name) - len(name.lstrip("."))
     parts = [part for part in name.split(".") if part]
     places: Iterable[str | Path] = (importer.parent, *sys.path)
@@ -191,18 +190,18 @@ def _source(name: str, importer: Path) -> Path | None:
 
 
 def is_installed(file: Path) -> bool:
-    """Is it in a folder that pip has filled, such as one of `pip install --target`?"""
-    return any(_has_records(folder) for folder in file.parents)
+    """Return whether a file is under a directory of installed distributions, such as site-packages."""
+    return any(_has_dist_info(folder) for folder in file.parents)
 
 
 @cache
-def _has_records(folder: Path) -> bool:
+def _has_dist_info(folder: Path) -> bool:
     return next(folder.glob("*.dist-info"), None) is not None
 
 
 @cache
 def _distribution(top: str) -> dict[str, str]:
-    """{name: version} of the distribution that holds a package; usually it is called the same."""
+    """Return {name: version} for the distribution that provides a top-level package."""
     from importlib import metadata  # slow to import; many targets import nothing that is installed
 
     names: Callable[[], Iterable[str]]

@@ -1,13 +1,11 @@
-"""Processes that do tasks for a search, each of which may die at any moment.
+"""Run the tasks of a search in worker processes that may die at any moment.
 
-The search must know which task a dead process had, so a process gets one task at a time over
-a pipe of its own; its end is seen at once (the sentinel of `multiprocessing.Process`), another process takes
-its place, and the task is done again.  A task whose process dies each time is returned as `Killed`, since it
-is the task that does it.
+Each worker gets one task at a time over its own pipe, so the task of a dead worker is always known.
+The worker is replaced and the task is retried. A task that kills its worker every time is reported
+as `Killed`.
 
-The processes are forked, so what they run may hold functions.  `demi/cluster` is the same seam on other
-machines.  Not here: which tasks there are, and in which order their answers count
-(`demi/fuzzer/run.py`, `demi/dpor/parallel.py`).
+Workers are forked, so what they run can contain functions. `demi/cluster` implements the same
+`TaskEngine` protocol for other machines.
 """
 
 from __future__ import annotations
@@ -28,19 +26,19 @@ from demi.interpose.python.process_setup import begin_worker
 
 Task = TypeVar("Task")
 Answer = TypeVar("Answer")
-TRIES = 3  # a process that dies so often over one task dies because of it
-TASK_SECONDS = 1.0  # long against a hand-over (1 ms), short enough for Ctrl-C and limits of time
+MAX_ATTEMPTS = 3  # after this many deaths on one task, the task is to blame
+TASK_SECONDS = 1.0  # much longer than a handover (1 ms), yet responsive to Ctrl-C
 
 
 @dataclass(frozen=True, slots=True)
 class Killed:
-    """A task whose process died each time.  code: of the last exit; -9 for signal 9."""
+    """The result of a task whose worker died every time. `code` is the last exit code, or -N for signal N."""
 
     code: int
 
     @property
     def text(self) -> str:
-        """`signal SIGSEGV`, `exit code 1`."""
+        """How the worker died, such as `signal SIGSEGV` or `exit code 1`."""
         if self.code >= 0:
             return f"exit code {self.code}"
         known = {int(one): one.name for one in signal.Signals}
@@ -48,7 +46,7 @@ class Killed:
 
 
 class RemoteError(Exception):
-    """What a task raised that is no DemiError.  name: of its type.  tb: the traceback, as text."""
+    """An exception from a worker, other than a DemiError, with its type's name and its traceback as text."""
 
     def __init__(self, name: str, text: str, tb: str) -> None:
         super().__init__(text)
@@ -64,7 +62,7 @@ class RemoteError(Exception):
 
 
 class TaskEngine(Protocol[Task, Answer]):
-    """Where the tasks of a search are done; a context manager that ends what is still at work."""
+    """Executes the tasks of a search. Leaving its context stops all work that is still running."""
 
     def __enter__(self) -> Self: ...
 
@@ -72,26 +70,26 @@ class TaskEngine(Protocol[Task, Answer]):
 
     @property
     def slots(self) -> int:
-        """How many tasks it can use now; may change."""
+        """The number of tasks that it can run concurrently. This may change over time."""
 
     @property
     def task_seconds(self) -> float:
-        """How long a task should take, so that handing it over costs little."""
+        """How long a task should take so that the cost of handing it over is negligible."""
 
     @property
     def tasks(self) -> list[Task]:
-        """What was submitted and has no answer yet."""
+        """The tasks that were submitted and have not finished."""
 
     def submit(self, task: Task) -> None:
-        """Do it as soon as there is room."""
+        """Queue a task, to be run as soon as a worker is free."""
 
     def answers(self, seconds: float) -> list[tuple[Task, Answer | Killed]]:
-        """What has come back, after at most so many seconds; may be empty.  Raises EngineGone."""
+        """Wait up to `seconds`, and return the finished tasks with their results. Raises EngineGone."""
 
 
 @dataclass(slots=True)
 class _Worker(Generic[Task]):
-    """One process.  task: what it is at, with how often that was begun; None while it is idle."""
+    """A worker process. `task` is its current task with the attempt number, or None if it is idle."""
 
     process: BaseProcess
     pipe: Connection
@@ -99,10 +97,10 @@ class _Worker(Generic[Task]):
 
 
 class Workers(Generic[Task, Answer]):
-    """An Engine on this machine.  begin: called once in each process, returns what does a task there.
+    """A `TaskEngine` with processes on this machine.
 
-    method: how processes start; with `spawn`, `begin` is sent to them.
-    Raises what a task raised: a DemiError as it was, anything else as RemoteError.
+    Each worker calls `begin` once, which returns the function that performs a task. `method` is the
+    multiprocessing start method; with `spawn`, `begin` must be picklable.
     """
 
     task_seconds = TASK_SECONDS
@@ -120,7 +118,7 @@ class Workers(Generic[Task, Answer]):
         return self
 
     def __exit__(self, *error: object) -> None:
-        """End the processes, whatever they are at."""
+        """Kill the workers, even if they are busy."""
         for worker in self._workers:
             worker.process.kill()
         for worker in self._workers:
@@ -129,52 +127,56 @@ class Workers(Generic[Task, Answer]):
 
     @property
     def tasks(self) -> list[Task]:
-        """What was submitted and has no answer yet."""
-        at_work = [worker.task for worker in self._workers if worker.task is not None]
-        return [task for task, _ in (*at_work, *self._waiting)]
+        """The tasks that were submitted and have not finished."""
+        running = [worker.task for worker in self._workers if worker.task is not None]
+        return [task for task, _ in (*running, *self._waiting)]
 
     def submit(self, task: Task) -> None:
         self._waiting.append((task, 1))
-        self._hand_out()
+        self._dispatch()
 
     def answers(self, seconds: float) -> list[tuple[Task, Answer | Killed]]:
-        """What has come back, after at most so many seconds; may be empty."""
+        """Wait up to `seconds`, and return the finished tasks with their results.
+
+        If a task raised a DemiError, it is raised here. Any other exception is raised as
+        RemoteError.
+        """
         busy = [worker for worker in self._workers if worker.task is not None]
         wait([one for w in busy for one in (w.pipe, w.process.sentinel)], seconds)
         found: list[tuple[Task, Answer | Killed]] = []
         for worker in busy:
             alive = worker.process.is_alive()
-            if worker.pipe.poll():  # what a process said before its end counts
-                found += self._received(worker)
+            if worker.pipe.poll():  # a result that was sent before the worker died still counts
+                found += self._receive_result(worker)
             elif not alive:
-                found += self._died(worker)
-        self._hand_out()
+                found += self._replace_dead_worker(worker)
+        self._dispatch()
         return found
 
-    def _received(self, worker: _Worker[Task]) -> list[tuple[Task, Answer | Killed]]:
+    def _receive_result(self, worker: _Worker[Task]) -> list[tuple[Task, Answer | Killed]]:
         try:
             error, answer = worker.pipe.recv()
         except (EOFError, OSError):
-            return self._died(worker)
+            return self._replace_dead_worker(worker)
         assert worker.task is not None
         (task, _), worker.task = worker.task, None
         if error is not None:
             raise error
         return [(task, answer)]
 
-    def _died(self, worker: _Worker[Task]) -> list[tuple[Task, Answer | Killed]]:
-        """Another process takes its place."""
+    def _replace_dead_worker(self, worker: _Worker[Task]) -> list[tuple[Task, Answer | Killed]]:
+        """Replace a dead worker, and either retry its task or report it as `Killed`."""
         assert worker.task is not None
         task, tries = worker.task
         worker.process.join()
         worker.pipe.close()
         self._workers[self._workers.index(worker)] = self._start()
-        if tries >= TRIES:
+        if tries >= MAX_ATTEMPTS:
             return [(task, Killed(worker.process.exitcode or 0))]
         self._waiting.appendleft((task, tries + 1))
         return []
 
-    def _hand_out(self) -> None:
+    def _dispatch(self) -> None:
         for worker in self._workers:
             if worker.task is None and self._waiting:
                 worker.task = self._waiting.popleft()
@@ -189,12 +191,12 @@ class Workers(Generic[Task, Answer]):
         given = (theirs, os.getpid(), self._begin)
         process: BaseProcess = context.Process(target=_serve, args=given, daemon=True)  # type: ignore[attr-defined]
         process.start()
-        theirs.close()  # so that the end of the process is the end of the pipe
+        theirs.close()  # so that the pipe reaches end-of-file when the worker dies
         return _Worker(process, ours)
 
 
 def _serve(pipe: Connection, coordinator: int, begin: Callable[[], Callable[[Any], Any]]) -> None:
-    """The work of a process, until it is killed."""
+    """Perform tasks in a worker until it is killed."""
     begin_worker(coordinator)
     work: Callable[[Any], Any] | None = None
     while True:
@@ -210,12 +212,15 @@ def _serve(pipe: Connection, coordinator: int, begin: Callable[[], Callable[[Any
 
 
 def may_have_children() -> None:
-    """`multiprocessing` allows none to daemons, such as Dask's workers and ours; ours end with theirs."""
+    """Let this worker start processes, which `multiprocessing` forbids to daemons.
+
+    This is safe because demi's workers exit when their parent does.
+    """
     multiprocessing.current_process().daemon = False
 
 
 def forking(begin: Callable[[], Callable[[], Callable[[Any], Any]]]) -> Callable[[Any], Any]:
-    """What does a task in a fork of this process, so that another takes its place in a moment."""
+    """Return a function that performs each task in a fork of this process, which is cheap to replace."""
     may_have_children()
     pool: Workers[Any, Any] = Workers(1, begin())
 

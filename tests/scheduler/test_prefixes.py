@@ -34,7 +34,7 @@ Told = tuple[Outcome, list[int], list[int], list[RequestedEvent], list[int]]
 @pytest.fixture(autouse=True)
 def near(monkeypatch: pytest.MonkeyPatch) -> None:
     """Marks every few events, so that short runs have some."""
-    monkeypatch.setattr(prefix_cache, "NEAREST", 3)
+    monkeypatch.setattr(prefix_cache, "MIN_CHECKPOINT_DISTANCE", 3)
 
 
 def told(
@@ -111,7 +111,7 @@ def test_only_the_rest_is_run() -> None:
         return Counted.chosen
 
     assert steps(whole) == len(whole)
-    distance = len(whole) // prefix_cache.MARKS
+    distance = len(whole) // prefix_cache.CHECKPOINTS_PER_REPLAY
     assert steps(whole) <= distance + 1
     assert steps(whole[:-1]) <= distance + 1
     assert steps(whole[1:]) == steps(whole[1:], Prefixes()), "nothing in common"

@@ -138,10 +138,10 @@ def not_repeatable(
     """The first step that differs, what led to it, and why that may be."""
     from demi.console.messages import command, diverged, summary
     from demi.engine.determinism import suspects
-    from demi.scheduler.replay import parents
+    from demi.scheduler.replay import causal_chain
 
     where = f" ({found.setting.text})" if found.setting else " (run twice in one process)"
-    led = parents(found.trace, found.divergence.step)
+    led = causal_chain(found.trace, found.divergence.step)
     likely = [] if found.call else suspects(target)
     seed = found.trace.header.seed
     again = [command("check", *schedule.words, "--seed", seed)]

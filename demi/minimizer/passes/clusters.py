@@ -47,7 +47,7 @@ from demi.minimizer.engine import (
 from demi.minimizer.model import Candidate, ShorterRun, homes_of
 from demi.minimizer.passes.internals import starts, sweep
 from demi.minimizer.problem import Problem, whole
-from demi.scheduler.candidate import Match, RequestedEvent, sends
+from demi.scheduler.candidate import Match, RequestedEvent, sent_messages
 from demi.scheduler.execute import Scripted, Subject, execute, invariants_of
 
 LENGTH_MAX = 200  # longer runs have too many beginnings: chunks pay better
@@ -127,7 +127,7 @@ class SentMessages:
         self._place += 1
 
     def after(self, step: Step) -> None:
-        for node, nth, event in sends(step):
+        for node, nth, event in sent_messages(step):
             if event in self._world.in_flight(node, event[2]):
                 label = self._world.label(event)
                 self.requests.append(RequestedEvent("", event, label, source=(self._place, nth)))
