@@ -61,5 +61,5 @@ def test_yaml_has_the_types_of_version_1_2() -> None:
         "a": "yes", "b": "NO", "c": "12:30", "d": "2026-01-02", "e": True, "f": 15, "g": 10, "h": 1000.0,
         "i": None, "j": 31, "k": "on",
     }  # fmt: skip
-    with pytest.raises(TraceError, match=r"a\.yaml:2: this is no YAML"):
+    with pytest.raises(TraceError, match=r"a\.yaml:2: invalid YAML"):
         read_yaml("a: 1\n b: 2", "a.yaml")

@@ -1,14 +1,11 @@
-"""The calls of a run as a tree: which request caused which, what came of each, and questions about them.
+"""The call tree of a run: which request caused which, and how each ended.
 
-What a service does wrong is seldom wrong in one request; it is wrong in what the request
-caused elsewhere.  So a property is written over the tree: `calls("shop POST /buy").answered(200)` are calls,
-and so is what is `within` one of them.
+Bugs between services rarely show in one request, but in what that request caused elsewhere.
+Properties are therefore written as queries on the tree, such as `calls("shop POST
+/buy").answered(200)`.
 
-A world only writes down that a message was sent, arrived or was lost, which costs next to nothing, and the
-tree is made of that when somebody asks for it.  A *moment* is a position in what was written down.
-
-Not here: which message is a request (`interpose/framing`), ids of calls (the worlds), the tree of a recorded
-run (`render/call_tree.py`), properties that come with demi (`authoring/call_properties.py`).
+A world only appends a note to a log when a message is sent, arrives or is lost, which is cheap. The
+tree is built from that log on demand. A *moment* is a position in the log.
 """
 
 from __future__ import annotations
@@ -30,24 +27,24 @@ GRPC = {
     "FAILED_PRECONDITION": 400, "ABORTED": 409, "OUT_OF_RANGE": 400, "UNIMPLEMENTED": 501,
     "INTERNAL": 500, "UNAVAILABLE": 503, "DATA_LOSS": 500, "UNAUTHENTICATED": 401,
 }  # fmt: skip
-"""The statuses of gRPC by their codes, each with the status of HTTP that means the same."""
-RESET = "reset "  # begins the label of what ends a call without an answer
+"""The gRPC statuses in the order of their codes, each with the equivalent HTTP status."""
+RESET = "reset "  # the label prefix of a message that ends a call without a response
 
 
 @lru_cache(maxsize=10_000)
 def status_of(label: str) -> int:
-    """The status that an answer's label begins with, as one of HTTP; 0 for other messages."""
+    """Return the HTTP status at the start of a response's label, or 0 for other messages."""
     word = label.removeprefix("part of ").partition(" ")[0]
     return int(word) if len(word) == 3 and word.isdecimal() else GRPC.get(word, 0)
 
 
 def is_answer(label: str) -> bool:
-    """Does a message of a call end it, or begin to?"""
+    """Return whether a label is that of a response, of a part of one, or of a reset."""
     return status_of(label) > 0 or label.startswith(RESET)
 
 
 class CallMessage(Protocol):
-    """A message that belongs to a call.  kind: `REQUEST` or `RESPONSE`.  call: the id of the call."""
+    """A message of a call. `kind` is `REQUEST` or `RESPONSE`, and `call` is the call's id."""
 
     @property
     def label(self) -> str: ...
@@ -58,10 +55,14 @@ class CallMessage(Protocol):
 
 
 class Note(NamedTuple):
-    """What happened to a message: `SENT`, `ARRIVED`, `LOST`, or the word of a fault.
+    """An entry in the call log.
 
-    sender, receiver: indices of nodes.  message: of a connection only the id of a call.  It is `REFUSED`, and
-    the call wanted it, or `BROKEN`, and the call waited for its answer there.
+    Attributes:
+        what: `SENT`, `ARRIVED`, `LOST` or the name of a fault. For a connection, `REFUSED` if the
+            call tried to open it, or `BROKEN` if the call was waiting for its response on it.
+        sender: The index of the sending node.
+        receiver: The index of the receiving node.
+        message: The message, or for a connection the id of the call.
     """
 
     what: str
@@ -71,22 +72,31 @@ class Note(NamedTuple):
 
 
 Read = Callable[[Any], Any]
-"""What the message of a request says, as JSON."""
+"""A function that returns the content of a message as JSON."""
 
 
 class Call:
-    """A request and what came of it.
+    """A request between two nodes, and what became of it.
 
-    id: `bob/1/2` is the second request that serving `bob/1` sent.  caller, server: names of nodes.
-    method, path: of HTTP; a call of gRPC has the path `KV/Put` and no method.
-    parent: the call that caused it, None at the edge.
-    sent: the moment of the request.  served: the moments at which the server got it; a duplicate comes twice.
-    answers: the moment and the status of each answer that the caller got.
-    given: the status of the first answer that was sent, whatever became of it; replied: the moment of that.
-    broken: the moment at which the connection ended before an answer, 0 for never.
-    reply: the message of that answer; see `CallTree.answer_of`.
-    faults: what happened to its messages on the way, such as `refuse`.
-    refused: how many connections could not be made while it was served.
+    Times are *moments*: increasing numbers within a run, of which 0 means never.
+
+    Attributes:
+        id: The call's position in the tree. `bob/1/2` is the second request sent while handling
+            `bob/1`.
+        caller: The node that sent the request.
+        server: The node that it was sent to.
+        method: The HTTP method, or empty for gRPC.
+        path: The HTTP path, or for gRPC a name such as `KV/Put`.
+        parent: The call that caused this one, or None.
+        sent: When the request was sent.
+        served: When the server received it. A duplicated request arrives twice.
+        answers: The moment and status of each response that the caller received.
+        given: The status of the first response that the server sent, even if it was lost.
+        replied: When the server sent that response.
+        reply: The message of that response; see `CallTree.answer_of`.
+        broken: When the connection ended without a response.
+        faults: The faults that hit its messages, such as `refuse`.
+        refused: How many connections the server failed to open while handling it.
     """
 
     __slots__ = (
@@ -114,22 +124,22 @@ class Call:
 
     @property
     def status(self) -> int:
-        """The status of the answer that the caller got last, 0 for none."""
+        """The status of the last response that the caller received, or 0 if there was none."""
         return self.answers[-1][1] if self.answers else 0
 
     @property
     def answered(self) -> int:
-        """The moment of that answer, 0 for never."""
+        """The moment of the last response that the caller received, or 0 if there was none."""
         return self.answers[-1][0] if self.answers else 0
 
     @property
     def label(self) -> str:
-        """`POST /buy`."""
+        """The method and path, such as `POST /buy`."""
         return f"{self.method} {self.path}".strip()
 
     @property
     def said(self) -> dict[str, Any]:
-        """The request, with `headers` and `body` where it has them."""
+        """The content of the request, with the keys `headers` and `body` if it has them."""
         if self._said is None:
             said = self._read(self._message)
             self._said = said if isinstance(said, dict) else {"body": said}
@@ -138,12 +148,12 @@ class Call:
 
     @property
     def body(self) -> Any:
-        """The body of the request: JSON or text, of gRPC its message; None without one."""
+        """The request's body as JSON or text, the message of a gRPC call, or None."""
         said = self.said
         return said.get("body", said.get("message"))
 
     def __getitem__(self, name: str) -> Any:
-        """A value of the request by its name: in the body, in the query, or a header; None where none is."""
+        """Return the value with this name from the request's body, query string or headers, or None."""
         said, body = self.said, self.body
         if isinstance(body, dict) and name in body:
             return body[name]
@@ -156,20 +166,20 @@ class Call:
 
     @property
     def failed(self) -> bool:
-        """Did the caller get an error of the server, or no answer so far?"""
+        """Whether the caller has received a server error, or no response so far."""
         return not self.status or self.status >= SERVER_ERROR
 
     @property
     def way(self) -> str:
-        """How it came about: `bob > shop POST /buy > payment POST /charge (bob/1/2)`."""
-        above = [self]
-        while above[-1].parent is not None:
-            above.append(above[-1].parent)
-        steps = [f"{one.server} {one.label}" for one in reversed(above)]
-        return f"{' > '.join([above[-1].caller, *steps])} ({self.id})"
+        """The chain of calls that led here, as in `bob > shop POST /buy > payment POST /charge (bob/1/2)`."""
+        chain = [self]
+        while chain[-1].parent is not None:
+            chain.append(chain[-1].parent)
+        steps = [f"{call.server} {call.label}" for call in reversed(chain)]
+        return f"{' > '.join([chain[-1].caller, *steps])} ({self.id})"
 
     def is_within(self, other: Call) -> bool:
-        """Did the other call cause it, directly or by others?"""
+        """Return whether `other` caused this call, directly or indirectly."""
         return self.id.startswith(other.id + "/")
 
     def __repr__(self) -> str:
@@ -180,41 +190,42 @@ Judge = Callable[[Call], Any]
 
 
 class Calls:
-    """Some calls of a run, in the order in which they were sent.
+    """A selection of a run's calls, in the order in which they were sent.
 
-    `len(calls)` counts them, and `calls` alone is true if there is one.
+    It supports `len`, iteration and indexing, and is true if it is not empty.
     """
 
     def __init__(self, found: Sequence[Call]) -> None:
-        self._found = found
+        self._calls = found
 
     def __iter__(self) -> Iterator[Call]:
-        return iter(self._found)
+        return iter(self._calls)
 
     def __len__(self) -> int:
-        return len(self._found)
+        return len(self._calls)
 
     def __getitem__(self, place: int) -> Call:
-        return self._found[place]
+        return self._calls[place]
 
     def __repr__(self) -> str:
-        return f"<{len(self)} calls: {', '.join(one.way for one in self._found)}>"
+        return f"<{len(self)} calls: {', '.join(call.way for call in self._calls)}>"
 
     def __call__(self, which: str = "", /, **values: Any) -> Calls:
-        """Those to a server, of a method, to a path: `shop POST /buy`, `shop`, `POST`, `/items/*`.
+        """Select calls by server, method and path, as in `shop POST /buy`, `shop`, `POST` or `/items/*`.
 
-        values: what the request says by these names, as in `order=7`; see `Call.__getitem__`.
+        Keyword arguments, such as `order=7`, must match values of the request; see
+        `Call.__getitem__`.
         """
-        _pattern(which)  # refused also where there are no calls yet
+        _parse_pattern(which)  # reject a malformed pattern even if there are no calls yet
         return Calls([
-            one for one in self._found
-            if self.named(one, which) and all(one[name] == value for name, value in values.items())
+            call for call in self._calls
+            if self.named(call, which) and all(call[name] == value for name, value in values.items())
         ])  # fmt: skip
 
     @staticmethod
     def named(call: Call, which: str) -> bool:
-        """Is the call one of those that a text like `shop POST /buy` names?"""
-        server, method, path = _pattern(which)
+        """Return whether a call matches a pattern such as `shop POST /buy`."""
+        server, method, path = _parse_pattern(which)
         return (
             (not server or call.server == server)
             and (not method or call.method == method)
@@ -222,46 +233,50 @@ class Calls:
         )
 
     def within(self, call: Call) -> Calls:
-        """Those that a call caused."""
-        return Calls([one for one in self._found if one.is_within(call)])
+        """Select the calls that `call` caused, directly or indirectly."""
+        return Calls([other for other in self._calls if other.is_within(call)])
 
     def at_the_edge(self) -> Calls:
-        """Those that no other call caused."""
-        return Calls([one for one in self._found if one.parent is None])
+        """Select the calls that no other call caused."""
+        return Calls([call for call in self._calls if call.parent is None])
 
     def answered(self, *statuses: int) -> Calls:
-        """Those whose caller got an answer, with one of these statuses if any is named."""
+        """Select the calls whose caller received a response, with one of these statuses if any are given."""
         return Calls([
-            one for one in self._found
-            if one.status and (not statuses or one.status in statuses)
+            call for call in self._calls
+            if call.status and (not statuses or call.status in statuses)
         ])  # fmt: skip
 
     def done(self) -> Calls:
-        """Those that the server carried out, as far as its own answer says (2xx), though it may be lost."""
-        return Calls([one for one in self._found if 200 <= one.given < 300])
+        """Select the calls to which the server sent a 2xx response, even if that response was lost."""
+        return Calls([call for call in self._calls if 200 <= call.given < 300])
 
-    # ---- properties: each gives None while it holds, and else what an invariant returns
+    # These are properties: each returns None if it holds, and otherwise a violation message.
 
     def never(self) -> str | None:
-        """There is no such call."""
-        return f"this never happens: {self._found[0].way}" if self._found else None
+        """Require that there is no such call. Returns None or a violation message."""
+        return f"this never happens: {self._calls[0].way}" if self._calls else None
 
     def each(self, judge: Judge) -> str | None:
-        """`judge` of each call is true, or None; a text says what is wrong."""
-        for one in self._found:
-            said = judge(one)
-            if said is not None and said is not True:
-                why = said if isinstance(said, str) and said else "the property does not hold"
-                return f"{why}: {one.way}"
+        """Require that `judge` returns True or None for every call. It may return a message instead."""
+        for call in self._calls:
+            result = judge(call)
+            if result is not None and result is not True:
+                reason = (
+                    result if isinstance(result, str) and result else "the property does not hold"
+                )
+                return f"{reason}: {call.way}"
         return None
 
     def before(self, others: Calls) -> str | None:
-        """Each of the others was sent after one of these was answered, in the same tree."""
+        """Require that each of `others` was sent after a response to one of these, in the same tree."""
         return others.each(
             lambda later: (
                 any(
-                    one.answered and one.answered < later.sent and root(one) == root(later)
-                    for one in self._found
+                    earlier.answered
+                    and earlier.answered < later.sent
+                    and root(earlier) == root(later)
+                    for earlier in self._calls
                 )
                 or "it comes too early"
             )
@@ -269,13 +284,13 @@ class Calls:
 
 
 def root(call: Call) -> str:
-    """The id of the call at the edge that it belongs to."""
+    """Return the id of the root call of this call's tree."""
     return "/".join(call.id.split("/", 2)[:2])
 
 
 @lru_cache(maxsize=256)
-def _pattern(which: str) -> tuple[str, str, re.Pattern[str] | None]:
-    """(server, method, path) of a text like `shop POST /buy`; what it does not name is empty."""
+def _parse_pattern(which: str) -> tuple[str, str, re.Pattern[str] | None]:
+    """Parse a pattern such as `shop POST /buy` into server, method and path. Omitted parts are empty."""
     server, method, path = "", "", None
     for word in which.split():
         if "/" in word and path is None:
@@ -293,12 +308,16 @@ def _pattern(which: str) -> tuple[str, str, re.Pattern[str] | None]:
 
 
 class CallTree(Calls):
-    """All calls of a run.  notes: what the world writes down; each is a `Note`.
+    """All calls of a run.
 
-    moment: how much of it was read.  serving: server -> the call for which something arrived there last, and
-    when.  touched: the nodes of the last step, which only a view knows.
-    working(node): the ids of the calls for which it worked in the last step, each with the moment at which
-    its request arrived, 0 where that is not known; None: for any of those that it has not answered.
+    Attributes:
+        notes: The log that the world appends to. Each entry has the fields of a `Note`.
+        moment: How many notes have been processed.
+        serving: For each server, when it last received a message, and the call that it is handling.
+        touched: The nodes of the last step. The view sets this.
+        working: Returns the calls that a node worked on in the last step, each with the moment at
+            which its request arrived (0 if unknown). None means any call that it has not responded
+            to.
     """
 
     touched: Sequence[int] = ()
@@ -317,45 +336,47 @@ class CallTree(Calls):
         super().__init__(self._all)
 
     def now(self) -> CallTree:
-        """The tree, with what was written down since the last time."""
+        """Process the notes that were added since the last call, and return the tree."""
         notes = self.notes
         while self.moment < len(notes):
             what, sender, receiver, message = notes[self.moment]
             self.moment += 1
             if isinstance(message, str):
-                self._connection(what, self._by_id.get(message))
+                self._apply_connection_note(what, self._by_id.get(message))
             elif message.kind == RESPONSE:
-                self._response(what, sender, receiver, message)
+                self._apply_response_note(what, sender, receiver, message)
             else:
-                self._request(what, sender, receiver, message)
+                self._apply_request_note(what, sender, receiver, message)
         return self
 
     def find(self, call: str) -> Call | None:
-        """The call of that id."""
+        """Return the call with this id, if there is one."""
         return self._by_id.get(call)
 
     def answer_of(self, message: Any) -> tuple[int, Any]:
-        """The status and the body of a message that is an answer; no body is None."""
+        """Return the status and the body of a response. The body is None if it has none."""
         said = self._read(message)
         if not isinstance(said, dict):
             return 0, said
         return status_of(str(said.get("status", ""))), said.get("body", said.get("message"))
 
-    def _connection(self, what: str, call: Call | None) -> None:
+    def _apply_connection_note(self, what: str, call: Call | None) -> None:
         if call is not None and what == REFUSED:
             call.refused += 1
         elif call is not None and not call.status:
             call.broken = self.moment
 
-    def _request(self, what: str, sender: int, receiver: int, message: CallMessage) -> None:
-        call = self._by_id.get(message.call) or self._new(message, sender, receiver)
+    def _apply_request_note(
+        self, what: str, sender: int, receiver: int, message: CallMessage
+    ) -> None:
+        call = self._by_id.get(message.call) or self._add_call(message, sender, receiver)
         if what == ARRIVED:
             call.served.append(self.moment)
             self.serving[call.server] = self.moment, call
         elif what != SENT:
             call.faults.append(what)
 
-    def _new(self, message: CallMessage, caller: int, server: int) -> Call:
+    def _add_call(self, message: CallMessage, caller: int, server: int) -> Call:
         parent = self._by_id.get(message.call.rpartition("/")[0])
         call = Call(message, self.names[caller], self.names[server], parent, self._read)
         call.sent = self.moment
@@ -363,13 +384,15 @@ class CallTree(Calls):
         self._all.append(call)
         return call
 
-    def _response(self, what: str, sender: int, receiver: int, message: CallMessage) -> None:
+    def _apply_response_note(
+        self, what: str, sender: int, receiver: int, message: CallMessage
+    ) -> None:
         if not is_answer(message.label):
             return
         status = status_of(message.label)
         call = self._by_id.get(message.call)
         if call is None:  # a recording may begin in the middle
-            call = self._new(message, receiver, sender)
+            call = self._add_call(message, receiver, sender)
         if what == SENT:
             if status and not call.given:  # a fault may send another one
                 call.given, call.reply, call.replied = status, message, self.moment
@@ -377,7 +400,7 @@ class CallTree(Calls):
             if status:
                 call.answers.append((self.moment, status))
             else:
-                self._connection(BROKEN, call)
+                self._apply_connection_note(BROKEN, call)
             if call.parent is not None:
                 self.serving[call.parent.server] = self.moment, call.parent
         else:
@@ -385,6 +408,6 @@ class CallTree(Calls):
 
 
 def named_calls(text: str, known: Iterable[str]) -> list[str]:
-    """The ids of calls that a text blames: those in parentheses, as in `Call.way`."""
+    """Return the known call ids that a message mentions in parentheses, as `Call.way` does."""
     ids = set(known)
     return [word for word in re.findall(r"\(([^()\s]+)\)", text) if word in ids]

@@ -1,11 +1,11 @@
-"""Errors that end a command, each with its place, its remedy and its exit code; and the user's line for them.
+"""demi's errors and exit codes, and helpers that locate the responsible line in the user's code.
 
-An error is a fact for a person, so it carries *what*, *where* and *what to do next*
-as data, and the command line only lays them out.  Nothing here prints.
+An error carries what went wrong, where, and what to do next as separate fields, and the command
+line only lays them out.
 
-An argument of the wrong type is noticed inside demi, but its author can only change the line that passed it;
-so an error names the nearest caller that is neither demi's nor the standard library's.  The targets that demi
-ships count as users.
+A wrong argument is detected inside demi, but the user can only fix the line that passed it. Errors
+therefore name the nearest caller outside demi and the standard library. demi's built-in targets
+count as user code.
 """
 
 from __future__ import annotations
@@ -20,40 +20,40 @@ from types import FrameType, TracebackType
 
 
 class ExitCode(IntEnum):
-    """What the process returns; one table for every command."""
+    """The exit codes, which are the same for every command."""
 
-    OK = 0  # nothing violated within the budget
+    OK = 0  # no violation within the budget
     VIOLATION = 1
     USAGE = 2  # usage, configuration, target or trace file error
     INTERNAL = 3
     DIVERGED = 4  # replay diverged, or the target is nondeterministic
     NOTHING = 5  # nothing ran, or a required completeness was not reached
     INTERRUPTED = 130
-    CLOSED = 141  # whoever read the output has closed it, as in `demi view TRACE | head`
+    CLOSED = 141  # the reader closed the output, as in `demi view TRACE | head`
 
 
 class Verdicts(StrEnum):
-    """How a command ended, for programs: the key `outcome` of its summary.
+    """The values of the key `outcome` in a command's JSON summary.
 
-    No other word comes without a change of the schema; `verdict` is for people.
+    Adding a value requires a new schema version. The key `verdict` is free text for people.
     """
 
-    VIOLATED = "violated"  # something is broken, or does not hold
+    VIOLATED = "violated"  # a property does not hold
     NOT_FOUND = "not found"  # no violation within the budget or the bounds, which is no proof
-    HOLDS = "holds"  # all that was asked about was covered
-    DIVERGED = "diverged"  # a run does not repeat
-    UNKNOWN = "unknown"  # nothing ran, or there is no answer
+    HOLDS = "holds"  # the whole requested space was covered without a violation
+    DIVERGED = "diverged"  # a run was not deterministic
+    UNKNOWN = "unknown"  # nothing ran, or the result is inconclusive
     INTERRUPTED = "interrupted"
     ERROR = "error"
-    DONE = "done"  # nothing was asked that could fail
+    DONE = "done"  # the command checks nothing, and did its job
 
 
-_OF_CODES: dict[int, Verdicts] = {
+_OUTCOME_BY_EXIT_CODE: dict[int, Verdicts] = {
     ExitCode.OK: Verdicts.DONE, ExitCode.VIOLATION: Verdicts.VIOLATED, ExitCode.USAGE: Verdicts.ERROR,
     ExitCode.INTERNAL: Verdicts.ERROR, ExitCode.DIVERGED: Verdicts.DIVERGED,
     ExitCode.NOTHING: Verdicts.UNKNOWN, ExitCode.INTERRUPTED: Verdicts.INTERRUPTED,
 }  # fmt: skip
-_OF_VERDICTS = {
+_OUTCOME_BY_VERDICT = {
     "not found": Verdicts.NOT_FOUND, "not found within the budget": Verdicts.NOT_FOUND,
     "violated": Verdicts.VIOLATED, "diverged": Verdicts.DIVERGED, "interrupted": Verdicts.INTERRUPTED,
     "holds": Verdicts.HOLDS, "inductive": Verdicts.HOLDS, "possible": Verdicts.HOLDS,
@@ -62,19 +62,22 @@ _OF_VERDICTS = {
 
 
 def outcome_of(verdict: str, code: int, complete: bool = False) -> Verdicts:
-    """The word for a verdict and an exit code.  complete: did a search cover all that was asked?"""
+    """Return the `outcome` for a verdict and an exit code. `complete` says that a search was exhaustive."""
     if code in (ExitCode.OK, ExitCode.VIOLATION):  # `--expect` exchanges these two
         if verdict == "exhausted":
             return Verdicts.HOLDS if complete else Verdicts.NOT_FOUND
-        if verdict in _OF_VERDICTS:
-            return _OF_VERDICTS[verdict]
-    return _OF_CODES.get(code, Verdicts.ERROR)
+        if verdict in _OUTCOME_BY_VERDICT:
+            return _OUTCOME_BY_VERDICT[verdict]
+    return _OUTCOME_BY_EXIT_CODE.get(code, Verdicts.ERROR)
 
 
 class DemiError(Exception):
-    """A clear end: `what` is wrong, `where` (file, line, event; may be empty), `remedy` (next step).
+    """The base class of errors that demi reports to the user without a traceback.
 
-    A remedy that takes work to find may be given as a function, called when somebody reads it.
+    Args:
+        what: What went wrong.
+        where: The file, line or event that it concerns, if any.
+        remedy: What to do next. If that is expensive to work out, pass a function that returns it.
     """
 
     exit_code = ExitCode.INTERNAL
@@ -100,7 +103,7 @@ class DemiError(Exception):
         advice = f" ({self.remedy})" if self.remedy else ""
         return f"{place}{self.what}{advice}"
 
-    def __reduce__(self) -> tuple[object, ...]:  # crosses process borders from fuzz workers
+    def __reduce__(self) -> tuple[object, ...]:  # workers send errors to their parent
         return (_rebuild, (type(self), self.what, self.where, self.remedy))
 
 
@@ -115,7 +118,7 @@ class UsageError(DemiError):
 
 
 class EngineGone(DemiError):
-    """The machines that did the tasks of a search no longer answer; what the search had found counts."""
+    """The machines that ran a search have stopped responding. What it had found so far is kept."""
 
     exit_code = ExitCode.USAGE
 
@@ -151,15 +154,15 @@ class TargetRequiredError(TargetLoadError):
 
 
 class ContractError(DemiError):
-    """The system under test broke the rules of its adapter (sent to nobody, mutated a message...)."""
+    """The system under test broke a rule of its runtime, for example by modifying a sent message."""
 
     exit_code = ExitCode.USAGE
 
 
 class TraceError(DemiError):
-    """A trace file cannot be read: truncated inside a line, corrupt, foreign or hostile.
+    """A trace or another input file cannot be read, because it is damaged or of another format.
 
-    reader: the command of demi that reads the file, where that is another one.
+    `reader` names the demi command that can read the file, if there is one.
     """
 
     exit_code = ExitCode.USAGE
@@ -197,27 +200,27 @@ class EnvironmentFailure(DemiError):
 
 
 class DivergenceError(DemiError):
-    """A replay did something else than the record, or two equal runs differed."""
+    """A replay did not match its trace, or two runs with the same choices differed."""
 
     exit_code = ExitCode.DIVERGED
 
 
 class NothingTested(UserWarning):
-    """A recorded run says nothing of today's code, as most of its events can no longer happen.
+    """Warns that most events of a recorded run can no longer happen, so replaying it tests nothing.
 
-    Under pytest it is an error: a regression test that tests nothing must not pass.
+    Under pytest this is an error, because such a regression test must not pass.
     """
 
 
 MISSING = "check the name, install it with pip, or run in the environment that has it"
 """What to do about a module that cannot be imported."""
 
-LISTED_MAX = 8  # names beside the nearest one
+LISTED_MAX = 8  # list all known names beside a suggestion only up to this many
 
 
 def nearest(word: str, known: Iterable[str]) -> str:
-    """`did you mean X? known: ...` for unknown words; many are listed only where none is near."""
-    import difflib  # slow to import, and few commands end in an unknown word
+    """Return a remedy for an unknown name: the closest known one, the list of known ones, or both."""
+    import difflib  # slow to import and rarely needed
 
     known = list(known)
     if not known:
@@ -233,18 +236,19 @@ _KEYWORD = r"([\w.]+)\(\) got an unexpected keyword argument '(\w+)'"
 
 
 def meant_keyword(error: BaseException) -> str:
-    """`nearest` for the TypeError of a keyword that a function lacks; "" for other errors.
+    """Suggest the right keyword for an "unexpected keyword argument" error, or return "" for any other.
 
-    The error only names the function, so it is looked for where it was called, then in demi's modules.
+    The error gives only the function's name, so the function is looked up in the caller's globals
+    and then in demi's modules.
     """
     import inspect
     import re
     import traceback
 
-    said = re.match(_KEYWORD, str(error.args[0])) if error.args else None
-    if said is None:
+    match = re.match(_KEYWORD, str(error.args[0])) if error.args else None
+    if match is None:
         return ""
-    (first, *rest), word = said[1].split("."), said[2]
+    (first, *rest), word = match[1].split("."), match[2]
     callers = [frame.f_globals for frame, _ in traceback.walk_tb(error.__traceback__)][-1:]
     own = [vars(sys.modules[name]) for name in sorted(sys.modules) if name.startswith("demi.")]
     for names in (*callers, *own):
@@ -252,13 +256,18 @@ def meant_keyword(error: BaseException) -> str:
         for part in rest:
             found = getattr(found, part, None)
         if inspect.isfunction(found):
-            taken = inspect.signature(found).parameters.values()
+            parameters = inspect.signature(found).parameters.values()
             known = [
-                one.name for one in taken
-                if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY) and one.name != "self"
-            ]  # fmt: skip
+                parameter.name
+                for parameter in parameters
+                if parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY)
+                and parameter.name != "self"
+            ]
             if known and word not in known:
-                return nearest(next((one for one in known if one.startswith(word)), word), known)
+                return nearest(
+                    next((parameter for parameter in known if parameter.startswith(word)), word),
+                    known,
+                )
     return ""
 
 
@@ -270,17 +279,17 @@ _PACKAGES = os.path.join(_LIBRARY, "site-packages") + os.sep
 
 
 def user_frame() -> FrameType | None:
-    """The frame of the nearest caller in the user's code; None where demi was called by nobody else."""
+    """Return the frame of the nearest caller in the user's code, or None if there is none."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and not is_users(frame.f_code.co_filename):
         if frame.f_code.co_filename.startswith(_COMMANDS):
-            return None  # behind it are the packages that read the command line
+            return None  # further up are only the libraries that parse the command line
         frame = frame.f_back
     return frame
 
 
 def user_line() -> str:
-    """`file.py:12` of the nearest caller in the user's code, relative to the current folder; or ""."""
+    """Return `file.py:12` for the nearest caller in the user's code, or "" if there is none."""
     frame = user_frame()
     if frame is None:
         return ""
@@ -288,15 +297,15 @@ def user_line() -> str:
 
 
 def raised_by_user(error: BaseException) -> bool:
-    """Did the user's code raise this, or call demi in a way that demi refused?"""
-    users = [is_users(file) for file in _files(error.__traceback__) if not _is_library(file)]
+    """Return whether the user's code raised this error, or made the call that demi rejected with it."""
+    users = [
+        is_users(file) for file in _traceback_files(error.__traceback__) if not _is_library(file)
+    ]
     return bool(users) and (users[-1] or (isinstance(error, DemiError) and any(users)))
 
 
 def raised_at(error: BaseException) -> str:
-    """` (KeyError at file.py:12)`: the type of an exception and the innermost line of the user's code that it
-    passed; "" where it passed none.
-    """
+    """Return ` (KeyError at file.py:12)` for the innermost user frame of an error, or "" if it has none."""
     found, trace = "", error.__traceback__
     while trace is not None:
         file = trace.tb_frame.f_code.co_filename
@@ -307,7 +316,7 @@ def raised_at(error: BaseException) -> str:
 
 
 def raised_line(error: BaseException) -> str:
-    """The text of the innermost line of the user's code that an exception passed; "" where none is known."""
+    """Return the source text of the innermost user frame of an error, or "" if it has none."""
     found, trace = "", error.__traceback__
     while trace is not None:
         file = trace.tb_frame.f_code.co_filename
@@ -317,14 +326,14 @@ def raised_line(error: BaseException) -> str:
     return found.removeprefix("assert ")
 
 
-LINE_DIGITS = 4  # of the digest: two lines of one function that raise the same are told apart
+LINE_DIGITS = 4  # enough hex digits to tell the lines of one function apart
 
 
 def line_mark(error: BaseException) -> str:
-    """A short digest of the innermost line of the user's code that an exception passed; "" without one.
+    """Return a short hash of the innermost user line of an error, or "" if it has none.
 
-    It is made of the function's name, the text of the line and how many equal lines are above it in that
-    function, so edits elsewhere do not change it.
+    It covers the function's name, the text of the line, and the number of identical lines above it
+    in that function, so edits elsewhere do not change it.
     """
     found, trace = None, error.__traceback__
     while trace is not None:
@@ -339,31 +348,31 @@ def line_mark(error: BaseException) -> str:
     if not 0 < line <= len(texts):
         return ""
     equal = texts[code.co_firstlineno - 1 : line].count(texts[line - 1])
-    from hashlib import blake2b  # it loads OpenSSL, which takes longer than the help of a command
+    from hashlib import blake2b  # imported lazily, because it loads OpenSSL
 
     text = f"{code.co_qualname}\n{texts[line - 1]}\n{equal}"
     return blake2b(text.encode(), digest_size=8).hexdigest()[:LINE_DIGITS]
 
 
-def _files(trace: TracebackType | None) -> Iterator[str]:
-    """The files of a traceback, the innermost last."""
+def _traceback_files(trace: TracebackType | None) -> Iterator[str]:
+    """Yield the file of each frame of a traceback, innermost last."""
     while trace is not None:
         yield trace.tb_frame.f_code.co_filename
         trace = trace.tb_next
 
 
 def line_of(file: str, line: int) -> str:
-    """`file.py:12`, relative to the current folder."""
+    """Return `file.py:12`, with the path relative to the current directory."""
     return f"{os.path.relpath(file)}:{line}"
 
 
 def is_users(file: str) -> bool:
-    """Is this file neither demi's nor the standard library's?"""
+    """Return whether a file is the user's, that is, part of neither demi nor the standard library."""
     if file.startswith(_DEMI):
         return file.startswith(_TARGETS)
     return not _is_library(file)
 
 
 def _is_library(file: str) -> bool:
-    """The standard library, or generated code, such as the `__init__` of a dataclass."""
+    """Return whether a file is standard library or generated code, such as a dataclass's `__init__`."""
     return file.startswith("<") or (file.startswith(_LIBRARY) and not file.startswith(_PACKAGES))

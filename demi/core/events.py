@@ -1,11 +1,11 @@
-"""Events: the steps of a system under test, as small tuples inside and structural names outside.
+"""Events, the steps of a system under test, and their ids.
 
-An event is named by *what it is* (sender, receiver, label, n-th on that link), never
-by when it ran, so its name survives the removal of unrelated events and replay, diff and people share
-it.  Hot loops use `Event`, a tuple of four ints whose natural order is the canonical order of enabled
-events.  `External` is an input from outside (client command, crash, cut...); everything else is internal.
+An event's id says what it is (sender, receiver, label, and its number on that link) and never when
+it ran. The id therefore survives the removal of unrelated events, and replay, diff and users can
+share it.
 
-Not here: making names for messages (`demi/scheduler/record.py`), since that needs a running world.
+Hot loops use `Event`, a tuple of four ints whose natural order is the canonical order of enabled
+events. An `External` is an input or a fault; deliveries and timers are internal events.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from typing import Any, TypeVar
 from demi.core.errors import TraceError, UsageError
 
 
-class _Kinds(EnumMeta):
-    """Its classes say how a fault without a kind of its own is written."""
+class _KindMeta(EnumMeta):
+    """Gives a helpful error for `Kind.DELAY` and other faults that have no kind of their own."""
 
     def __getattr__(cls, name: str) -> Any:
         if name.startswith("_"):
@@ -30,8 +30,8 @@ class _Kinds(EnumMeta):
         raise AttributeError(f"{cls.__name__} has no {name}: {known}")
 
 
-class Kind(IntEnum, metaclass=_Kinds):
-    """What one step does.  The order is the canonical order of enabled events."""
+class Kind(IntEnum, metaclass=_KindMeta):
+    """The kind of an event. Enabled events are sorted in this order."""
 
     DELIVER = 0
     TIMER = 1
@@ -54,27 +54,30 @@ Event = tuple[int, int, int, int]
 """
 
 TIME_PASSES = "time_passes"
-"""The label of the input that lets the timers of some seconds fire in one event, in worlds that have it."""
+"""The label of the external event that fires all timers due within some seconds, as one step."""
 
 DELAY = "delay"
-"""The label of the fault by which what one node sends another waits, in worlds that have it."""
+"""The label of the fault that holds back the messages from one node to another."""
 
 INTERRUPT = "interrupt"
-"""The label of the input by which a node stops inside its next event, in worlds that have it."""
+"""The label of the external event that preempts a node during its next event."""
 
 NEXT_TURN = "next turn"
-"""The name of the timer by which what was interrupted goes on."""
+"""The name of the timer that resumes a preempted node."""
 
 STALE_DNS = "stale_dns"
-"""The label of the fault by which a client finds nobody under a name."""
+"""The label of the fault that makes a server's name resolve to an address where nothing listens."""
 
 FIRST_EXTERNAL = int(Kind.START)
 EXTERNAL_KINDS = frozenset(kind for kind in Kind if kind >= Kind.START)
-_WORDS = {kind.name.lower(): kind for kind in Kind if kind >= Kind.START and kind != Kind.INJECT}
+_FAULT_KINDS = {
+    kind.name.lower(): kind for kind in Kind if kind >= Kind.START and kind != Kind.INJECT
+}
 _NODE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.\-]*")
-# Letters of all scripts, said by the ASCII that is none: `re` compiles the range \x80-\U0010ffff in 10 ms.
-_NO_NAME = r"\x00-,/:-@\[-\^`{-\x7f"
-_NODE = rf"[^{_NO_NAME}0-9.\-][^{_NO_NAME}]*"
+# Recorded names may use any script. The class excludes the other ASCII characters instead of including
+# \x80-\U0010ffff, because `re` takes 10 ms to compile that range.
+_NON_NAME_ASCII = r"\x00-,/:-@\[-\^`{-\x7f"
+_NODE = rf"[^{_NON_NAME_ASCII}0-9.\-][^{_NON_NAME_ASCII}]*"
 _RECORDED_NAME = re.compile(_NODE)
 _INPUT = r"[A-Za-z_][\w.\-]*"
 _INPUT_NAME = re.compile(_INPUT)
@@ -85,10 +88,10 @@ _TIMER_ID = re.compile(rf"({_NODE})!([^#]+){_NTH}")
 
 
 def remove_sorted(events: list[Event], event: Event) -> bool:
-    """Take `event` out of a sorted list; False when it is not there."""
-    at = bisect_left(events, event)
-    if at < len(events) and events[at] == event:
-        del events[at]
+    """Remove `event` from a sorted list, and return whether it was there."""
+    index = bisect_left(events, event)
+    if index < len(events) and events[index] == event:
+        del events[index]
         return True
     return False
 
@@ -99,7 +102,7 @@ def valid_node_name(name: str) -> bool:
 
 
 def valid_recorded_name(name: str) -> bool:
-    """True when a trace may call a node so: recordings have services whose names are in any script."""
+    """Return whether a trace may use this node name. Imported recordings can have non-ASCII names."""
     return _RECORDED_NAME.fullmatch(name) is not None and name.isprintable()
 
 
@@ -110,11 +113,15 @@ def valid_label(label: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Drawn:
-    """What a generated input came from, so that the minimizer can draw a simpler one.
+    """The random choices behind a generated input, from which the minimizer generates simpler ones.
 
-    choice: name of the target's choice.  number: which choice of the program it was, from 0.  draws: the
-    numbers drawn for it, in order.  Simpler is what fewer or smaller numbers give (Hypothesis: MacIver and
-    Donaldson, ECOOP 2020).
+    As in Hypothesis (MacIver and Donaldson, ECOOP 2020), fewer or smaller numbers give a simpler
+    input.
+
+    Attributes:
+        choice: The name of the target's `Choice` that generated it.
+        number: The index of that choice among the run's inputs and faults.
+        draws: The random numbers that it used, in order.
     """
 
     choice: str
@@ -124,17 +131,23 @@ class Drawn:
 
 @dataclass(frozen=True, slots=True)
 class External:
-    """One input from outside the system.
+    """An input or a fault. Create one with functions such as `demi.input` and `demi.crash`.
 
-    kind: any of `EXTERNAL_KINDS`.  nodes: node names; two for CUT, HEAL, DROP, DUPLICATE (from, to).
-    label: the kind of input for INJECT ("client"), empty otherwise.  args: JSON content of an INJECT.
-    nth: which one of its name, from 1, fixed when the program is generated so that it survives the
-    removal of its siblings.  one_way: a CUT or HEAL of the direction nodes[0] -> nodes[1] only.
-    group: externals with one non-empty group are removed together (crash with its restart).
-    drawn: how its args were drawn; None for what was written by hand.  optional: a fault that a search has
-    drawn, and leaves out where it cannot happen; one that was asked for is refused there.
-    among: a fault that a search has drawn for any link between these nodes.  One of messages goes to a link
-    that has one; until it happens, its own nodes are only where it looks first.
+    Attributes:
+        kind: One of `EXTERNAL_KINDS`.
+        nodes: The nodes that it affects. A fault on a link has two: the sender and the receiver.
+        label: For `Kind.INJECT`, the name of the input or fault; otherwise empty.
+        args: For `Kind.INJECT`, its arguments as JSON.
+        nth: Its number among events with the same name, from 1. This is fixed when the program is
+            generated, so that it survives the removal of the others.
+        one_way: Whether a cut or heal affects only the direction from the first node to the second.
+        group: Events with the same non-empty group are removed together, such as a crash and its
+            restart.
+        drawn: How its arguments were generated, or None if it was written by hand.
+        optional: Whether a search added this fault on its own. Such a fault is skipped if it cannot
+            happen, whereas a requested one is an error.
+        among: If not empty, the fault may hit any link between these nodes. A message fault goes to
+            a link with a message in flight, and tries `nodes` first.
     """
 
     kind: Kind
@@ -155,10 +168,10 @@ class External:
             raise UsageError(f"{self.kind.name.lower()} is not an external event")
         if self.one_way and self.kind not in (Kind.CUT, Kind.HEAL):
             raise UsageError(f"{self.kind.name.lower()} has no direction to be one-way in")
-        if self.label in _WORDS:
+        if self.label in _FAULT_KINDS:
             raise UsageError(
                 f"an input may not be called {self.label!r}",
-                remedy="rename it: the word is a fault",
+                remedy="rename the input, because a fault has that name",
             )
         if (self.kind == Kind.INJECT) != (_INPUT_NAME.fullmatch(self.label) is not None):
             raise UsageError(
@@ -168,7 +181,7 @@ class External:
 
     @property
     def stem(self) -> str:
-        """The id without its number: `ext:client(n2)`; siblings share it."""
+        """The id without its number, such as `ext:client(n2)`."""
         word = self.label if self.kind == Kind.INJECT else self.kind.name.lower()
         directed = self.one_way or self.kind in (Kind.DROP, Kind.DUPLICATE)
         return f"ext:{word}({('>' if directed else ',').join(self.nodes)})"
@@ -184,7 +197,7 @@ def _are_names(nodes: object) -> bool:
 
 
 def _wrong_type(external: External) -> UsageError:
-    """A kind that is no Kind, or nodes that are no tuple of texts, and how to write it."""
+    """Return the error for an `External` whose kind or nodes have the wrong type."""
     from demi.core.errors import user_line
 
     what = f"the kind of an external event is a Kind, not {external.kind!r}"
@@ -203,7 +216,7 @@ def parse_external(
     if match is None or not event_id.isprintable():
         raise TraceError(f"not an external event id: {event_id[:80]!r}")
     word, nodes, nth = match.groups()
-    kind = _WORDS.get(word, Kind.INJECT)
+    kind = _FAULT_KINDS.get(word, Kind.INJECT)
     names = tuple(re.split("[,>]", nodes)) if nodes else ()
     one_way = kind in (Kind.CUT, Kind.HEAL) and ">" in (nodes or "")
     label = word if kind == Kind.INJECT else ""
@@ -217,7 +230,7 @@ def parse_external(
 
 @dataclass(frozen=True, slots=True)
 class EventName:
-    """A parsed event id.  Delivery: node = receiver, peer = sender; timer: peer is empty."""
+    """A parsed event id. For a delivery, `node` is the receiver and `peer` is the sender."""
 
     kind: Kind
     node: str
@@ -228,7 +241,7 @@ class EventName:
 
 
 def parse_id(event_id: str) -> EventName:
-    """Read any event id.  Raises TraceError when it has none of the three shapes."""
+    """Parse the id of a delivery, timer or external event. Raises TraceError for anything else."""
     if event_id.startswith("ext:"):
         ext = parse_external(event_id)
         node = ext.nodes[0] if ext.nodes else ""
@@ -245,22 +258,25 @@ def parse_id(event_id: str) -> EventName:
 
 
 def delivery_id(src: str, dst: str, label: str, nth: int) -> str:
-    """`n1>n2:RequestVote#2`: the 2nd RequestVote that n1 sent to n2."""
+    """Return an id such as `n1>n2:RequestVote#2`, the second RequestVote that n1 sent to n2."""
     return f"{src}>{dst}:{label}#{nth}"
 
 
 def timer_id(node: str, name: str, nth: int) -> str:
-    """`n1!election#1`: the first arming of n1's election timer."""
+    """Return an id such as `n1!election#1`, for the first time that n1 set its election timer."""
     return f"{node}!{name}#{nth}"
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """A pause in a program of externals: nothing further is offered before it is over.
+    """A pause in a sequence of external events. Later ones are not offered until it ends.
 
-    Over when nothing is enabled but what was offered (quiescence), after `steps` steps, when the target's
-    condition called `condition` holds, or after `seconds` of the programs' time (processes only), whichever
-    comes first among those that are set.  `steps` caps a condition that never comes.
+    It ends when the system is quiescent, or earlier if one of these limits is set and reached.
+
+    Attributes:
+        steps: A number of steps. Use this to limit a wait whose condition may never hold.
+        condition: The name of one of the target's `conditions`.
+        seconds: An amount of virtual time. Only native processes support this.
     """
 
     steps: int = 0
@@ -270,7 +286,7 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Nudge:
-    """Ask the scheduler to take one enabled event chosen by the target's selector `selector` now."""
+    """Makes the scheduler execute the event that the target's selector with this name chooses."""
 
     selector: str
 
@@ -280,19 +296,22 @@ AnyItem = TypeVar("AnyItem", bound=Item)
 
 
 def number(items: Iterable[AnyItem]) -> tuple[AnyItem, ...]:
-    """Give each external its `nth` among those of the same stem, in order.
+    """Number the external events that share a stem, in order.
 
-    Where one of a kind may come to any link, all of that kind are counted together, so that ids differ.
+    If a kind of fault may hit any link, all faults of that kind share one counter, so that their
+    ids stay unique wherever they end up.
     """
     given = tuple(items)
-    free = {(one.kind, one.label) for one in given if isinstance(one, External) and one.among}
+    on_any_link = {
+        (event.kind, event.label) for event in given if isinstance(event, External) and event.among
+    }
     seen: dict[object, int] = {}
     numbered: list[AnyItem] = []
     for item in given:
         if isinstance(item, External):
             kind = item.kind, item.label
-            alike = kind if kind in free else item.stem
-            nth = seen[alike] = seen.get(alike, 0) + 1
+            key = kind if kind in on_any_link else item.stem
+            nth = seen[key] = seen.get(key, 0) + 1
             numbered.append(item if item.nth == nth else replace(item, nth=nth))
         else:
             numbered.append(item)
@@ -301,9 +320,9 @@ def number(items: Iterable[AnyItem]) -> tuple[AnyItem, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """What the outside does in one run: externals in order, with waits and nudges between them.
+    """The external events of one run, with waits and nudges between them.
 
-    Externals between two waits are offered together; when each happens is the strategy's choice.
+    The events between two waits are offered together, and the strategy chooses when each happens.
     """
 
     items: tuple[Item, ...] = ()

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 
 def count(number: int) -> str:
-    """`12 345`."""
+    """Format a number with spaces between thousands, as in `12 345`."""
     return f"{number:,}".replace(",", " ")
 
 
 def plural(number: int, word: str) -> str:
-    """`1 event`, `2 events`."""
+    """Format a number with a noun, as in `1 event` or `2 events`."""
     return f"{count(number)} {word}{'' if number == 1 else 's'}"
 
 
 def pace(done: int, seconds: float) -> str:
-    """`  38/s`, `  2.5/s`, `  7/min`; nothing before the first is done."""
+    """Format a rate with two leading spaces, as in `  38/s` or `  7/min`. It is empty if nothing is done."""
     if not done or seconds <= 0:
         return ""
     rate = done / seconds
@@ -24,7 +24,7 @@ def pace(done: int, seconds: float) -> str:
 
 
 def clock(seconds: float) -> str:
-    """`0:32`, `1:02:03`."""
+    """Format a duration, as in `0:32` or `1:02:03`."""
     whole = round(seconds)
     hours, rest = divmod(whole, 3600)
     text = f"{rest // 60}:{rest % 60:02d}"

@@ -791,7 +791,7 @@ NAMES: dict[str, dict[str, str]] = {
         "counts_as_delivery": "demi.trace.model:counts_as_delivery",
         "NESTING_MAX": "demi.trace.model:NESTING_MAX",
         "NODES_MAX": "demi.trace.model:NODES_MAX",
-        "SAID_MAX": "demi.trace.model:SAID_MAX",
+        "SAID_MAX": "demi.trace.model:MAX_QUOTED_LENGTH",
         "HEADER_KEYS": "demi.trace.model:HEADER_KEYS",
         "ENTRY_KEYS": "demi.trace.model:ENTRY_KEYS",
         "FOOTER_KEYS": "demi.trace.model:FOOTER_KEYS",

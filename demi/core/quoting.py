@@ -1,13 +1,10 @@
-"""Texts of a system under test on their way to people: all of each is visible, and none of it is markup.
+"""Escape text from the system under test, so that all of it is visible and none of it acts as markup.
 
-A picture, a page and a ticket differ only in how they mark text as text, so here is one
-function for each, all over `visible`, which no format may leave out.  What a format has written passes
-`visible_lines` as a whole once more (`demi/export`), also if it comes from another package.
+There is one function for each output format, and all build on `visible`. `demi/export` also passes
+each format's whole output through `visible_lines`, which covers formats from plugins.
 
-Control characters, line breaks, bidirectional and zero-width characters and lone surrogates are written as
-Python escapes.  Letters of every script stay as they are, with their marks and joiners.
-
-Not here: how much of a text is shown (`demi/render/cells.py`), files that programs read.
+Control characters, line breaks, bidirectional and zero-width characters and lone surrogates are
+written as Python escapes. Letters of every script are kept, with their combining marks and joiners.
 """
 
 from __future__ import annotations
@@ -20,31 +17,31 @@ from html import escape
 from typing import Any
 
 LETTER, MARK, JOINER, HIDDEN = range(4)
-MARKS_MAX = 8  # behind one letter: more only cover the lines above and below
+MARKS_MAX = 8  # per letter; more would overlap the neighbouring lines
 _JOINERS = "\u200c\u200d"
-_FILLERS = "\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0"  # letters and marks that nobody sees
+_FILLERS = "\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0"  # invisible letters and marks
 _SCRIPTS = "\u0600"  # Arabic, the first script that needs joiners; those before it do not
 
 
 @lru_cache(maxsize=4096)
-def _kind(character: str) -> int:
+def _classify(character: str) -> int:
     if character in _JOINERS:
         return JOINER
     if not character.isprintable() or character in _FILLERS:
         return HIDDEN
-    behind = "\u1160" < character < "\u1200" or "\ud7b0" <= character < "\ud800"  # Hangul by parts
-    return MARK if behind or unicodedata.category(character)[0] == "M" else LETTER
+    is_jamo = "\u1160" < character < "\u1200" or "\ud7b0" <= character < "\ud800"  # Hangul jamo
+    return MARK if is_jamo or unicodedata.category(character)[0] == "M" else LETTER
 
 
 def visible(text: str, ascii_only: bool = False) -> str:
-    """`text` on one line, all of it visible."""
+    """Return `text` on one line, with every invisible character escaped."""
     if text.isascii() and text.isprintable():
         return text
     shown = []
-    marks = MARKS_MAX  # behind the last letter; none may follow where there is none
-    for at, character in enumerate(text):
-        kind = _kind(character) if not ascii_only or character.isascii() else HIDDEN
-        if kind == JOINER and not _joins(text, at):
+    marks = MARKS_MAX  # marks since the last letter; none is allowed before the first
+    for index, character in enumerate(text):
+        kind = _classify(character) if not ascii_only or character.isascii() else HIDDEN
+        if kind == JOINER and not _is_needed_joiner(text, index):
             kind = HIDDEN
         if kind == LETTER:
             marks = 0
@@ -57,25 +54,27 @@ def visible(text: str, ascii_only: bool = False) -> str:
     return "".join(shown)
 
 
-def _joins(text: str, at: int) -> bool:
-    """Does the joiner stand where a script or an emoji needs one?"""
-    sides = text[at - 1 : at] + text[at + 1 : at + 2]
-    return len(sides) == 2 and all(one >= _SCRIPTS and _kind(one) < JOINER for one in sides)
+def _is_needed_joiner(text: str, index: int) -> bool:
+    """Return whether the joiner at this index is between characters of a script or emoji that needs it."""
+    sides = text[index - 1 : index] + text[index + 1 : index + 2]
+    return len(sides) == 2 and all(
+        neighbour >= _SCRIPTS and _classify(neighbour) < JOINER for neighbour in sides
+    )
 
 
-_PREFIXES = (4, 2, 8, 1)  # bytes of a length, as protocols have them
+_LENGTH_PREFIX_SIZES = (4, 2, 8, 1)  # common sizes of a length prefix, in bytes
 _HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})+")
 
 
 def spoken(message: Any) -> Any:
-    """What a message says: without the length before it, which is why a trace has its text in hexadecimal.
+    """Decode a length-prefixed message, which a trace stores as hexadecimal, into its text or JSON.
 
-    `0000000d7b226964223a317d` reads `{id: 1}`; all else stays as it is.
+    Any other message is returned unchanged.
     """
     if not isinstance(message, str) or not _HEXADECIMAL.fullmatch(message):
         return message
     data = bytes.fromhex(message)
-    for size in _PREFIXES:
+    for size in _LENGTH_PREFIX_SIZES:
         head, body = data[:size], data[size:]
         counts = {int.from_bytes(head, "big"), int.from_bytes(head, "little")}
         if body and not counts.isdisjoint((len(body), len(data))):
@@ -90,21 +89,21 @@ def spoken(message: Any) -> Any:
 
 
 def visible_lines(text: str) -> str:
-    """Several lines, each of which is visible; the breaks between them stay."""
+    """Apply `visible` to each line of a text, keeping the line breaks."""
     plain = text.replace("\n", "")
     return text if plain.isprintable() else "\n".join(map(visible, text.split("\n")))
 
 
 def markup(text: str, *, lines: bool = False) -> str:
-    """In HTML, SVG and XML, also within quotes.  An @ in a ticket's markup would call somebody.
+    """Escape text for HTML, SVG or XML, including attribute values. `lines` keeps its line breaks.
 
-    lines: the breaks between its lines are ours, and stay.
+    `@` is escaped too, because it would mention a user when pasted into a ticket.
     """
     return escape(visible_lines(text) if lines else visible(text)).replace("@", "&#64;")
 
 
 def markdown(text: str) -> str:
-    """In Markdown: a code span, where nothing is markup, a mention or a link; "" for no text."""
+    """Return text as a Markdown code span, in which nothing is markup, a mention or a link."""
     text = visible(text)
     fence = "`" * (longest_fence(text) + 1)
     pad = " " if text.startswith("`") or text.endswith("`") else ""
@@ -112,12 +111,12 @@ def markdown(text: str) -> str:
 
 
 def longest_fence(text: str) -> int:
-    """The longest run of backticks in a text; the fence around it must be longer."""
+    """Return the length of the longest run of backticks in a text. A fence around it must be longer."""
     return max(map(len, re.findall("`+", text)), default=0)
 
 
 def dot(*lines: str) -> str:
-    """In a file for Graphviz: a string of these lines."""
+    """Return a quoted Graphviz string that consists of these lines."""
     quoted = (visible(line).replace("\\", "\\\\").replace('"', '\\"') for line in lines)
     return '"' + "\\n".join(quoted) + '"'
 
@@ -126,5 +125,5 @@ _MERMAID = re.compile(r"[^\w .,()>=/+*→…-]", re.ASCII)
 
 
 def mermaid(text: str) -> str:
-    """In a diagram of Mermaid, which knows no quotes: all but plain characters by their numbers."""
+    """Escape text for a Mermaid diagram, which has no quoting, by using numeric character references."""
     return _MERMAID.sub(lambda match: f"#{ord(match[0])};", visible(text))

@@ -1,14 +1,11 @@
-"""Targets: a system under test with everything the engines need to know about it; and what has a name.
+"""Define `Target`, which describes a system under test to every engine, and the lookup of plugins.
 
-One frozen object says how to build the world, what the outside may do to it, what must
-hold and which defects are known, so that every engine works on every target.
+One frozen object says how to build the world, which inputs and faults can occur, what must hold,
+and which bugs are known.
 
-What demi has of one kind by name (strategies, pipelines, ...) is a table of names and places
-(`module:attribute`), so that listing it imports nothing, and an entry point of another package is one more
-row of the same table.  An own name wins over an entry point of the same name.
-
-A target uses layers 0 and 1 only.  Not here: finding targets by name (`demi/cli`), what a thing of each
-kind must do (`demi/conformance.py`).
+Strategies, pipelines and other extensions are registered in dicts from a name to
+`module:attribute`, so listing them imports nothing. Entry points of other packages extend those
+dicts, but cannot override a built-in name.
 """
 
 from __future__ import annotations
@@ -31,21 +28,24 @@ _EMPTY: Mapping[str, Any] = MappingProxyType({})
 HANG_LIMIT = "hang_limit"
 """The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
 
-RUNS = 1000  # of a hunt, where nothing says otherwise
+RUNS = 1000  # the default number of runs in a search
 Portrait = Callable[[Any], Any]
-"""Of a node that is up: an immutable value in which node names appear as plain strings.
+"""Returns a running node's state as an immutable value in which node names appear as plain strings.
 
-Two nodes whose portraits are equal after a renaming of nodes must behave alike after that renaming: no
-order by name, no draw from `ctx.random`, and invariants that do not tell nodes apart."""
+If two portraits are equal after renaming nodes, the nodes must behave alike after that renaming. They
+must therefore not sort by name or use `ctx.random`, and the invariants must treat all nodes alike."""
 
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """What of a system may be left out, for the minimizer.
+    """The parts of a system, such as nodes and links, that the minimizer may remove.
 
-    names: the parts, those that matter least first.  without(gone) -> the configuration less these parts;
-    raises TargetError where that is no system.  world(world, config): such a world; it may share with
-    `world` what is started anew by each reset, since only one of them is ever in use.
+    Attributes:
+        names: The parts, least important first.
+        without: Returns the configuration without the given parts. Raises TargetError if what
+            remains is not a valid system.
+        world: Builds the world for such a configuration. It may share with the given world anything
+            that a reset starts afresh, because only one of the two is in use at a time.
     """
 
     names: tuple[str, ...]
@@ -55,11 +55,15 @@ class Parts:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One thing the fuzzer may do.
+    """A kind of input or fault that the fuzzer can generate.
 
-    make(draw, names, i) gives the externals of the i-th choice; `draw(n)` is a number in 0..n-1 from
-    the program's stream.  More than one external = an atomic group (crash with its restart), which
-    the fuzzer offers together and the minimizer removes together.  weight: relative frequency.
+    Attributes:
+        name: Its name in traces and weights.
+        weight: Its relative frequency.
+        make: `make(draw, names, i)` returns the external events for the i-th choice of a run.
+            `draw(n)` returns a random number below n, and `names` are the nodes. Several events
+            form an atomic group, such as a crash and its restart, which the minimizer removes
+            together.
     """
 
     name: str
@@ -70,56 +74,67 @@ class Choice:
 def offer(
     choice: Choice, below: Callable[[int], int], names: Sequence[str], number: int
 ) -> list[External]:
-    """What a choice makes; events with arguments keep the draws behind them.
+    """Generate the events of a choice, and attach the random numbers used to those that have arguments.
 
-    Raises TargetError where it makes something else than external events.
+    Raises TargetError if the choice returns anything but external events.
     """
     draws: list[int] = []
 
-    def noted(bound: int) -> int:
+    def recording_draw(bound: int) -> int:
         draws.append(below(bound))
         return draws[-1]
 
-    made: object = choice.make(noted, names, number)
-    if not isinstance(made, list | tuple) or not all(isinstance(one, External) for one in made):
+    made: object = choice.make(recording_draw, names, number)
+    if not isinstance(made, list | tuple) or not all(isinstance(event, External) for event in made):
         code = getattr(choice.make, "__code__", None)
         raise TargetError(
             f"the choice {choice.name!r} made {made!r}"[:200],
             where=line_of(code.co_filename, code.co_firstlineno) if code else "",
             remedy='return a list of external events, as in [demi.crash("n1"), demi.restart("n1")]',
         )
-    behind = Drawn(choice.name, number, tuple(draws))
-    return [replace(one, drawn=None if one.args is None else behind, optional=True) for one in made]
+    drawn_from = Drawn(choice.name, number, tuple(draws))
+    return [
+        replace(event, drawn=None if event.args is None else drawn_from, optional=True)
+        for event in made
+    ]
 
 
 def _never_refused(view: View, recorded: Violation) -> str:
-    """The usual `Profile.refused`: a name, since profiles are sent to the workers of a cluster."""
+    """The default for `Profile.refused`. It is a named function, because profiles are pickled."""
     return ""
 
 
 LATE = {"!overtaken": 0.02}
-"""How likely a thread that was overtaken at a call goes on, beside anything else that can happen."""
+"""The relative probability that a thread which was preempted at a call resumes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """How to fuzz a target: prefix, a drawn middle, postfix.
+    """How to generate the runs of a target: a fixed prefix, random choices, and a fixed postfix.
 
-    items: how many choices are drawn (inclusive range).  spacing: each choice is followed by a wait of a
-    drawn number of steps in this inclusive range; (0, 0) offers all together.  steps: the longest run.
-    interruptions: the most interruptions of event loops, or places of preemption, in one run.
-    interrupted: the only node that has them; "": one that each run draws.
-    pauses: the same for pauses of nodes that have a clock each (services and programs with `free` timers).
-    weights: relative chance of an event to be picked, by class: the label of a message or input, `!name`
-    for a timer, or the word of a fault (`crash`); 1.0 when absent.
-    program: gives the whole program of a seed, in the place of all that is drawn; None where it is drawn.
-    beginning: gives what stands before all that is drawn for a seed, in the place of `prefix`.
-    again: gives the inputs of a recorded run as a program, by a seed, where other orders of them need more
-    than the moments at which they came, as requests that are answered before others are sent.
-    refused: says after such a run which input the system does not take any more, though it did when the
-    violation was recorded; "" for none.
-    race_timers: nobody chose the `ordered` timers of these threads or processes, so some runs let timeouts
-    overtake messages all the same; what needs that is reported as possible.
+    Attributes:
+        prefix: The events and waits that start every run.
+        choices: The inputs and faults to choose from.
+        items: The minimum and maximum number of choices in a run.
+        spacing: The minimum and maximum number of steps after each choice. (0, 0) offers all
+            together.
+        postfix: The events and waits that end every run.
+        steps: The maximum length of a run.
+        weights: The relative probability of events, by the label of a message or input, `!name` for
+            a timer, or the name of a fault. The default is 1.0.
+        strategy: The default strategy.
+        interruptions: The maximum number of interruptions or preemption points in a run.
+        pauses: The maximum number of pauses in a run, for nodes that each have their own clock.
+        program: Returns the whole program for a seed, or None to generate it as usual.
+        beginning: Returns the prefix for a seed, instead of `prefix`.
+        again: Turns the inputs of a recorded run and a seed into a program. This is needed if their
+            order has constraints, such as requests that must complete before others are sent.
+        refused: After such a run, names an input that the system accepted when the violation was
+            recorded but now rejects, or returns "".
+        interrupted: The only node to interrupt. If empty, each run chooses one.
+        race_timers: Whether some runs let timeouts overtake messages although the timers are
+            `ordered`, because the user did not choose that policy. What depends on this is reported
+            as possible.
     """
 
     prefix: tuple[Item, ...] = ()
@@ -140,7 +155,7 @@ class Profile:
     race_timers: bool = False
 
     def __post_init__(self) -> None:
-        """Raises TargetError naming the line that made it, where a range is none."""
+        """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""
         for name, given in (("items", self.items), ("spacing", self.spacing)):
             if not _is_range(given):
                 raise TargetError(
@@ -163,7 +178,7 @@ Message = tuple[str, str, Any]
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """A state that no run need reach.  nodes: name -> fields; what is not named is as at the start."""
+    """A state for `demi induct`, which need not be reachable. Omitted fields keep their initial values."""
 
     nodes: Mapping[str, Mapping[str, Any]]
     messages: Sequence[Message] = ()
@@ -171,9 +186,9 @@ class State:
 
 @dataclass(frozen=True, slots=True)
 class Conjecture:
-    """What may hold in every state of the system, messages in flight included; see `dpor/properties.py`.
+    """A property for `demi induct` that can also refer to the messages in flight.
 
-    look(view, messages): a text that says what is wrong, or None.
+    `look(view, messages)` returns None if it holds, and otherwise says what is wrong.
     """
 
     name: str
@@ -182,10 +197,7 @@ class Conjecture:
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """These inputs, each after the last one has had its effect, should violate that invariant.
-
-    text: what is wrong then.
-    """
+    """A predicted violation: these inputs, applied one at a time, should break the invariant as described."""
 
     invariant: str
     inputs: tuple[External, ...]
@@ -194,10 +206,12 @@ class Proposal:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What a decision procedure says of a whole target, without runs.
+    """The result of a decision procedure that analyzes a target without running it.
 
-    proposals: what can go wrong; a run confirms each one, or does not.  Without any, nothing can, under
-    the assumptions in `about` (head of a line -> text): how it was decided, and what mattered.
+    Attributes:
+        proposals: The predicted violations, each of which a run must still confirm. If there are
+            none, the target is correct under the stated assumptions.
+        about: Labelled lines that state the method and the assumptions.
     """
 
     proposals: tuple[Proposal, ...]
@@ -206,11 +220,14 @@ class Decision:
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """What the hunts of a target try, in words.
+    """Describes to the user what the searches of a target cover.
 
-    before(config): what there is to know before one begins, a line each; raises TargetError where nothing can
-    be tried.  after(config, seed, runs): what so many runs from a seed have tried.  period: where nobody
-    chooses a seed, a hunt begins at a multiple of it.
+    Attributes:
+        before: Returns the lines to show before a search. Raises TargetError if nothing can be
+            tested.
+        after: Given the configuration, the first seed and the number of runs, says what was
+            covered.
+        period: Unless the user gives a seed, a search starts at a multiple of this.
     """
 
     before: Callable[[Config], Sequence[str]]
@@ -220,9 +237,13 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """A named, known defect.
+    """A known defect that can be enabled by name.
 
-    config: settings that switch it on.  finds: fingerprint prefix it is expected to show.
+    Attributes:
+        name: The name for `--bug`.
+        doc: A one-line description.
+        config: The settings that enable it.
+        finds: The prefix of the fingerprint that it is expected to cause.
     """
 
     name: str
@@ -233,39 +254,58 @@ class Bug:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A system under test.
+    """A system under test. `demi.actors` and the other constructors build one for you.
 
-    make(config) -> World; invariants(config); profile(config).  defaults: every setting with its
-    default value (JSON scalars or lists).  conditions: names a `Wait` may use, over (view).
-    selectors: names a `Nudge` may use, `select(world) -> Event | None` among enabled events.
-    version(config): what is under test (a library's release), recorded in traces, "" if nothing.
-    portrait(config): for targets whose nodes are interchangeable, else None; see `Portrait`.
-    mask: `mask(label, payload) -> payload` by which lenient replay compares messages, or None.
-    pipeline: which of the minimizer's pipelines suits it, or a function of the configuration that says so.
-    clock: `clock(label, content) -> int | None`, the logical clock (term, ballot, epoch) a message carries.
-    parts(config): what may be left out of the system, or None.  simpler(inputs): lists of inputs that say
-    less, each input by its id; an input that is missing is left out.
-    sooner(config): the configuration that judges a run from its beginning on; None where it does already.
-    drawing(config, world, violation): the system where it broke, a few lines of at most 76 cells.
-    hash_seed: PYTHONHASHSEED that its program needs, since it depends on hashes; "" when none matters.
-    Commands go on under it, and traces record it.
-    judged: the names of the invariants that count, None for all; see `judging`.
-    abstract(view): what tells kinds of states apart in the count of a hunt, None for the usual; see
-    `demi/fuzzer/diagnostics.py`.
-    real(config): the configuration with services in the place of their models; None where no model is.
-    vary: settings that each run of a hunt draws from these values, unless somebody chose them.
-    allowed: setting -> the values that it may have; a range means every number in it, whole or not.
-    states(config), conjectures: the domain and the candidates of `demi induct`.
-    decide(config, world): a decision procedure, for `demi decide`; None where there is none.
-    unlisted: settings (texts) that its world knows as well; a configuration has them only when chosen.
-    programs: settings that choose which program runs; what is found in one is no finding of another.
-    code: packages under test, for debuggers, where these are installed and not the target's own files.
-    files: of the program, where no function of the target is in them.
-    machine: the version of the simulated machine that a recorded run needs, 0 for the newest.
-    started(config): the same system for a hunt that starts it once for many runs; None where each run starts
-    it; see `demi/webapp/multiprocess/backend.py`.
-    since: settings that are newer than traces of the target -> the value that stands for how it was before.
-    scope: what its hunts try, where that can be said.
+    Most fields are functions of the configuration, which maps each setting to its value.
+
+    Attributes:
+        name: The name that traces record.
+        doc: A one-line description.
+        make: Builds the world.
+        invariants: Returns the invariants.
+        profile: Returns the `Profile` by which runs are generated.
+        defaults: Every setting with its default value, which is a JSON scalar or list.
+        bugs: The known defects, by name.
+        conditions: The predicates on the view that a `Wait` can name.
+        selectors: The functions that a `Nudge` can name. Each picks an enabled event of a world, or
+            None.
+        version: Returns the release of the software under test, which traces record.
+        mask: `mask(label, payload)` hides the parts of a message that lenient replay should ignore.
+        pipeline: The name of the minimizer's pipeline, or a function that returns it.
+        clock: `clock(label, content)` returns the term, ballot or epoch that a message carries, or
+            None.
+        commutes: Given the labels and contents of two messages, declares that their order at one
+            node does not matter.
+        portrait: If the nodes are interchangeable, returns their `Portrait` function.
+        parts: Returns the `Parts` that the minimizer may remove, or None.
+        drawing: Draws the system at a violation, in a few lines of at most 76 cells.
+        simpler: Proposes simpler lists of inputs. Inputs are matched by id, and missing ones are
+            removed.
+        sooner: Returns a configuration that checks a run from its start, or None if this one
+            already does.
+        hash_seed: The PYTHONHASHSEED that the program needs, if any. Commands restart under it.
+        judged: The names of the invariants to check, or None for all.
+        states: Returns the states from which `demi induct` starts.
+        conjectures: Additional properties for `demi induct`.
+        vary: For each setting, the values from which each run picks one unless the user has set it.
+        allowed: For each setting, its valid values. A range includes the fractions within it.
+        real: Returns the configuration with real services instead of models, or None if it has no
+            models.
+        abstract: Maps a view to the abstract state that a search counts, instead of the default
+            one.
+        decide: The decision procedure for `demi decide`, if there is one.
+        unlisted: String settings of the world, which a configuration contains only if they were
+            set.
+        programs: The settings that select which program runs. Findings are kept apart by their
+            values.
+        code: Installed packages that debuggers should treat as the code under test.
+        files: The program's source files, if none of the target's functions is defined in them.
+        machine: The version of the simulated machine that a recorded run needs, or 0 for the
+            newest.
+        started: Returns a backend that starts the system once for many runs, if the target has one.
+        since: For settings that are newer than existing traces, the value that means the old
+            behaviour.
+        scope: Describes what its searches cover.
     """
 
     name: str
@@ -306,12 +346,12 @@ class Target:
     scope: Scope | None = None
 
     def pipeline_of(self, config: Config) -> str:
-        """The name of the pipeline that suits a configuration."""
+        """Return the name of the minimizer's pipeline for a configuration."""
         return self.pipeline if isinstance(self.pipeline, str) else self.pipeline(config)
 
 
 def varied(target: Target, config: Config, chosen: Iterable[str]) -> dict[str, Sequence[Any]]:
-    """What a hunt may vary: without the settings that somebody chose, or that are not at their default."""
+    """Return the settings that a search may vary: those that the user has left at their defaults."""
     return {
         name: values
         for name, values in target.vary.items()
@@ -320,14 +360,14 @@ def varied(target: Target, config: Config, chosen: Iterable[str]) -> dict[str, S
 
 
 MANY = 10**9
-"""The end of a range of `allowed` that has none: more is a slip."""
+"""The upper end for a range in `Target.allowed` that has no real limit."""
 
 
 def configure(target: Target, bug: str = "", settings: Config = _EMPTY) -> dict[str, Any]:
-    """The full configuration: defaults, then the bug's, then explicit settings; sorted keys.
+    """Return the full configuration, with sorted keys: the defaults, overridden by a bug, then by settings.
 
-    bug: a name in `target.bugs`, "" for the target's default, "none" for the defaults without a bug.
-    Raises TargetError naming the nearest match for an unknown bug or setting, or a wrong type.
+    `bug` is a name in `target.bugs`, or "" or "none" for no bug. Raises TargetError for an unknown
+    bug or setting, or an invalid value.
     """
     config = dict(target.defaults)
     defaults = {**dict.fromkeys(target.unlisted, ""), **config}
@@ -342,7 +382,7 @@ def configure(target: Target, bug: str = "", settings: Config = _EMPTY) -> dict[
         if key not in defaults:
             remedy = nearest(key, defaults)
             raise TargetError(f"{target.name} has no setting {key!r}", remedy=remedy)
-        config[key] = _coerced(target.name, key, value, defaults[key])
+        config[key] = _coerce(target.name, key, value, defaults[key])
         _check_allowed(target, key, config[key])
     return {key: config[key] for key in sorted(config)}
 
@@ -350,9 +390,10 @@ def configure(target: Target, bug: str = "", settings: Config = _EMPTY) -> dict[
 def configure_recorded(
     target: Target, recorded: Config, settings: Config = _EMPTY
 ) -> dict[str, Any]:
-    """The full configuration of a recorded run.  settings: instead of the recorded ones.
+    """Return the full configuration for replaying a trace, with `settings` overriding the recorded ones.
 
-    A setting that the trace does not name is newer than it, and has its value from before (`Target.since`).
+    A setting that the trace lacks was added later, and gets its value from `Target.since` if it has
+    one.
     """
     before = {name: value for name, value in target.since.items() if name not in recorded}
     return configure(target, "", {**before, **recorded, **settings})
@@ -361,9 +402,10 @@ def configure_recorded(
 def judging(
     target: Target, config: Config, only: Sequence[str] = (), ignored: Sequence[str] = ()
 ) -> Target:
-    """The target with some of its invariants: those in `only`, if any, without those in `ignored`.
+    """Return the target restricted to the invariants in `only`, if any, minus those in `ignored`.
 
-    Traces record them, so a replay judges as the run did.  Raises UsageError for an unknown name.
+    Traces record the selection, so a replay checks the same ones. Raises UsageError for an unknown
+    name.
     """
     if not only and not ignored:
         return target
@@ -382,8 +424,8 @@ def judging(
     return replace(target, judged=kept)
 
 
-def _coerced(target: str, key: str, value: Any, default: Any) -> Any:
-    """`value` as the default's type; strings come from the command line."""
+def _coerce(target: str, key: str, value: Any, default: Any) -> Any:
+    """Convert a setting's value, which may be a string from the command line, to the type of its default."""
     try:
         if isinstance(value, str) and isinstance(default, bool):
             return {"true": True, "false": False, "1": True, "0": False}[value.lower()]
@@ -403,10 +445,10 @@ def _coerced(target: str, key: str, value: Any, default: Any) -> Any:
 
 
 def _check_allowed(target: Target, key: str, value: Any) -> None:
-    """Raises TargetError for a value that the target cannot have, before anything runs with it."""
+    """Raise TargetError if the target does not allow this value for the setting."""
     known = target.allowed.get(key, (value,))
     if isinstance(known, range):
-        if not known.start <= value < known.stop:  # so is nan
+        if not known.start <= value < known.stop:  # this also rejects NaN
             most = "" if known.stop >= MANY else f" to {known.stop - 1}"
             raise TargetError(
                 f"setting {key!r} of {target.name} cannot be {value}",
@@ -420,7 +462,7 @@ def _check_allowed(target: Target, key: str, value: Any) -> None:
 
 
 def as_target(found: object) -> Target | None:
-    """The target that an object is, or is a builder of (`__demi_target__`); None for anything else."""
+    """Return the object if it is a target, its target if it is a builder, and otherwise None."""
     if isinstance(found, Target):
         return found
     build = None if isinstance(found, type) else getattr(found, "__demi_target__", None)
@@ -429,17 +471,24 @@ def as_target(found: object) -> Target | None:
 
 
 def names(own: Mapping[str, object], group: str) -> list[str]:
-    """All names of a registry, sorted.  own: name -> the thing or its place.  group: of the entry points."""
-    return sorted({*own, *_added(group)})
+    """Return the sorted names of the built-in extensions in `own` and of the entry points in `group`."""
+    return sorted({*own, *_entry_points(group)})
 
 
 def find(own: Mapping[str, object], group: str, name: str, kind: str, where: str = "") -> Any:
-    """The thing of that name, which a text in `own` names as `module:attribute`.
+    """Return the extension with this name, importing it if it is registered as `module:attribute`.
 
-    kind: the word for an error, where: the option that named it.  Raises UsageError for an unknown name,
-    with the nearest one, and for a plug-in that cannot be loaded.
+    Args:
+        own: The built-in extensions, by name.
+        group: The entry point group of further ones.
+        name: The name to look up.
+        kind: What to call such an extension in an error, such as "strategy".
+        where: The option that gave the name.
+
+    Raises:
+        UsageError: The name is unknown, or its plugin cannot be loaded.
     """
-    place = own.get(name) or _added(group).get(name)
+    place = own.get(name) or _entry_points(group).get(name)
     if not isinstance(place, str | None):
         return place
     if not place:
@@ -461,7 +510,7 @@ def find(own: Mapping[str, object], group: str, name: str, kind: str, where: str
     return found
 
 
-def _added(group: str) -> dict[str, str]:
-    from importlib.metadata import entry_points  # slow to import; most commands name what demi has
+def _entry_points(group: str) -> dict[str, str]:
+    from importlib.metadata import entry_points  # slow to import, and built-in names do not need it
 
     return {point.name: point.value.split(" ")[0] for point in entry_points(group=group)}

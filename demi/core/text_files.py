@@ -1,10 +1,8 @@
-"""Files that people bring, as text, however they were saved: with a byte-order mark, in UTF-16, by Windows.
+"""Read the user's text files in any ordinary encoding, with or without a byte-order mark.
 
-What an editor, PowerShell or a spreadsheet does to a file is the same for every format, so
-it is undone here, once, and no reader decodes or splits lines by itself.  Lines end as editors end them, and
-not at the other characters that `splitlines` of Python knows, which may stand in values.
-
-Not here: traces, which demi writes and reads as bytes (`demi/trace/codec.py`).
+Editors, PowerShell and spreadsheets do the same things to every file format, so decoding and line
+splitting are handled once, here. Lines end only at CR and LF, and not at the other characters that
+`str.splitlines` recognizes, which can occur inside values.
 """
 
 from __future__ import annotations
@@ -16,22 +14,25 @@ from pathlib import Path
 
 from demi.core.errors import DemiError, TraceError
 
-BYTES_MAX = 1 << 30  # a file is held in memory, several times over
+BYTES_MAX = 1 << 30  # parsing holds several copies of a file in memory
 GZIP_MAGIC = b"\x1f\x8b"
-_MARKS = (  # that of UTF-32 begins as that of UTF-16 does
+_BYTE_ORDER_MARKS = (  # UTF-32 comes first, because its mark starts with that of UTF-16
     (codecs.BOM_UTF8, "utf-8"), (codecs.BOM_UTF32_LE, "utf-32-le"), (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"), (codecs.BOM_UTF16_BE, "utf-16-be"),
 )  # fmt: skip
-_WESTERN = "windows-1252"  # what programs that write no UTF-8 mostly write
+_FALLBACK_ENCODING = "windows-1252"  # the most common encoding other than UTF-8
 
 
 def decoded(data: bytes) -> tuple[str, str]:
-    """The text of a file, and what is odd about its encoding, "" where nothing is.
+    """Decode a file's bytes, and return the text and a description of any encoding problem.
 
-    Bytes that are no UTF-8 are read as Windows-1252.
+    Bytes that are invalid in the detected encoding are read as Windows-1252.
     """
-    mark, encoding = next((one for one in _MARKS if data.startswith(one[0])), (b"", _guessed(data)))
-    odd = ""
+    mark, encoding = next(
+        (known for known in _BYTE_ORDER_MARKS if data.startswith(known[0])),
+        (b"", _guess_encoding(data)),
+    )
+    problem = ""
     try:
         text = data[len(mark) :].decode(encoding)
     except UnicodeDecodeError as error:
@@ -39,15 +40,15 @@ def decoded(data: bytes) -> tuple[str, str]:
             before = data[: len(mark) + error.start]
             line = before.count(b"\n") + 1
             byte = data[len(mark) + error.start]
-            odd = f"not UTF-8 from line {line} on, with the byte 0x{byte:02x}"
+            problem = f"not UTF-8 from line {line} on, with the byte 0x{byte:02x}"
         else:
-            odd = f"not {encoding.upper()} in every part"
+            problem = f"not {encoding.upper()} in every part"
         text = data[len(mark) :].decode(encoding, "demi-western")
-    return (text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text), odd
+    return (text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text), problem
 
 
-def _guessed(data: bytes) -> str:
-    """UTF-16 without its mark has a zero in each second byte of what is ASCII."""
+def _guess_encoding(data: bytes) -> str:
+    """Guess the encoding of a file without a mark. In UTF-16, every second byte of ASCII text is zero."""
     head = data[:200]
     if len(head) >= 4 and not len(data) % 2 and b"\0" in head:
         for name, zeros in (("utf-16-le", head[1::2]), ("utf-16-be", head[::2])):
@@ -56,26 +57,29 @@ def _guessed(data: bytes) -> str:
     return "utf-8"
 
 
-def _western(error: UnicodeError) -> tuple[str, int]:
+def _decode_as_windows_1252(error: UnicodeError) -> tuple[str, int]:
     if not isinstance(error, UnicodeDecodeError):
         raise error
     part = error.object[error.start : error.end]
-    return part.decode(_WESTERN, "replace"), error.end
+    return part.decode(_FALLBACK_ENCODING, "replace"), error.end
 
 
-codecs.register_error("demi-western", _western)
+codecs.register_error("demi-western", _decode_as_windows_1252)
 
 
 def read_text(path: Path, kind: type[DemiError] = TraceError) -> str:
-    """What a file says.  Raises `kind` where it cannot be read, or where a part of it is no text."""
-    text, odd = read_loosely(path, kind)
-    if odd:
-        raise kind(odd, where=os.path.relpath(path), remedy="save the file as UTF-8")
+    """Return the text of a file. Raises an error of type `kind` if it cannot be read or decoded."""
+    text, problem = read_loosely(path, kind)
+    if problem:
+        raise kind(problem, where=os.path.relpath(path), remedy="save the file as UTF-8")
     return text
 
 
 def read_loosely(path: Path, kind: type[DemiError] = TraceError) -> tuple[str, str]:
-    """`decoded` of a file, also of a packed one.  Raises `kind` where it cannot be read."""
+    """Read a file, which may be gzipped, and return the result of `decoded`.
+
+    Raises an error of type `kind` if the file cannot be read.
+    """
     data = b""
     try:
         with path.open("rb") as raw:
@@ -83,16 +87,20 @@ def read_loosely(path: Path, kind: type[DemiError] = TraceError) -> tuple[str, s
             if size <= BYTES_MAX:
                 data = raw.read(BYTES_MAX + 1)
         if data.startswith(GZIP_MAGIC):
-            data = _unpacked(data)
+            data = _decompress(data)
     except (OSError, EOFError, ValueError) as error:
-        raise _unreadable(path, error, kind) from error
+        raise _read_error(path, error, kind) from error
     if size > BYTES_MAX or len(data) > BYTES_MAX:
-        raise kind(f"more than {BYTES_MAX >> 30} GiB", where=str(path), remedy="cut the file")
+        raise kind(
+            f"more than {BYTES_MAX >> 30} GiB",
+            where=str(path),
+            remedy="split the file into smaller ones",
+        )
     return decoded(data)
 
 
-def _unpacked(data: bytes) -> bytes:
-    import gzip  # a short command reads its settings, and no packed file
+def _decompress(data: bytes) -> bytes:
+    import gzip  # imported lazily to keep start-up fast
     import io
     import zlib
 
@@ -102,19 +110,21 @@ def _unpacked(data: bytes) -> bytes:
         raise ValueError(str(error)) from None
 
 
-def _unreadable(path: Path, error: Exception, kind: type[DemiError]) -> DemiError:
-    """The error for a file that the system does not give; it names the one that may be meant."""
-    import difflib  # slow to import, and few commands end here
+def _read_error(path: Path, error: Exception, kind: type[DemiError]) -> DemiError:
+    """Return the error for a file that cannot be read, suggesting a similar name if there is one."""
+    import difflib  # slow to import and rarely needed
 
     reason = getattr(error, "strerror", None) or str(error)
-    beside = [one.name for one in path.parent.glob("*") if one.is_file() and one != path]
-    close = difflib.get_close_matches(path.name, beside, n=1)
+    siblings = [
+        sibling.name for sibling in path.parent.glob("*") if sibling.is_file() and sibling != path
+    ]
+    close = difflib.get_close_matches(path.name, siblings, n=1)
     remedy = f"did you mean {path.with_name(close[0])}?" if close else ""
     return kind(f"cannot read it: {reason}", where=os.path.relpath(path), remedy=remedy)
 
 
 def lines_of(text: str) -> Iterator[tuple[int, str]]:
-    """Each line with its number, from 1, and without its end; not all at once, since logs are long."""
+    """Yield each line without its newline, with its number from 1. This is lazy, since logs can be long."""
     start, number = 0, 1
     while start < len(text):
         end = text.find("\n", start)

@@ -1,8 +1,9 @@
-"""YAML as the tools of today read it: version 1.2, where `yes`, `no` and `12:30` are texts.
+"""Read YAML as version 1.2, in which `yes`, `no` and `12:30` are strings.
 
-PyYAML reads version 1.1, in which a country `NO` is false and an hour is a number of minutes.  So plain words
-get their types from the core schema of YAML 1.2 (https://yaml.org/spec/1.2.2/#103-core-schema).  Dates are
-texts; `<<` still merges tables, as Compose has it.
+PyYAML implements version 1.1, in which the country code `NO` is false and a time of day is a
+number. This module gives unquoted scalars their types from the core schema of YAML 1.2 instead
+(https://yaml.org/spec/1.2.2/#103-core-schema). Dates are strings, and `<<` still merges mappings,
+as Compose files expect.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Any, NamedTuple
 
 from demi.core.errors import DemiError, TraceError
 
-_CORE = {  # tag -> what a plain word of it looks like, and how it may begin
+_CORE = {  # for each tag, the pattern of its scalars and their possible first characters
     "null": (r"~|null|Null|NULL|", ["~", "n", "N", ""]),
     "bool": (r"true|True|TRUE|false|False|FALSE", list("tTfF")),
     "int": (r"[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+", list("-+0123456789")),
@@ -45,25 +46,27 @@ def _loader(compose: bool) -> Any:
     import yaml
 
     class Loader(yaml.SafeLoader):  # type: ignore[misc]
-        """The types of YAML 1.2."""
+        """A safe loader with the scalar types of YAML 1.2."""
 
-        yaml_implicit_resolvers: Any = {}  # noqa: RUF012 - as PyYAML has it
+        yaml_implicit_resolvers: Any = {}  # noqa: RUF012 - PyYAML defines it as a class attribute
 
-    for name, (words, first) in (_COMPOSE if compose else _CORE).items():
+    for name, (pattern, first) in (_COMPOSE if compose else _CORE).items():
         tag = f"tag:yaml.org,2002:{name}"
-        Loader.add_implicit_resolver(tag, re.compile(rf"(?:{words})\Z"), first)
-    Loader.add_constructor("tag:yaml.org,2002:int", _old_whole if compose else _whole)
+        Loader.add_implicit_resolver(tag, re.compile(rf"(?:{pattern})\Z"), first)
+    Loader.add_constructor(
+        "tag:yaml.org,2002:int", _construct_compose_int if compose else _construct_int
+    )
     for tag in ("!reset", "!override") if compose else ():
-        Loader.add_constructor(tag, functools.partial(_tagged, tag))
+        Loader.add_constructor(tag, functools.partial(_construct_tagged, tag))
     return Loader
 
 
-def _whole(loader: Any, node: Any) -> int:
+def _construct_int(loader: Any, node: Any) -> int:
     text = loader.construct_scalar(node)
     return int(text, 0) if text[:2] in ("0o", "0x") else int(text)
 
 
-def _old_whole(loader: Any, node: Any) -> int:
+def _construct_compose_int(loader: Any, node: Any) -> int:
     text = loader.construct_scalar(node).replace("_", "")
     octal = re.fullmatch(r"([-+]?)0([0-7]+)", text)
     if octal is not None:
@@ -71,7 +74,7 @@ def _old_whole(loader: Any, node: Any) -> int:
     return int(text, 0) if text[:2] in ("0o", "0x", "0b") else int(text)
 
 
-def _tagged(tag: str, loader: Any, node: Any) -> Tagged:
+def _construct_tagged(tag: str, loader: Any, node: Any) -> Tagged:
     plain = {"scalar": loader.construct_scalar, "sequence": loader.construct_sequence}
     if node.id == "mapping":
         return Tagged(tag, loader.construct_mapping(node, deep=True))
@@ -86,10 +89,11 @@ def read_yaml(
     *,
     compose: bool = False,
 ) -> tuple[Any, Any]:
-    """What a document says, and the tree of its nodes, which know their lines.
+    """Parse a YAML document, and return its content and its tree of nodes, which carry line numbers.
 
-    compose: with the tags of Docker Compose, and the older forms of numbers that it still reads.
-    Raises `kind` with the line of what is wrong, or where PyYAML is missing, with a remedy for that.
+    With `compose`, it also accepts the tags of Docker Compose and YAML 1.1 numbers. Raises an error
+    of type `kind` for invalid YAML, or if PyYAML is not installed; `remedy` is an alternative to
+    installing it.
     """
     try:
         import yaml
@@ -105,7 +109,7 @@ def read_yaml(
         mark = getattr(error, "problem_mark", None)
         problem = getattr(error, "problem", None) or error
         place = f"{where}:{mark.line + 1}" if mark else where
-        raise kind(f"this is no YAML: {problem}", where=place) from None
+        raise kind(f"invalid YAML: {problem}", where=place) from None
     except RecursionError:
         raise kind("nested too deeply", where=where) from None
     return content, tree

@@ -1,11 +1,10 @@
-"""Is there an order in which a service gives the answers that several clients have recorded?
+"""Check whether some sequential order of recorded HTTP requests gives the recorded responses.
 
-The recording is cut where no request was under way.  Of each part, the requests at once are judged by a
-`SerialJudge`, behind one order of all that came earlier; where a later part does not fit, the other
-orders of the earlier ones are tried, as what they left behind may differ.  Requests that only read change
-nothing for later ones, so their places among the others are not told apart.
-
-Not here: reading recordings (`demi/importers/har.py`), who runs the service (a `SerialRun`).
+The recording is split wherever no request was in progress. The concurrent requests of each part are
+checked by a `SerialChecker`, after one valid order of all earlier parts. If a later part does not
+fit, other orders of the earlier ones are tried, because they may leave a different state behind.
+Read-only requests do not affect later ones, so orders that differ only in their positions count as
+one.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ READS = ("GET", "HEAD", "OPTIONS")
 
 @dataclass(frozen=True, slots=True)
 class AnsweredRequest:
-    """A recorded request, which has its number among all under `at`, and its answer."""
+    """A recorded request and its response. `request["at"]` is its position in the recording."""
 
     request: ServiceRequest
     answer: HttpResult
@@ -36,26 +35,26 @@ Requests = tuple[AnsweredRequest, ...]
 
 @dataclass(frozen=True, slots=True)
 class HistoryPart:
-    """at_once: requests of which each overlaps another.  then: those that came alone after them."""
+    """A group of overlapping requests (`at_once`), and the sequential requests that follow it (`then`)."""
 
     at_once: Requests
     then: Requests
 
 
 def parts_of(history: Sequence[AnsweredRequest]) -> list[HistoryPart]:
-    """Cut where no request was under way.  The first part may begin with requests that came alone.
+    """Split a history, sorted by sending time, wherever no request was in progress.
 
-    history: in the order in which they were sent.
+    The first part has no concurrent requests if the history starts sequentially.
     """
     groups: list[list[AnsweredRequest]] = []
     until = 0
-    for one in history:
-        if not groups or 0 < until < one.answer.sent:
+    for recorded in history:
+        if not groups or 0 < until < recorded.answer.sent:
             groups.append([])
-            until = one.answer.answered
+            until = recorded.answer.answered
         elif until:
-            until = max(until, one.answer.answered) if one.answer.answered else 0
-        groups[-1].append(one)
+            until = max(until, recorded.answer.answered) if recorded.answer.answered else 0
+        groups[-1].append(recorded)
     parts: list[HistoryPart] = []
     for group in groups:
         if len(group) > 1 or not parts:
@@ -67,19 +66,22 @@ def parts_of(history: Sequence[AnsweredRequest]) -> list[HistoryPart]:
 
 
 class HistoryLimit(Exception):
-    """The answer would take more requests than were allowed."""
+    """Checking the history would take more requests than were allowed."""
 
 
 class UnsteadyService(Exception):
-    """Equal requests in the same order get other answers, so nothing can be said."""
+    """The service responds differently to the same sequence of requests, so nothing can be concluded."""
 
 
 @dataclass(frozen=True, slots=True)
 class HistoryFault:
-    """No order gives what part `part` was answered.
+    """A part of the history whose responses no order explains.
 
-    unheard: a request that the service answers otherwise in every order, and alone.  Then it has other data
-    than when the recording began, or is another version: that is no race.
+    Attributes:
+        part: The index of that part.
+        why: The checker's explanation.
+        unheard: A request whose recorded status the service never returns, in any order. This is
+            not a race: the service has other data than when it was recorded, or is another version.
     """
 
     part: int
@@ -87,10 +89,10 @@ class HistoryFault:
     unheard: AnsweredRequest | None = None
 
 
-class _Repeating:
-    """Serial runs in which each request can name things by what any earlier answer made up.
+class _CachedSequentialRuns:
+    """Runs and caches whole sequences, so that a request can use values from any earlier response.
 
-    requests_max: how many may be sent in all.
+    Raises HistoryLimit once more than `requests_max` requests would have been sent.
     """
 
     def __init__(self, run: SerialRun, requests_max: int) -> None:
@@ -98,112 +100,115 @@ class _Repeating:
         self._known: dict[tuple[tuple[int, ...], int], tuple[HttpResult, ...]] = {}
 
     def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        asked = (*program.first, *(program.at_once[at] for at in order), *program.then)
-        key = tuple(one["at"] for one in asked), how
+        requests = (*program.first, *(program.at_once[index] for index in order), *program.then)
+        key = tuple(recorded["at"] for recorded in requests), how
         if key not in self._known:
-            self._left -= len(asked)
+            self._left -= len(requests)
             if self._left < 0:
                 raise HistoryLimit
-            self._known[key] = self._run(Scenario(asked, ()), (), how).first
+            self._known[key] = self._run(Scenario(requests, ()), (), how).first
         answers = self._known[key]
         first, last = len(program.first), len(program.first) + len(order)
         at_once: list[HttpResult | None] = [None] * len(program.at_once)
-        for at, answer in zip(order, answers[first:last], strict=True):
-            at_once[at] = answer
+        for index, answer in zip(order, answers[first:last], strict=True):
+            at_once[index] = answer
         return ServiceRun(answers[:first], tuple(at_once), answers[last:])
 
 
 class HistoryJudge:
-    """Asks serial runs of a service whether they explain a recording.
-
-    run: makes them.  requests_max: how many requests they may send in all.
-    """
+    """Checks a recording against sequential runs of the service, sending at most `requests_max` requests."""
 
     def __init__(self, run: SerialRun, requests_max: int) -> None:
-        self._run = _Repeating(run, requests_max)
+        self._run = _CachedSequentialRuns(run, requests_max)
         self._judge = SerialChecker(self._run)
 
     def explain(self, parts: Sequence[HistoryPart]) -> HistoryFault | None:
-        """None where some order of all requests gives the recorded answers; else where none does.
+        """Return None if some order of all requests gives the recorded responses, or else the failing part.
 
-        Raises HistoryLimit, and UnsteadyService where nothing can be said.  A part has at most
-        `AT_ONCE_MAX` requests at once.
+        A part may have at most `AT_ONCE_MAX` concurrent requests. Raises HistoryLimit or
+        UnsteadyService if the question cannot be decided.
         """
         assert all(len(part.at_once) <= AT_ONCE_MAX for part in parts)
         worst: tuple[int, Requests, SerialViolation] | None = None
-        ways: list[Iterator[Requests]] = [iter([()])]  # for each part, orders of all before it
-        while ways:
-            at, before = len(ways) - 1, next(ways[-1], None)
+        prefixes: list[Iterator[Requests]] = [
+            iter([()])
+        ]  # for each part, the orders of the earlier ones
+        while prefixes:
+            index, before = len(prefixes) - 1, next(prefixes[-1], None)
             if before is None:
-                ways.pop()
+                prefixes.pop()
                 continue
-            why = self._asked(before, parts[at].at_once, parts[at].then)
+            why = self._check(before, parts[index].at_once, parts[index].then)
             if why is not None:
-                if worst is None or at > worst[0]:
-                    worst = at, before, why
-            elif at + 1 == len(parts):
+                if worst is None or index > worst[0]:
+                    worst = index, before, why
+            elif index + 1 == len(parts):
                 return None
             else:
-                ways.append(self._ways(before, parts[at]))
-        assert worst is not None  # a way that ends has raised, or has a part that does not fit
-        at, before, why = worst
-        return HistoryFault(at, why, self._unheard(before, parts[at]))
+                prefixes.append(self._valid_orders(before, parts[index]))
+        assert worst is not None  # the search only backtracks after a part did not fit
+        index, before, why = worst
+        return HistoryFault(index, why, self._find_unreproducible(before, parts[index]))
 
-    def _ways(self, before: Requests, part: HistoryPart) -> Iterator[Requests]:
-        """Orders of a part that explain it, one for each order of the requests that may change something."""
+    def _valid_orders(self, before: Requests, part: HistoryPart) -> Iterator[Requests]:
+        """Yield the orders that explain a part, one for each order of its writing requests."""
         if not part.at_once:
             yield (*before, *part.then)
             return
         known = set()
-        for order in _orders(part.at_once):
+        for order in _candidate_orders(part.at_once):
             changes = tuple(
-                one.request["at"] for one in order if one.request["method"] not in READS
+                recorded.request["at"]
+                for recorded in order
+                if recorded.request["method"] not in READS
             )
             whole = (*before, *order, *part.then)
-            if changes not in known and self._asked(whole, (), ()) is None:
+            if changes not in known and self._check(whole, (), ()) is None:
                 known.add(changes)
                 yield whole
-        if not known:  # it was explained, but by nothing that can be repeated
+        if not known:  # the order that explained it could not be reproduced
             raise UnsteadyService
 
-    def _unheard(self, before: Requests, part: HistoryPart) -> AnsweredRequest | None:
-        program, seen = _program(before, part.at_once, part.then)
+    def _find_unreproducible(self, before: Requests, part: HistoryPart) -> AnsweredRequest | None:
+        program, seen = _as_scenario(before, part.at_once, part.then)
         statuses: dict[int, set[int]] = {}
         for order in [(), *possible_orders(seen, ())]:
             run = self._run(program, order, PLAIN)
-            for one, answer in zip(
+            for recorded, answer in zip(
                 (*part.at_once, *part.then), (*run.at_once, *run.then), strict=True
             ):
                 if answer is not None:
-                    statuses.setdefault(one.request["at"], set()).add(answer.status)
+                    statuses.setdefault(recorded.request["at"], set()).add(answer.status)
         return next(
             (
-                one
-                for one in (*part.at_once, *part.then)
-                if one.answer.status < SERVER_ERROR
-                and one.answer.status not in statuses[one.request["at"]]
+                recorded
+                for recorded in (*part.at_once, *part.then)
+                if recorded.answer.status < SERVER_ERROR
+                and recorded.answer.status not in statuses[recorded.request["at"]]
             ),
             None,
         )
 
-    def _asked(self, first: Requests, at_once: Requests, then: Requests) -> SerialViolation | None:
-        why = self._judge.explain(*_program(first, at_once, then))
+    def _check(self, first: Requests, at_once: Requests, then: Requests) -> SerialViolation | None:
+        why = self._judge.explain(*_as_scenario(first, at_once, then))
         if why is None and self._judge.unsteady:
             raise UnsteadyService
         return why
 
 
-def _program(*parts: Requests) -> tuple[Scenario, ServiceRun]:
-    first, at_once, then = (tuple(one.request for one in part) for part in parts)
-    told = [tuple(one.answer for one in part) for part in parts]
-    return Scenario(first, at_once, then), ServiceRun(told[0], told[1], told[2])
+def _as_scenario(*parts: Requests) -> tuple[Scenario, ServiceRun]:
+    first, at_once, then = (tuple(recorded.request for recorded in part) for part in parts)
+    responses = [tuple(recorded.answer for recorded in part) for part in parts]
+    return Scenario(first, at_once, then), ServiceRun(responses[0], responses[1], responses[2])
 
 
-def _orders(at_once: Requests) -> Iterator[Requests]:
-    """Those that respect real time; then those without requests that were refused."""
-    _, seen = _program((), at_once, ())
-    refused = [at for at, one in enumerate(at_once) if one.answer.status in REFUSALS]
+def _candidate_orders(at_once: Requests) -> Iterator[Requests]:
+    """Yield the orders that respect real time, and then those that also omit refused requests."""
+    _, seen = _as_scenario((), at_once, ())
+    refused = [
+        index for index, recorded in enumerate(at_once) if recorded.answer.status in REFUSALS
+    ]
     for count in range(len(refused) + 1):
         for out in combinations(refused, count):
             for order in possible_orders(seen, out):
-                yield tuple(at_once[at] for at in order)
+                yield tuple(at_once[index] for index in order)

@@ -1,11 +1,10 @@
-"""Traces: what was chosen and what happened, as a header, one entry per event and a footer.
+"""Traces: the record of a run, as a header, one entry per event, and a footer.
 
-An entry is named by its event's structural id, so a subset of a trace is again
-something that can be asked for, and a diff of two traces is a diff of two sets of names.
+Entries are identified by structural event ids. A subset of a trace is therefore a valid request for
+a replay, and two traces can be compared as sets of ids.
 
-A file is input from a stranger, so every field of a line is checked here, once; whoever holds a `Trace` may
-trust its shape, but not its strings, which are escaped by whoever shows them.  Not here: where lines come
-from, and writing them (`codec.py`), causality (`demi/trace/causality.py`).
+A trace file is untrusted input, so every field is validated once, when it is read. Code that holds
+a `Trace` can rely on its structure, but must still escape its strings before showing them.
 """
 
 from typing import TYPE_CHECKING

@@ -1,15 +1,13 @@
-"""Happens-before of a trace: what could have influenced what.
+"""Compute the happens-before relation of a trace with vector clocks.
 
-Every event belongs to one node's total order (its *home*), so a vector of one count per
-node says everything, and `i` happens before `j` exactly when `j`'s count at `i`'s home has reached `i`
-(Lamport 1978; Fidge 1988; Mattern 1988).  Building it is linear in the events; sets of events are int
-bitsets (bit i = entry i), made when first asked for, since they cost n * n / 8 bytes.
+Every event belongs to the total order of one node, its *home*. Event i happens before event j
+exactly if j's clock has reached i's count at i's home (Lamport 1978; Fidge 1988; Mattern 1988).
+Building the clocks takes linear time. Sets of events are integers with bit i set for entry i; they
+take n * n / 8 bytes, so they are built on demand.
 
-Direct edges, always forward: the previous event that touched the same node; the event that sent the
-message or armed the timer; the events that sent what this one lost.  A fault on a link (cut, heal, drop,
-duplicate) touches both its nodes.  An event that names no node has the home "".
-
-Not here: independence and races (exploration has a finer relation); nothing is inferred from state.
+An event's direct causes are the previous event that touched the same node, the event that sent its
+message or set its timer, and the events that sent any messages that it lost. A fault on a link
+touches both of its nodes, and an event without a node has the home "".
 """
 
 from __future__ import annotations
@@ -22,12 +20,14 @@ Clock = tuple[int, ...]
 
 
 class Causality:
-    """Happens-before of one trace; events are named by their index in it.
+    """The happens-before relation of one trace. Events are identified by their index in it.
 
-    homes: the node of each event.  nodes: every node that occurs, the header's first.
-    edges: for each event its direct causes, without those that another of them implies
-    (the transitive reduction), ascending.  sources: for each event the one that sent its message or armed its
-    timer, -1 for none.
+    Attributes:
+        nodes: Every node that occurs, starting with those of the header.
+        homes: The node of each event.
+        edges: For each event, its direct causes in ascending order, without those that another
+            cause implies (the transitive reduction).
+        sources: For each event, the event that sent its message or set its timer, or -1.
     """
 
     __slots__ = ("_clocks", "_column", "_futures", "_pasts", "edges", "homes", "nodes", "sources")
@@ -37,7 +37,7 @@ class Causality:
         self.nodes: tuple[str, ...] = tuple(
             dict.fromkeys([*trace.header.nodes, *(node for nodes in touched for node in nodes)])
         )
-        self._column = {node: at for at, node in enumerate(self.nodes)}
+        self._column = {node: index for index, node in enumerate(self.nodes)}
         self.homes: tuple[str, ...] = tuple([nodes[0] for nodes in touched])
         self._clocks: list[Clock] = []
         self._pasts: list[int] = []
@@ -50,12 +50,12 @@ class Causality:
 
     def _build(self, trace: Trace, touched: Sequence[Sequence[str]]) -> Iterator[tuple[int, ...]]:
         start: Clock = (0,) * len(self.nodes)
-        made: dict[str, int] = {}  # id of a message, timer or event -> the event behind it
-        last: dict[str, int] = {}  # node -> the last event that touched it
+        creators: dict[str, int] = {}  # the index of the event that created or executed each id
+        last: dict[str, int] = {}  # the last event that touched each node
         for i, entry in enumerate(trace.entries):
             causes = {last[node] for node in touched[i] if node in last}
-            causes.update([made[lost] for lost in entry.lost if lost in made])
-            source = made.get(entry.cause, made.get(entry.id))
+            causes.update([creators[lost] for lost in entry.lost if lost in creators])
+            source = creators.get(entry.cause, creators.get(entry.id))
             self.sources.append(-1 if source is None else source)
             if source is not None:
                 causes.add(source)
@@ -65,14 +65,14 @@ class Causality:
                 clock = other if clock is start else tuple(map(max, clock, other))
             home = self._column[self.homes[i]]
             self._clocks.append((*clock[:home], clock[home] + 1, *clock[home + 1 :]))
-            made[entry.id] = i
+            creators[entry.id] = i
             for produced in (*entry.out, *entry.armed):
-                made[produced] = i
+                creators[produced] = i
             for node in touched[i]:
                 last[node] = i
-            yield self._reduced(causes)
+            yield self._transitive_reduction(causes)
 
-    def _reduced(self, causes: set[int]) -> tuple[int, ...]:
+    def _transitive_reduction(self, causes: set[int]) -> tuple[int, ...]:
         if len(causes) < 2:
             return tuple(causes)
         return tuple(
@@ -80,29 +80,29 @@ class Causality:
         )
 
     def happens_before(self, i: int, j: int) -> bool:
-        """Could `i` have influenced `j`?  False for i == j."""
-        at = self._column[self.homes[i]]
-        return i != j and self._clocks[j][at] >= self._clocks[i][at]
+        """Return whether event `i` could have influenced event `j`. This is False for i == j."""
+        index = self._column[self.homes[i]]
+        return i != j and self._clocks[j][index] >= self._clocks[i][index]
 
     def concurrent(self, i: int, j: int) -> bool:
-        """Neither happens before the other; False for i == j."""
+        """Return whether neither event happens before the other. This is False for i == j."""
         return i != j and not self.happens_before(i, j) and not self.happens_before(j, i)
 
     def vector_clock(self, i: int) -> Mapping[str, int]:
-        """How many events of each home `i` knows, itself included; nodes unheard of are left out."""
+        """Return how many events of each node are in the past of `i`, including `i`. Zeros are omitted."""
         return {
             node: count for node, count in zip(self.nodes, self._clocks[i], strict=True) if count
         }
 
     def past(self, i: int) -> int:
-        """Bitset of the events that happen before `i`, without `i`."""
+        """Return the bit set of the events that happen before `i`."""
         if not self._pasts:
             for causes in self.edges:
                 self._pasts.append(_union(causes, self._pasts))
         return self._pasts[i]
 
     def future(self, i: int) -> int:
-        """Bitset of the events that `i` happens before, without `i`."""
+        """Return the bit set of the events that `i` happens before."""
         if not self._futures:
             futures = [0] * len(self)
             for j in range(len(self) - 1, -1, -1):
@@ -114,8 +114,8 @@ class Causality:
 
 
 def members(bits: int) -> list[int]:
-    """The indices in a bitset, ascending."""
-    return [at for at, bit in enumerate(reversed(f"{bits:b}")) if bit == "1"]
+    """Return the indices in a bit set, in ascending order."""
+    return [index for index, bit in enumerate(reversed(f"{bits:b}")) if bit == "1"]
 
 
 def _union(causes: Sequence[int], pasts: Sequence[int]) -> int:

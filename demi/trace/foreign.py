@@ -1,7 +1,7 @@
-"""Files that are no traces: what they are, and which command reads them.
+"""Recognize files that are not traces, and name the command that reads them.
 
-People hand over what other tools recorded, or what demi exported, and want to hear which
-command reads it; the first few lines tell that.  Not here: reading them (`demi/imports`, `demi/history`).
+Users often pass another tool's recording, or one of demi's own exports, to a command that expects a
+trace. The first few lines of the file are enough to give them a helpful error.
 """
 
 from __future__ import annotations
@@ -12,15 +12,20 @@ from dataclasses import dataclass
 
 from demi.core.errors import TraceError
 
-HEAD_BYTES = 4096  # enough to see what a file is
+HEAD_BYTES = 4096  # enough to recognize any of these formats
 HISTORY, IMPORT = "check-history", "import"
 
 
 @dataclass(frozen=True, slots=True)
 class ForeignKind:
-    """name: with its article.  sign: what its first lines match.  reader: the command that reads it.
+    """A kind of file that demi can recognize.
 
-    exported: does demi write such files?  form: what `demi import` calls the format, "" where it has none.
+    Attributes:
+        name: A description, with its article.
+        sign: A regular expression that matches the start of such a file.
+        reader: The command that reads it, if there is one.
+        exported: Whether demi exports this format.
+        form: The format's name for `demi import`, if it has one.
     """
 
     name: str
@@ -30,8 +35,8 @@ class ForeignKind:
     form: str = ""
 
     def refusal(self, name: str, wanted: str) -> TraceError:
-        """The error for a file of this kind where another was wanted."""
-        remedy = _HOW.get(self.reader) or (
+        """Return the error for the file `name` of this kind, where a `wanted` file was expected."""
+        remedy = _REMEDY_BY_READER.get(self.reader) or (
             "demi cannot read this form; give a trace that demi recorded (.jsonl)"
             if self.exported
             else "demi cannot read it; demi check-history judges what clients were told"
@@ -101,7 +106,7 @@ _KINDS = (
         "a Python program", r'(#!|\s*("""|import |from \w[\w.]* import |def |class |@\w))', "fuzz"
     ),
 )
-_HOW = {
+_REMEDY_BY_READER = {
     HISTORY: "demi check-history judges it",
     IMPORT: "demi import makes a trace of it",
     "fuzz": "demi fuzz runs it",
@@ -110,20 +115,22 @@ _HOW = {
 
 
 def kind_of(text: str) -> ForeignKind | None:
-    """What a file is that begins so; None for a kind that nobody knows."""
+    """Return the kind of a file that starts with this text, or None if it is not recognized."""
     return next((kind for kind in _KINDS if re.match(kind.sign, text, re.IGNORECASE)), None)
 
 
 def is_trace(text: str) -> bool:
-    """Does a file that begins so hold a trace of demi?"""
+    """Return whether a file that starts with this text is a demi trace."""
     return text.startswith('{"demi":')
 
 
 def refusal(head: Iterable[bytes], name: str, fault: TraceError) -> TraceError:
-    """The error for a file that has no header of a trace.
+    """Return the error for a file that does not start with a trace header.
 
-    head: its first lines, of which `HEAD_BYTES` are looked at.  name: of the file.  fault: what is wrong
-    with the first line, for a file of which nothing else is known.
+    Args:
+        head: The first lines of the file. At most `HEAD_BYTES` are examined.
+        name: The name of the file.
+        fault: The parse error of its first line, which is used if the file is not recognized.
     """
     found = b""
     for line in head:

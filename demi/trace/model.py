@@ -24,16 +24,27 @@ VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class RunHeader:
-    """How the run was made.
+    """How a run was made. docs/trace-format.md specifies the fields.
 
-    target, config, target_version: what ran.  nodes: names in canonical order.  network, timers: the
-    models.  strategy, seed: who chose.  hash_seed: only for targets that need it pinned.
-    tool: demi's version.  parent: digest of the trace this one was minimized from, "" otherwise.
-    original: what the violation's text was before any minimization, "" otherwise.
-    versions: of Python and of the distributions that the target imports; {} in older traces.
-    boot: what happened before the first event: ids sent (`out`) and observed states (`state`).
-    code: digest of the target's own sources, "" in older traces and where none is known.
-    extra: keys of a later writer, kept.
+    Attributes:
+        target: The name of the target.
+        config: Its settings.
+        nodes: The names of the nodes, in canonical order.
+        network: The network model.
+        lossy: Whether a FIFO link can lose messages.
+        timers: The timer policy.
+        strategy: The strategy that chose the events.
+        seed: The seed of the run.
+        hash_seed: PYTHONHASHSEED, for targets that need it pinned.
+        tool: The version of demi.
+        target_version: The version of the software under test.
+        parent: For a minimized trace, the digest of the original.
+        original: For a minimized trace, the violation's message in the original.
+        versions: The versions of Python and of the distributions that the target imports.
+        boot: What happened before the first event: the ids in `out` and `armed`, and each node's
+            `state`.
+        code: A digest of the target's sources, if known.
+        extra: All other keys, which are preserved when the trace is written again.
     """
 
     target: str
@@ -56,7 +67,7 @@ class RunHeader:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """The settings that people read: what is JSON in a text is for the target alone."""
+        """The settings to show to users. Strings that hold a JSON object are internal to the target."""
         return {
             name: value
             for name, value in self.config.items()
@@ -65,70 +76,71 @@ class RunHeader:
 
     @property
     def judged(self) -> tuple[str, ...] | None:
-        """The names of the invariants that counted in the run; None for all of the target."""
+        """The names of the invariants that were checked, or None if all were."""
         found = self.extra.get(JUDGED)
         return tuple(map(str, found)) if isinstance(found, list) else None
 
     @property
     def weights(self) -> dict[str, float]:
-        """How likely classes of events were when the run was made, compared with others."""
+        """The relative probability that each kind of event had in this run."""
         found = self.extra.get(WEIGHTS)
         known = found.items() if isinstance(found, dict) else ()
         return {name: float(one) for name, one in known if isinstance(one, int | float)}
 
     @property
     def machine(self) -> int:
-        """Which machine ran it: another one counts enabled events and digests states in another way."""
+        """The version of the simulated machine, which determines enabled counts and state digests."""
         found = self.extra.get(MACHINE, 1)
         return found if isinstance(found, int) else 1
 
 
 JUDGED = "invariants"
-
-"""The key of a header for the invariants that counted, where these were not all."""
+"""The header key that lists the invariants that were checked, unless all were."""
 
 MACHINE = "machine"
-
-"""The key of a header for the machine that ran it, where that is not the first."""
+"""The header key for the version of the simulated machine, unless it is 1."""
 
 WEIGHTS = "weights"
-
-"""The key of a header for the weights of events by which a hunt chose, where these were not all 1."""
+"""The header key for the event weights of the run, unless all were 1."""
 
 RECORDING = "recording"
-
-"""The key of a header for the format that a trace was imported from; such a run cannot be repeated."""
+"""The header key for the format that a trace was imported from. Such a trace cannot be replayed."""
 
 ALSO = "also"
-
-"""The key of an entry for changes of nodes besides its own."""
+"""The entry key for the changes that an event made to other nodes than its own."""
 
 CHOSEN = "chosen"
-
-"""The key of a footer for the ids of the events that made the run fail.
-
-All others came in the ordinary order (`scheduler/strategies/deviate.py`).
-"""
+"""The footer key for the events that made the run fail, if all others follow the default schedule."""
 
 DECIDES = "decides"
-
-"""The key of an entry that decided the failure: percent of random orders that fail before it, and after."""
+"""The entry key for the percentages of random continuations that fail before and after the event."""
 
 DRAWN = "drawn"
-
-"""The key of an entry for how its arguments were drawn."""
+"""The entry key for the random choices behind a generated input."""
 
 
 class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """One event that happened.  A msgspec struct without garbage collection (it is in no cycle): recording
-    makes hundreds of thousands a second.
+    """One executed event.
 
-    id: structural id.  cause: id of the event that created it (sent the message, armed the timer); ""
-    for externals and what existed at the start.  msg: JSON payload or args.  out: ids it sent.
-    armed: ids of timers it armed.  lost: ids of messages it lost.  en: enabled internal events before
-    it.  st: digest of the touched node after it.  fell: the message reached nobody.  fail: the handler
-    raised (error, place, text).  delta: observed fields of the node that changed; a tuple that grew is
-    `{"+": [new items]}`.  log: lines the node logged.  group: atomic group of an external.
+    Recording creates hundreds of thousands of entries a second, so this is a msgspec struct that
+    the garbage collector does not track. That is safe because entries are never part of a reference
+    cycle.
+
+    Attributes:
+        id: The structural id of the event.
+        cause: The id of the event that sent the message or set the timer, if there is one.
+        msg: The message's payload or the input's arguments, as JSON.
+        out: The ids of the messages that it sent.
+        armed: The ids of the timers that it set.
+        lost: The ids of the messages that it lost.
+        en: The number of deliveries and timers that were enabled before it.
+        st: A digest of the node's state after it.
+        fell: Whether the message reached nobody.
+        fail: If the handler raised an exception, its `error`, `where` and `text`.
+        delta: The observed fields that changed. A tuple that grew is `{"+": [new items]}`.
+        log: The lines that the node logged.
+        group: The atomic group of an external event.
+        extra: All other keys.
     """
 
     id: str
@@ -153,7 +165,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @property
     def decides(self) -> str:
-        """`54 → 100 %` for a step that decided the failure (`demi why`), else ""."""
+        """The failure rates that `demi why` found around this step, such as `54 → 100 %`, or ""."""
         match self.extra.get(DECIDES):
             case [int(before), int(after)]:
                 return f"{before} → {after} %"
@@ -161,19 +173,19 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @property
     def also(self) -> dict[str, dict[str, Any]]:
-        """Changes of other nodes, as `delta`: by a wide step (a link that is cut has two ends)."""
+        """The deltas of other nodes that this event changed, such as the far end of a cut link."""
         found = self.extra.get(ALSO)
         return found if found else {}
 
     @property
     def touched(self) -> tuple[str, ...]:
-        """The nodes whose order the event takes part in; the first is its home."""
+        """The nodes in whose order of events this one takes part, starting with its home."""
         nodes = self.name.nodes or ("",)
         return (*nodes, *(node for node in self.also if node not in nodes)) if self.extra else nodes
 
     @property
     def is_external(self) -> bool:
-        """Does the event come from outside?"""
+        """Whether the event is an input or a fault."""
         return self.id.startswith("ext:")
 
     @property
@@ -181,7 +193,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return not self.is_external and "!" in self.id and ":" not in self.id.split("!", 1)[0]
 
     def external(self) -> External:
-        """The External behind an external entry.  Raises TraceError for another kind."""
+        """Rebuild the `External` of an input or fault. Raises TraceError for any other entry."""
         drawn = self.extra.get(DRAWN)
         behind = Drawn(drawn["choice"], drawn["number"], tuple(drawn["draws"])) if drawn else None
         return parse_external(self.id, self.msg, self.group, behind)
@@ -189,7 +201,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class Footer:
-    """How the run ended.  reason: why it stopped.  steps: events recorded."""
+    """How a run ended: its verdict, why it stopped, its number of events, and its violation."""
 
     verdict: Verdict
     reason: str = ""
@@ -200,7 +212,7 @@ class Footer:
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """A recorded run.  footer is None when the writer was interrupted; the entries are still good."""
+    """A recorded run. `footer` is None if the recording was interrupted; the entries are still valid."""
 
     header: RunHeader
     entries: tuple[Entry, ...]
@@ -214,46 +226,46 @@ class Trace:
 
     @property
     def violation(self) -> Violation | None:
-        """The violation it ends in, if any."""
+        """The violation that the run ends in, if any."""
         return self.footer.violation if self.footer else None
 
     @property
     def chosen(self) -> tuple[str, ...] | None:
-        """The ids of the events that made the run fail, where the others came in the ordinary order."""
+        """The ids of the events that made the run fail, if all others follow the default schedule."""
         found = self.footer.extra.get(CHOSEN) if self.footer else None
         return tuple(map(str, found)) if isinstance(found, list) else None
 
     @property
     def deliveries(self) -> int:
-        """Messages, timers and inputs delivered: the size that the literature reports."""
+        """The number of messages, timers and inputs, which is how the literature measures a trace."""
         return sum(1 for entry in self.entries if counts_as_delivery(entry))
 
     @property
     def externals(self) -> int:
-        """How many entries come from outside."""
+        """The number of inputs and faults."""
         return sum(1 for entry in self.entries if entry.is_external)
 
 
 def original_text(header: RunHeader, violation: Violation | None) -> str:
-    """What the original run said was wrong, where a minimized one says something else; else ""."""
+    """Return the violation's message before minimization if it has changed, and otherwise ""."""
     if violation is None or violation.detail.text == header.original:
         return ""
     return header.original
 
 
 def counts_as_delivery(entry: Entry) -> bool:
-    """A message, a timer or an injected input; faults are not deliveries."""
+    """Return whether an entry is a message, a timer or an injected event, as opposed to a crash or cut."""
     return not entry.is_external or bool(parse_external(entry.id).label)
 
 
-NESTING_MAX = 100  # deeper values would exhaust the stack of whoever walks them
+NESTING_MAX = 100  # deeper values would overflow the stack of recursive code
 
-NODES_MAX = 1000  # every clock and every picture has a place per node
+NODES_MAX = 1000  # vector clocks and diagrams grow with the number of nodes
 
-SAID_MAX = 80  # characters of a file's own text that an error message repeats
+MAX_QUOTED_LENGTH = 80  # the longest excerpt of a file that an error message quotes
 
 
-_REMEDY = "the file is corrupt from this line on; record it again or restore it"
+_CORRUPT_REMEDY = "the file is corrupt from this line on; record it again or restore it"
 
 _decode = msgspec.json.Decoder().decode
 
@@ -263,9 +275,9 @@ ENTRY_KEYS = tuple(name for name in Entry.__struct_fields__ if name != "extra")
 
 FOOTER_KEYS = ("verdict", "reason", "steps", "violation")
 
-_LISTS = ("out", "armed", "lost", "log", "nodes")
+_STRING_LIST_KEYS = ("out", "armed", "lost", "log", "nodes")
 
-_TYPES: dict[str, tuple[type, ...]] = {
+_KEY_TYPES: dict[str, tuple[type, ...]] = {
     "id": (str,), "cause": (str,), "out": (list,), "armed": (list,), "lost": (list,), "en": (int,),
     "st": (str,), "fell": (bool,), "fail": (dict, type(None)), "delta": (dict,), "log": (list,),
     "group": (str,), "target": (str,), "config": (dict,), "nodes": (list,), "network": (str,),
@@ -277,22 +289,24 @@ _TYPES: dict[str, tuple[type, ...]] = {
 
 
 def read_object(line: bytes, where: str) -> dict[str, Any]:
-    """One line as a JSON object whose known keys have their types."""
+    """Parse one line as a JSON object, and check the types of its known keys."""
     try:
         data = _decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise TraceError(f"not JSON: {error}", where=where, remedy=_REMEDY) from error
+        raise TraceError(f"not JSON: {error}", where=where, remedy=_CORRUPT_REMEDY) from error
     if not isinstance(data, dict):
-        raise TraceError("a line must be a JSON object", where=where, remedy=_REMEDY)
+        raise TraceError("a line must be a JSON object", where=where, remedy=_CORRUPT_REMEDY)
     if line.count(b"[") + line.count(b"{") > NESTING_MAX and _depth_exceeds(data, NESTING_MAX):
-        raise TraceError(f"nested deeper than {NESTING_MAX}", where=where, remedy=_REMEDY)
+        raise TraceError(f"nested deeper than {NESTING_MAX}", where=where, remedy=_CORRUPT_REMEDY)
     for key, value in data.items():
-        want = _TYPES.get(key)
+        want = _KEY_TYPES.get(key)
         if want and (type(value) not in want or (type(value) is int and abs(value) > 2**63)):
             names = " or ".join(t.__name__ for t in want)
-            raise TraceError(f"{key!r} must be {names}", where=where, remedy=_REMEDY)
-        if key in _LISTS and not _strings(value):
-            raise TraceError(f"{key!r} must be a list of strings", where=where, remedy=_REMEDY)
+            raise TraceError(f"{key!r} must be {names}", where=where, remedy=_CORRUPT_REMEDY)
+        if key in _STRING_LIST_KEYS and not _is_string_list(value):
+            raise TraceError(
+                f"{key!r} must be a list of strings", where=where, remedy=_CORRUPT_REMEDY
+            )
     return data
 
 
@@ -308,17 +322,17 @@ def _depth_exceeds(value: Any, limit: int) -> bool:
     return bool(level)
 
 
-def _strings(value: Any) -> bool:
+def _is_string_list(value: Any) -> bool:
     return isinstance(value, list) and all(isinstance(part, str) for part in value)
 
 
 def said(value: Any) -> str:
-    """A value out of the file, safe and short enough for a message."""
-    return ascii(value)[:SAID_MAX]
+    """Quote a value from a file so that it is short and safe to show in a message."""
+    return ascii(value)[:MAX_QUOTED_LENGTH]
 
 
 def read_header(data: dict[str, Any], where: str) -> RunHeader:
-    """The first line; refuses another version by name."""
+    """Validate the first line of a trace. Raises TraceError, also for another format version."""
     if data.get("demi") != "trace":
         raise TraceError("not a demi trace: the first line has no header", where=where)
     version = data.get("version")
@@ -331,16 +345,16 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
         )
     for key in ("target", "config", "nodes"):
         if key not in data:
-            raise TraceError(f"the header has no {key!r}", where=where, remedy=_REMEDY)
+            raise TraceError(f"the header has no {key!r}", where=where, remedy=_CORRUPT_REMEDY)
     bad = [name for name in data["nodes"] if not valid_recorded_name(name)]
     if bad:
-        raise TraceError(f"not a node name: {said(bad[0])}", where=where, remedy=_REMEDY)
+        raise TraceError(f"not a node name: {said(bad[0])}", where=where, remedy=_CORRUPT_REMEDY)
     if len(set(data["nodes"])) != len(data["nodes"]):
-        raise TraceError("a node is listed twice", where=where, remedy=_REMEDY)
+        raise TraceError("a node is listed twice", where=where, remedy=_CORRUPT_REMEDY)
     if len(data["nodes"]) > NODES_MAX:
-        raise TraceError(f"more than {NODES_MAX} nodes", where=where, remedy=_REMEDY)
+        raise TraceError(f"more than {NODES_MAX} nodes", where=where, remedy=_CORRUPT_REMEDY)
     if not all(isinstance(version, str) for version in data.get("versions", {}).values()):
-        raise TraceError("'versions' must hold strings", where=where, remedy=_REMEDY)
+        raise TraceError("'versions' must hold strings", where=where, remedy=_CORRUPT_REMEDY)
     _check_boot(data.get("boot", {}), where)
     known = {key: data[key] for key in HEADER_KEYS if key in data}
     known["nodes"] = tuple(known["nodes"])
@@ -350,34 +364,34 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
 
 def _check_boot(boot: dict[str, Any], where: str) -> None:
     states = boot.get("state", {})
-    lists = _strings(boot.get("out", [])) and _strings(boot.get("armed", []))
+    lists = _is_string_list(boot.get("out", [])) and _is_string_list(boot.get("armed", []))
     if not lists or type(states) is not dict or any(type(s) is not dict for s in states.values()):
         raise TraceError(
-            "'boot' must hold lists of ids and states by node", where=where, remedy=_REMEDY
+            "'boot' must hold lists of ids and states by node", where=where, remedy=_CORRUPT_REMEDY
         )
 
 
 def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry:
-    """One event; `nodes` are those of the header."""
+    """Validate one event of a trace whose header lists these nodes."""
     if "id" not in data:
-        raise TraceError("an event without an id", where=where, remedy=_REMEDY)
+        raise TraceError("an event without an id", where=where, remedy=_CORRUPT_REMEDY)
     try:
         name = parse_id(data["id"])
     except TraceError as error:
-        raise TraceError(error.what, where=where, remedy=_REMEDY) from error
+        raise TraceError(error.what, where=where, remedy=_CORRUPT_REMEDY) from error
     unknown = [node for node in (*name.nodes, name.peer) if node and node not in nodes]
     if unknown:
         raise TraceError(
             f"event {said(data['id'])} names node {said(unknown[0])}, which the header does not list",
             where=where,
-            remedy=_REMEDY,
+            remedy=_CORRUPT_REMEDY,
         )
     known: dict[str, Any] = {key: data[key] for key in ENTRY_KEYS if key in data}
     for key in ("out", "armed", "lost", "log"):
         if key in known:
             known[key] = tuple(known[key])
     if known.get("fail") and not all(isinstance(v, str) for v in known["fail"].values()):
-        raise TraceError("'fail' must hold strings", where=where, remedy=_REMEDY)
+        raise TraceError("'fail' must hold strings", where=where, remedy=_CORRUPT_REMEDY)
     _check_also(data.get(ALSO, {}), nodes, where)
     _check_drawn(data.get(DRAWN), where)
     return Entry(**known, extra={k: v for k, v in data.items() if k not in ENTRY_KEYS})
@@ -385,35 +399,35 @@ def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry
 
 def _check_also(also: Any, nodes: frozenset[str], where: str) -> None:
     if type(also) is not dict or any(type(delta) is not dict for delta in also.values()):
-        raise TraceError(f"{ALSO!r} must hold changes by node", where=where, remedy=_REMEDY)
+        raise TraceError(f"{ALSO!r} must hold changes by node", where=where, remedy=_CORRUPT_REMEDY)
     for node in also:
         if node not in nodes:
             raise TraceError(
                 f"an event changes node {said(node)}, which the header does not list",
                 where=where,
-                remedy=_REMEDY,
+                remedy=_CORRUPT_REMEDY,
             )
 
 
 def _check_drawn(drawn: Any, where: str) -> None:
     if drawn is None:
         return
-    sound = type(drawn) is dict and type(drawn.get("choice")) is str
-    numbers = [drawn.get("number"), *_list(drawn.get("draws"))] if sound else [None]
+    well_formed = type(drawn) is dict and type(drawn.get("choice")) is str
+    numbers = [drawn.get("number"), *_as_list(drawn.get("draws"))] if well_formed else [None]
     if not all(type(number) is int and 0 <= number < 2**63 for number in numbers):
         raise TraceError(
             f"{DRAWN!r} must hold 'choice', 'number' and a list 'draws' of numbers",
             where=where,
-            remedy=_REMEDY,
+            remedy=_CORRUPT_REMEDY,
         )
 
 
-def _list(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if type(value) is list else [None]
 
 
 def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
-    """The last line, after `steps` events."""
+    """Validate the last line of a trace that has `steps` events."""
     try:
         verdict = Verdict(data["verdict"])
     except ValueError as error:
@@ -425,25 +439,25 @@ def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
             remedy="lines are missing; record it again",
         )  # fmt: skip
     raw = data.get("violation")
-    violation = _violation(raw, steps, where) if raw else None
+    violation = _read_violation(raw, steps, where) if raw else None
     extra = {k: v for k, v in data.items() if k not in FOOTER_KEYS}
     return Footer(verdict, data.get("reason", ""), counted, violation, extra)
 
 
-def _violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
+def _read_violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
     texts = all(type(raw.get(key)) is str for key in ("invariant", "key", "text"))
     step = raw.get("step")
     whole = type(step) is int and type(raw.get("loop", 0)) is int
-    if not texts or not _strings(raw.get("nodes")) or not whole:
+    if not texts or not _is_string_list(raw.get("nodes")) or not whole:
         raise TraceError(
             "a violation needs 'invariant', 'key', 'step', 'nodes' and 'text'",
             where=where,
-            remedy=_REMEDY,
+            remedy=_CORRUPT_REMEDY,
         )
     assert type(step) is int
     if not 0 <= step < max(1, steps):
         raise TraceError(
-            f"the violation is at step {said(step)} of {steps}", where=where, remedy=_REMEDY
+            f"the violation is at step {said(step)} of {steps}", where=where, remedy=_CORRUPT_REMEDY
         )
     try:
         return violation_from_json(raw)
@@ -451,5 +465,5 @@ def _violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
         raise TraceError(
             "the violation has an invalid 'rows', 'read', 'severity' or 'rank'",
             where=where,
-            remedy=_REMEDY,
+            remedy=_CORRUPT_REMEDY,
         ) from None

@@ -178,7 +178,7 @@ def test_types_that_name_each_other_make_no_endless_example() -> None:
     ("name", "text", "where", "what"),
     [
         ("a.json", '{"openapi": "3.1.0",\n "paths": {,}}', "a.json:2", "this is no JSON"),
-        ("a.yaml", "openapi: 3.1.0\npaths: {\n", "a.yaml:3", "this is no YAML"),
+        ("a.yaml", "openapi: 3.1.0\npaths: {\n", "a.yaml:3", "invalid YAML"),
         ("a.yaml", "- 1", "a.yaml", "it is no table"),
         ("a.json", '{"openapi": "3.1.0"}', "a.json", "it has no 'paths'"),
         ("a.json", '{"swagger": "2.0", "paths": {}}', "a.json", "this is Swagger 2.0"),

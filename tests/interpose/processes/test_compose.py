@@ -79,7 +79,7 @@ def test_services_run_with_the_files_of_their_folder(programs: Path, file: Path)
         ('["./counter", "serve", "${PORT}"]', "-v", 5, "the program of server is in the image"),
         ("shows", "show", 19, "unknown field 'show'.*did you mean 'shows'"),
         ("[c1, c2]", "[c1, c3]", 21, "no node 'c3'.*known: c1, c2, server"),
-        ("[LEVEL=3]", "[LEVEL=3", 7, "this is no YAML"),
+        ("[LEVEL=3]", "[LEVEL=3", 7, "invalid YAML"),
     ],
 )
 def test_a_wrong_field_is_named_with_its_line(
