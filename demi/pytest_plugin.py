@@ -22,6 +22,7 @@ SECTION = "demi"  # the head of what a failure shows below its words
 MARK = "demi_traces"
 _FAILED = pytest.StashKey[str]()
 _TRACE = "demi_trace"
+_RACES = "demi-races"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -41,6 +42,44 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--demi-update", action="store_true",
         help="Record traces again that no longer replay exactly and still show their violation.",
     )  # fmt: skip
+    group.addoption(
+        "--demi-races",
+        action="store_true",
+        help="Race the writing requests of passing tests, on a private copy of their database.",
+    )
+    group.addoption(
+        "--demi-races-runs", type=int, metavar="N", help="The most concurrent runs of one scene."
+    )
+    group.addoption(
+        "--demi-races-exhaustive",
+        action="store_true",
+        help="Try every order of conflicting statements, not only those with one preemption.",
+    )
+    group.addoption(
+        "--demi-races-host",
+        action="append",
+        metavar="HOST",
+        help="Allow copies on this database server although it is not local; repeatable.",
+    )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Start racing before a conftest.py can open a database."""
+    arguments = early_config.known_args_namespace
+    if arguments.demi_races or arguments.demi_races_exhaustive:
+        from demi.pytest_races import RacePlugin
+
+        early_config.pluginmanager.register(RacePlugin(early_config, arguments), _RACES)
+
+
+@pytest.fixture
+def demi_race(request: pytest.FixtureRequest) -> Callable[..., Any]:
+    """`demi_race(first, second)` calls functions in order. With --demi-races, they are also raced."""
+    from demi.webapp.scenes.capture.functions import call_functions
+
+    plugin = request.config.pluginmanager.get_plugin(_RACES)
+    return lambda *functions: call_functions(plugin.recorder if plugin else None, functions)
 
 
 def pytest_configure(config: pytest.Config) -> None:

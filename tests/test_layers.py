@@ -27,7 +27,10 @@ LAYERS = (
     ("web applications, exports and debuggers", "webapp export debugger"),
     ("whole operations", "engine"),
     ("terminal output", "console viewer"),
-    ("other front ends", "dashboard cluster testing conformance plugins _compat"),
+    (
+        "other front ends",
+        "dashboard cluster testing pytest_races django_runner conformance plugins _compat",
+    ),
     ("command line and pytest", "cli pytest_plugin"),
     ("entry points", "demi __main__"),
 )

@@ -15,7 +15,7 @@ Not here: happens-before (`History`), checking the hook (`tally.py`).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.world import Step, World
@@ -84,6 +84,21 @@ class Footprint(NamedTuple):
         )
 
 
+class TableAccess(NamedTuple):
+    """The database tables that a step has read, and those that it has written or locked."""
+
+    reads: frozenset[str]
+    writes: frozenset[str]
+
+
+@runtime_checkable
+class SupportsTables(Protocol):
+    """A world of clients and databases, in which steps of different clients conflict only through tables."""
+
+    def last_table_access(self) -> TableAccess:
+        """Return what the last step did."""
+
+
 class Relation:
     """The dependence of one world under one program.
 
@@ -134,6 +149,8 @@ class Relation:
         self._contents: dict[tuple[str, object], int] = {}
         self._known: list[tuple[str, object]] = []
         self._commute: dict[tuple[int, int], bool] = {}
+        self._database = world if isinstance(world, SupportsTables) else None
+        self._table_bits: dict[str, int] = {}
         self._processes: dict[Event, Process] = {}
         self._plain_feet: dict[Event, Footprint] = {}
         self._heard: dict[tuple[Event, int], tuple[int, int]] = {}
@@ -160,6 +177,9 @@ class Relation:
 
     def footprint(self, event: Event, step: Step, content: int, changed: bool) -> Footprint:
         """What the step of `event` touched.  content: from before it ran.  changed: as seen."""
+        if self._database is not None:
+            reads, writes = map(self._bits_of_tables, self._database.last_table_access())
+            return Footprint(writes | 1 << event[2], reads, self.process(event))
         if self.plain:
             footprint = self._plain_feet.get(event)
             if footprint is None:
@@ -183,6 +203,13 @@ class Relation:
         tails, pushed = self._of_sends(step)
         content = self._said(event, content, step, pushed)
         return Footprint(writes | tails, reads, self.process(event), content, pushed)
+
+    def _bits_of_tables(self, tables: frozenset[str]) -> int:
+        """Give each table a bit above all others, and return those of these tables."""
+        bits = self._table_bits
+        return sum(
+            bits.setdefault(name, self._global << (len(bits) + 1)) for name in sorted(tables)
+        )
 
     def _of_kind(self, event: Event) -> tuple[int, int]:
         """What an event of its kind writes and reads, whatever its handler does."""

@@ -114,6 +114,10 @@ def load_recorded(name: str, given: str, configuration: Configuration) -> Loaded
     """The target of a trace.  name: from its header, so not to be trusted.  given: `--target`, or ""."""
     if given:
         return load_target(given, configuration)
+    if name == "pytest-races":
+        from demi.webapp.scenes.replay import TARGET
+
+        return LoadedTarget(TARGET, name, name)
     known = known_targets(configuration)
     if name in known:
         return load_target(name, configuration)

@@ -87,6 +87,7 @@ def debug(
     from demi.debugger.visiting import debug as visit_run
     from demi.debugger.visits import visit_of
     from demi.interpose.python.inspection import inside
+    from demi.webapp.scenes.world import SceneWorld
 
     session: CommandSession = context.obj
     run = session.read(trace)
@@ -95,6 +96,14 @@ def debug(
     job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
         session.warn_of_other_version(run, subject)
+        if isinstance(subject.world, SceneWorld):
+            return _debug_request(
+                job,
+                visit.step if at else 0,
+                node,
+                do,
+                has_other_options=bool(break_ or listen or lenient),
+            )
         nodes = inside(subject.world)
         if nodes is None and listen:
             raise UsageError(
@@ -127,6 +136,34 @@ def debug(
             remedy=command("watch", *job.arguments, "--line", ":".join(break_.split(":")[:2])),
         )
     return ended_run(job, ended, said, lenient)
+
+
+def _debug_request(
+    job: ReplayJob, step: int, node: str, do: Sequence[str] | None, has_other_options: bool
+) -> int:
+    """Open pdb in the worker process of a request that `pytest --demi-races` has recorded."""
+    from demi.debugger.visits import title
+    from demi.webapp.scenes.debugging import debug_request, step_to_debug
+
+    if has_other_options:
+        raise UsageError(
+            "--break, --listen and --lenient do not work on the requests of tests",
+            remedy="choose a statement with --at or --node, and set breakpoints at the prompt",
+        )
+    step = step or step_to_debug(job.trace, node)
+    job.session.writer.emit(
+        Message("step", {"step": step}, (Line("", title(job.trace, step), room=0),))
+    )
+    with printed(bool(do) and isinstance(job.session.writer, JsonWriter)) as (out, text):
+        replayed = debug_request(job.subject, job.trace, step, (0, out), list(do) if do else None)
+        data = {"text": text(), "left": replayed is None}
+    if replayed is not None and replayed.divergence is not None:
+        tell_diverged(job, replayed.divergence)
+        return ExitCode.DIVERGED
+    violation = replayed and replayed.outcome.violation
+    lines = (Line("ended", f"as recorded: {violation.fingerprint}"),) if violation else ()
+    job.session.writer.emit(Message("debug", data, lines))
+    return ExitCode.OK
 
 
 def _in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:

@@ -1,0 +1,148 @@
+"""Format the summary that ends a test session with `--demi-races`."""
+
+from __future__ import annotations
+
+import textwrap
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from demi.console.messages import command
+from demi.core.errors import DemiError, ExitCode
+from demi.core.formatting import plural
+from demi.core.invariant import Severity
+from demi.engine.project import Project
+from demi.engine.races import KeptRace, keep_races
+
+if TYPE_CHECKING:
+    from demi.webapp.scenes.messages import SceneReport
+
+WIDTH, LABEL_WIDTH = 110, 12
+MAX_REASONS, MAX_OPERATIONS = 8, 3
+"""How much is said about skipped work without `-v`."""
+CLIENTS = "Django's test client, Flask's, Starlette's TestClient, httpx's ASGITransport or WebTest"
+
+
+def report_races(
+    report: SceneReport, given: Mapping[str, Any], profile: str, verbose: bool
+) -> tuple[list[str], int]:
+    """Keep the findings, and return the lines of the summary and the exit code."""
+    try:
+        project = Project(profile)
+        result = keep_races(project, project.settings("", given), report)
+    except DemiError as error:
+        return [f"demi: {error}"], ExitCode.USAGE
+    if not report.raced:
+        return [f"Nothing was raced: {_why_nothing_was_raced(report)}."], result.exit_code
+    lines = []
+    for kept in result.races:
+        severity = kept.violation.severity
+        if severity is Severity.FAILURE or (verbose and severity is not Severity.ACCEPTED):
+            lines += [*_describe_race(kept), ""]
+        elif severity is not Severity.ACCEPTED:
+            lines += _labelled(
+                severity.label, f"{kept.violation.detail.text} ({_view_command(kept)})"
+            )
+    lines += _describe_skips(report, verbose)
+    for warning in result.warnings:
+        lines += _labelled("warning", warning)
+    grades = Counter(map(_grade, result.races))
+    found = ", ".join(f"{grade}: {number}" for grade, number in grades.items())
+    lines += _labelled(
+        "raced",
+        f"{len(report.raced)} of {plural(len(report.writing | report.raced), 'writing operation')}, in"
+        f" {plural(report.pairs, 'pair')} and {plural(report.runs, 'run')}",
+    )
+    return lines + _labelled(
+        "found", found or "no race in the schedules that were tried"
+    ), result.exit_code
+
+
+def _why_nothing_was_raced(report: SceneReport) -> str:
+    if not report.requests:
+        return f"no test sent a request with {CLIENTS}, and none used the fixture demi_race"
+    if not report.database_requests:
+        return (
+            f"none of {plural(report.requests, 'request')} used SQLite, redis-py, or PostgreSQL or MySQL"
+            " through Django or SQLAlchemy"
+        )
+    if not report.skips:
+        return (
+            f"none of {plural(report.requests, 'request')} both succeeded and wrote to a database"
+        )
+    reason, _ = Counter(skip.reason for skip in sorted(report.skips)).most_common(1)[0]
+    operation = min(skip.operation for skip in report.skips if skip.reason == reason)
+    return f"{operation} was skipped because {reason}"
+
+
+def _grade(kept: KeptRace) -> str:
+    if kept.violation.severity is Severity.ACCEPTED:
+        return "accepted"
+    return kept.violation.detail.key.partition(":")[0]
+
+
+def _reference(kept: KeptRace) -> object:
+    """Name a finding by its number if the store holds this very trace."""
+    return kept.match.finding.id if kept.match is not None and kept.match.is_new else kept.path
+
+
+def _view_command(kept: KeptRace) -> str:
+    return command("view", _reference(kept)) if kept.path else "not saved"
+
+
+def _describe_race(kept: KeptRace) -> Iterator[str]:
+    detail = kept.violation.detail
+    number = f" (finding {kept.match.finding.id})" if kept.match else ""
+    title, _, place = detail.key.partition(": ")
+    yield f"{title.upper()}: {place}{number}"
+    yield from _labelled("", detail.text)
+    yield from _labelled("test", kept.race.test, wrap=False)
+    previous = ""
+    for label, left, right in detail.rows:
+        shown, previous = label if label != previous else "", label
+        if not right:
+            yield from _labelled(shown, left)
+        elif label == "race" and len(left) + len(right) > WIDTH - LABEL_WIDTH - 2:
+            yield from _labelled(shown, left, wrap=False)
+            yield from _labelled("", f"   {_cut(right, WIDTH - LABEL_WIDTH - 3)}", wrap=False)
+        else:
+            yield from _labelled(shown, _cut(f"{left}  {right}", 2 * WIDTH), wrap=False)
+    for line in detail.advice.splitlines():
+        yield from _labelled("", line, wrap=False)
+    if kept.path is not None:
+        commands = (command(name, _reference(kept)) for name in ("view", "debug"))
+        for index, text in enumerate(commands):
+            yield from _labelled("" if index else "next", text, wrap=False)
+
+
+def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
+    by_reason = defaultdict[str, list[str]](list)
+    for skip in sorted(report.skips):
+        if skip.is_partial or skip.operation not in report.raced:
+            by_reason[skip.reason].append(skip.operation)
+    reasons = sorted(by_reason, key=lambda reason: -len(by_reason[reason]))
+    for reason in reasons if verbose else reasons[:MAX_REASONS]:
+        operations = by_reason[reason]
+        shown = operations if verbose else operations[:MAX_OPERATIONS]
+        more = f" and {len(operations) - len(shown)} more" if len(shown) < len(operations) else ""
+        yield from _labelled("skipped", f"{', '.join(shown)}{more}: {reason}")
+    if not verbose and len(reasons) > MAX_REASONS:
+        yield from _labelled(
+            "skipped", f"for {len(reasons) - MAX_REASONS} more reasons, which -v lists"
+        )
+
+
+def _labelled(label: str, text: str, wrap: bool = True) -> list[str]:
+    parts = (
+        textwrap.wrap(text, WIDTH - LABEL_WIDTH, break_long_words=False, break_on_hyphens=False)
+        if wrap
+        else [text]
+    )
+    return [
+        f"{'' if index else label:<{LABEL_WIDTH}}{part}".rstrip()
+        for index, part in enumerate(parts)
+    ]
+
+
+def _cut(text: str, width: int) -> str:
+    return text if len(text) <= width else text[: width - 1] + "…"

@@ -1,0 +1,85 @@
+"""Race the requests of Django's own test command.
+
+    python manage.py test --testrunner demi.django_runner.RaceRunner
+
+The runner extends the one that the project's `TEST_RUNNER` setting names.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import unittest
+from argparse import ArgumentParser
+from importlib import import_module
+from typing import Any
+
+from demi.webapp.scenes.messages import RaceOptions
+from demi.webapp.scenes.session import RaceSession
+
+_DEFAULT_RUNNER = "django.test.runner.DiscoverRunner"
+
+
+def _configured_runner() -> Any:
+    name = import_module("django.conf").settings.TEST_RUNNER
+    module, _, attribute = (
+        _DEFAULT_RUNNER if name.startswith(f"{__name__}.") else name
+    ).rpartition(".")
+    return getattr(import_module(module), attribute)
+
+
+class RaceRunner(_configured_runner()):  # type: ignore[misc]
+    @classmethod
+    def add_arguments(cls, parser: ArgumentParser) -> None:
+        super().add_arguments(parser)
+        parser.add_argument(
+            "--demi-races-runs", type=int, help="The most concurrent runs of one scene."
+        )
+        parser.add_argument("--demi-races-exhaustive", action="store_true", help="Try all orders.")
+        parser.add_argument("--demi-races-host", action="append", help="Allow this database host.")
+        parser.add_argument(
+            "--demi-strict", action="store_true", default=None, help="Let notes fail."
+        )
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        # Parallel test processes would share one channel to the scheduler.
+        super().__init__(*arguments, **options | {"parallel": 0})
+        self._demi_arguments = options
+
+    def run_tests(self, *arguments: Any, **options: Any) -> Any:
+        given = self._demi_arguments
+        race_options = RaceOptions.chosen(
+            os.getcwd(),
+            given.get("demi_races_runs"),
+            bool(given.get("demi_races_exhaustive")),
+            given.get("demi_races_host"),
+        )
+        is_script = os.path.basename(sys.argv[0]) == "manage.py"
+        race_options.manage_py = os.path.relpath(sys.argv[0]) if is_script else "manage.py"
+        session = RaceSession(race_options)
+        session.hook_unittest()
+        session.start_scheduler()
+        real_run = unittest.TestCase.run
+
+        def run(case: unittest.TestCase, result: Any = None) -> Any:
+            session.recorder.begin_test(case.id())
+            try:
+                return real_run(case, result)
+            finally:
+                session.recorder.end_test(has_passed=False)
+
+        unittest.TestCase.run = run  # type: ignore[method-assign,assignment]
+        try:
+            failures = super().run_tests(*arguments, **options)
+        finally:
+            report = session.finish()
+        if session.is_replay:
+            return failures
+        from demi.console.races import report_races
+
+        verbose = given.get("verbosity", 1) > 1
+        lines, exit_code = report_races(report, {"strict": given.get("demi_strict")}, "", verbose)
+        print("\ndemi: races", *lines, sep="\n")
+        if exit_code and not failures:
+            sys.exit(exit_code)
+        return failures

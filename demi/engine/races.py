@@ -1,0 +1,84 @@
+"""Save the races that a test session has found, and enter them in the findings store."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from demi.core.errors import DemiError, ExitCode
+from demi.core.invariant import Severity, Violation, worst_first
+from demi.engine.events import FindingMatch
+from demi.engine.findings import save_violation
+from demi.engine.hunt_store import current_commit, timestamp
+from demi.engine.project import Project
+from demi.engine.settings import Settings
+from demi.store import findings
+from demi.store.database import Purpose, begin, open_store
+from demi.trace.codec import digest, loads
+from demi.trace.model import Trace
+from demi.webapp.accepted import AcceptedList
+from demi.webapp.verdict import describe_unused_entries
+
+if TYPE_CHECKING:
+    from demi.webapp.scenes.messages import Race, SceneReport
+
+COMMAND = "pytest"
+
+
+@dataclass(frozen=True, slots=True)
+class KeptRace:
+    race: Race
+    violation: Violation
+    path: Path | None = None
+    match: FindingMatch | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class RaceResult:
+    races: list[KeptRace]
+    """The worst first."""
+    warnings: list[str]
+    exit_code: ExitCode
+
+
+def keep_races(project: Project, settings: Settings, report: SceneReport) -> RaceResult:
+    """Save and store every race that the user has not accepted. A failure to do so is only a warning."""
+    kept, warnings = [], []
+    for race in report.races:
+        trace = loads(race.trace)
+        assert trace.violation is not None
+        entry = KeptRace(race, trace.violation)
+        if trace.violation.severity is not Severity.ACCEPTED:
+            # The search has minimized it, which the store recognizes by a parent.
+            trace = replace(trace, header=replace(trace.header, parent=digest(trace)))
+            try:
+                entry = replace(entry, path=save_violation(settings, trace))
+                if (folder := project.configuration.store_folder(settings)) is not None:
+                    entry = replace(entry, match=_record(folder, trace))
+            except DemiError as error:
+                warnings.append(f"a finding was not stored: {error}")
+        kept.append(entry)
+    kept.sort(key=lambda entry: (worst_first(entry.violation), entry.race.fingerprint))
+    accepted = AcceptedList.load(Path.cwd())
+    warnings += describe_unused_entries(accepted, (entry.violation.detail for entry in kept))
+    exit_code = ExitCode.OK if report.raced else ExitCode.NOTHING
+    if any(entry.violation.severity.fails(settings.strict) for entry in kept):
+        exit_code = ExitCode.VIOLATION
+    return RaceResult(kept, list(dict.fromkeys(warnings)), exit_code)
+
+
+def _record(folder: Path, trace: Trace) -> FindingMatch:
+    header = trace.header
+    purpose = Purpose(
+        COMMAND, header.target, header.config, {}, header.target, place=current_commit()
+    )
+    with open_store(folder) as store:
+        session = begin(store, purpose, header.seed, timestamp())
+        finding, before = findings.record(store, trace, session, None, timestamp())
+        # A fingerprint names the racing lines, so it is one finding whichever test has shown it.
+        for earlier in findings.findings(store, header.target) if before is None else ():
+            is_same = earlier.fingerprint == finding.fingerprint and earlier.id != finding.id
+            if is_same and earlier.state != "gone":
+                return FindingMatch(findings.merge(store, earlier.id, [finding.id]), earlier)
+        return FindingMatch(finding, before)

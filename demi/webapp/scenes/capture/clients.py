@@ -1,0 +1,271 @@
+"""Notice the requests of test clients, and send such requests again inside a worker."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import io
+import json
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote
+
+from demi.webapp.scenes.capture.recorder import Recorder
+from demi.webapp.scenes.capture.routes import RouteNames
+from demi.webapp.scenes.capture.tracking import TRACKER
+from demi.webapp.scenes.capture.worker import Answer
+from demi.webapp.scenes.messages import Request
+
+_UNPREFIXED_HEADERS = ("CONTENT_TYPE", "CONTENT_LENGTH")
+
+
+class ClientHooks:
+    """Wraps the point at which each supported client hands a request to the application."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+        self._routes = RouteNames()
+
+    def by_module(self) -> dict[str, Callable[[Any], None]]:
+        return {
+            "django.test.client": self._hook_django,
+            "werkzeug.test": self._hook_werkzeug,
+            "webtest.app": self._hook_webtest,
+            "starlette.testclient": self._hook_starlette,
+            "httpx": self._hook_httpx,
+            "httpx2": self._hook_httpx,
+        }
+
+    def _hook_django(self, module: Any) -> None:
+        real = module.ClientHandler.__call__
+
+        def call(handler: Any, environ: dict[str, Any]) -> Any:
+            if not self._recorder.is_listening:
+                return real(handler, environ)
+            if handler._middleware_chain is None:  # Load it once, instead of in every worker.
+                handler.load_middleware()
+            request = self._read_environ(environ, handler)
+            user = getattr(handler, "_force_user", None)
+            if getattr(user, "pk", None) is not None and hasattr(user, "_meta"):
+                request.forced_user = user._meta.label, str(user.pk)  # type: ignore[union-attr]
+
+            def send(again: Request) -> Answer:
+                if again.forced_user:  # Load the user anew, as real authentication does.
+                    model = sys.modules["django.apps"].apps.get_model(again.forced_user[0])
+                    handler._force_user = model._base_manager.filter(
+                        pk=again.forced_user[1]
+                    ).first()
+                elif request.forced_user:
+                    handler._force_user = None
+                response = real(handler, _environ_of(again, environ))
+                body = b"" if response.streaming else response.content
+                return _answer(response.status_code, response.items(), body)
+
+            with self._recorder.observing(request, send) as observation:
+                response = real(handler, environ)
+                observation.status = response.status_code
+            return response
+
+        module.ClientHandler.__call__ = call
+
+    def _hook_werkzeug(self, module: Any) -> None:
+        real = module.run_wsgi_app
+        module.run_wsgi_app = lambda app, *rest, **options: real(
+            self._observe_wsgi(app), *rest, **options
+        )
+
+    def _hook_webtest(self, module: Any) -> None:
+        real = module.TestRequest.call_application
+
+        def call_application(request: Any, application: Any, *rest: Any, **options: Any) -> Any:
+            return real(request, self._observe_wsgi(application), *rest, **options)
+
+        module.TestRequest.call_application = call_application
+
+    def _hook_starlette(self, module: Any) -> None:
+        _wrap_app(module._TestClientTransport, self._observe_asgi)
+        real = module.TestClient._portal_factory
+
+        def portal_factory(client: Any) -> Any:
+            if TRACKER.gate is not None:  # The thread of the client's event loop was not forked.
+                client.portal = None
+            return real(client)
+
+        module.TestClient._portal_factory = portal_factory
+
+    def _hook_httpx(self, module: Any) -> None:
+        _wrap_app(module.ASGITransport, self._observe_asgi)
+        _wrap_app(module.WSGITransport, self._observe_wsgi)
+
+    def _read_environ(self, environ: dict[str, Any], app: Any) -> Request:
+        length = str(environ.get("CONTENT_LENGTH") or "0")
+        body = environ["wsgi.input"].read(int(length)) if length.isdecimal() else b""
+        if body:
+            environ["wsgi.input"] = io.BytesIO(body)
+        method, path = environ["REQUEST_METHOD"], environ.get("PATH_INFO", "")
+        request = Request(self._routes.name(method, path, app), method, path, body=body)
+        for name, value in environ.items():
+            if not isinstance(value, str) or (not value.isascii() and not _is_encodable(value)):
+                continue
+            if name.startswith("HTTP_") or name in _UNPREFIXED_HEADERS:
+                request.headers.append(
+                    (name.removeprefix("HTTP_").replace("_", "-").lower(), value)
+                )
+            elif name == "QUERY_STRING":
+                request.query = value
+            elif name not in ("PATH_INFO", "REQUEST_METHOD", "REQUEST_URI", "RAW_URI"):
+                request.environ[name] = value
+        return request
+
+    def _observe_wsgi(self, app: Any) -> Any:
+        def observed(environ: dict[str, Any], start_response: Any) -> Any:
+            if not self._recorder.is_listening:
+                return app(environ, start_response)
+            request, original = self._read_environ(environ, app), dict(environ)
+            with self._recorder.observing(
+                request, lambda again: _send_wsgi(app, again, original)
+            ) as seen:
+
+                def note_status(status: str, *rest: Any, **options: Any) -> Any:
+                    seen.status = int(status[:3])
+                    return start_response(status, *rest, **options)
+
+                return app(environ, note_status)
+
+        return observed
+
+    def _observe_asgi(self, app: Any) -> Any:
+        async def observed(scope: dict[str, Any], receive: Any, send: Any) -> None:
+            if scope["type"] != "http" or not self._recorder.is_listening:
+                await app(scope, receive, send)
+                return
+            messages = [await receive()]
+            while messages[-1].get("more_body"):
+                messages.append(await receive())
+            method, path = scope["method"], scope["path"]
+            request = Request(
+                self._routes.name(method, path, app),
+                method,
+                path,
+                scope["query_string"].decode("latin-1"),
+                [
+                    (name.decode("latin-1"), value.decode("latin-1"))
+                    for name, value in scope["headers"]
+                ],
+                b"".join(message.get("body", b"") for message in messages),
+            )
+            original = {name: copy.copy(value) for name, value in scope.items()}
+            snapshots = await self._recorder.take_snapshots_async(request)
+
+            async def receive_again() -> Any:
+                return messages.pop(0) if messages else await receive()
+
+            async def note_status(message: dict[str, Any]) -> None:
+                seen.status = message.get("status", seen.status)
+                await send(message)
+
+            with self._recorder.observing(
+                request, lambda again: _send_asgi(app, again, original), snapshots
+            ) as seen:
+                await app(scope, receive_again, note_status)
+                if "path_params" in scope:
+                    request.operation = self._routes.learn(method, path, scope["path_params"])
+
+        return observed
+
+
+def _is_encodable(text: str) -> bool:
+    return not any("\ud800" <= character <= "\udfff" for character in text)
+
+
+def _wrap_app(transport: Any, observe: Callable[[Any], Any]) -> None:
+    """Make a transport call its application through `observe`, while `transport.app` stays what it was."""
+    name = "handle_request" if "handle_request" in vars(transport) else "handle_async_request"
+    real = getattr(transport, name)
+
+    def handle(self: Any, request: Any) -> Any:
+        observed = copy.copy(self)
+        observed.app = observe(self.app)
+        return real(observed, request)
+
+    setattr(transport, name, handle)
+
+
+def _answer(status: int, headers: Iterable[tuple[str, str]], body: bytes) -> Answer:
+    if any(name.lower() == "content-type" and "json" in value for name, value in headers):
+        with suppress(ValueError):
+            return status, json.loads(
+                body, parse_int=lambda text: int(text) if len(text) < 19 else text
+            )
+    return status, None
+
+
+def _environ_of(request: Request, original: dict[str, Any]) -> dict[str, Any]:
+    objects = {
+        name: value
+        for name, value in original.items()
+        if not isinstance(value, str) and not name.startswith(("werkzeug.", "webob."))
+    }
+    environ = objects | request.environ
+    for name, value in request.headers:
+        variable = name.upper().replace("-", "_")
+        environ[variable if variable in _UNPREFIXED_HEADERS else f"HTTP_{variable}"] = value
+    return environ | {
+        "REQUEST_METHOD": request.method,
+        "PATH_INFO": request.path,
+        "QUERY_STRING": request.query,
+        "CONTENT_LENGTH": str(len(request.body)),
+        "wsgi.input": io.BytesIO(request.body),
+        "wsgi.errors": io.StringIO(),
+    }
+
+
+def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
+    gate, started = TRACKER.gate, []
+    written: list[bytes] = []
+    if gate is not None and (flask := sys.modules.get("flask")):
+        flask.got_request_exception.connect(
+            lambda _, exception, **__: setattr(gate, "error", exception), weak=False
+        )
+
+    def start_response(status: str, headers: Any, error: Any = None) -> Any:
+        started.append((int(status[:3]), headers))
+        return written.append
+
+    chunks = app(_environ_of(request, original), start_response)
+    body = b"".join([*chunks, *written])
+    if hasattr(chunks, "close"):
+        chunks.close()
+    return _answer(*started[-1], body)
+
+
+async def _send_asgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
+    headers = [pair for pair in request.headers if pair[0] != "content-length"]
+    headers.append(("content-length", str(len(request.body))))
+    scope = original | {
+        "method": request.method,
+        "path": request.path,
+        "raw_path": quote(request.path).encode(),
+        "query_string": request.query.encode("latin-1"),
+        "headers": [(name.encode("latin-1"), value.encode("latin-1")) for name, value in headers],
+    }
+    incoming = [{"type": "http.request", "body": request.body}]
+    start: dict[str, Any] = {"status": 500}
+    body = bytearray()
+
+    async def receive() -> Any:
+        return incoming.pop() if incoming else await asyncio.Future()
+
+    async def send(message: dict[str, Any]) -> None:
+        if message["type"] == "http.response.start":
+            start.update(message)
+        body.extend(message.get("body", b""))
+
+    await app(scope, receive, send)
+    sent = [
+        (name.decode("latin-1"), value.decode("latin-1"))
+        for name, value in start.get("headers", ())
+    ]
+    return _answer(start["status"], sent, bytes(body))

@@ -1,0 +1,116 @@
+"""Observe Django's connections to database servers, and point those of a worker at the copies."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from demi.webapp.scenes.capture.gate import Gate
+from demi.webapp.scenes.capture.tracking import TRACKER, Source, postgres_address, snapshot_server
+from demi.webapp.scenes.messages import MYSQL, POSTGRES, Address, SceneError, Snapshot
+
+_ENGINES = {"postgresql": (POSTGRES, 5432), "mysql": (MYSQL, 3306)}
+
+
+class DjangoSource(Source):
+    def __init__(self, database: Any) -> None:
+        self._database = database
+        self.address = _configured_address(database)
+        if self.address.engine == POSTGRES:
+            self.address = postgres_address(database.connection, self.address)
+
+    def snapshot(self) -> Snapshot:
+        database = self._database
+        if database.needs_rollback:
+            raise SceneError("the transaction of its test has failed")
+        is_open = database.connection is not None and not database.autocommit
+        return snapshot_server(self.address, database.connection if is_open else None)
+
+
+def _configured_address(database: Any) -> Address:
+    engine, default_port = _ENGINES[database.vendor]
+    settings = database.settings_dict
+    host = settings["HOST"] or settings["OPTIONS"].get("unix_socket") or "localhost"
+    port = int(settings["PORT"] or default_port)
+    return Address(
+        engine, settings["NAME"] or "", host, port, settings["USER"], settings["PASSWORD"] or ""
+    )
+
+
+def hook_cursors(module: Any) -> None:
+    """Hook `django.db.backends.utils`."""
+
+    def wrap(real: Any) -> Any:
+        def execute(cursor: Any, sql: Any, *arguments: Any) -> Any:
+            database = cursor.db
+            if database.vendor in _ENGINES and database.settings_dict["NAME"]:
+                if TRACKER.gate is not None:
+                    TRACKER.gate.announce_call()
+                else:
+                    source = vars(database).get("_demi_source")
+                    if source is None or source.address.database != database.settings_dict["NAME"]:
+                        source = database._demi_source = DjangoSource(database)
+                    TRACKER.note(source, str(sql))
+            return real(cursor, sql, *arguments)
+
+        return execute
+
+    for name in ("_execute", "_executemany"):
+        setattr(module.CursorWrapper, name, wrap(getattr(module.CursorWrapper, name)))
+    TRACKER.worker_setups.append(_set_up_worker)
+
+
+def _set_up_worker(gate: Gate) -> None:
+    """The request runs in a new thread, for which Django opens new connections by itself."""
+    wrapper = sys.modules["django.db.backends.base.base"].BaseDatabaseWrapper
+
+    def redirect(database: Any) -> None:
+        if database.vendor in _ENGINES:
+            port = gate.port_of(_configured_address(database))
+            dropped = (
+                "pool",
+                "sslmode",
+                "ssl",
+                "ssl_mode",
+                "unix_socket",
+                "host",
+                "hostaddr",
+                "port",
+            )
+            options = {
+                k: v for k, v in database.settings_dict["OPTIONS"].items() if k not in dropped
+            }
+            database.settings_dict = {
+                **database.settings_dict,
+                "HOST": "127.0.0.1",
+                "PORT": port,
+                "OPTIONS": options,
+            }
+
+    def announce(database: Any) -> None:
+        if database.vendor in _ENGINES:
+            gate.announce_call()
+
+    _call_before(wrapper, "connect", redirect)
+    _call_before(wrapper, "_commit", announce)
+    _call_before(wrapper, "_rollback", announce)
+    queryset = sys.modules["django.db.models.query"].QuerySet
+    _call_before(queryset, "select_for_update", lambda _: setattr(gate, "asks_row_lock", True))
+    if local_cache := sys.modules.get("django.core.cache.backends.locmem"):
+        lock = "cache.add() on the local-memory cache"
+        _call_before(local_cache.LocMemCache, "add", lambda _: setattr(gate, "process_lock", lock))
+
+    def note_error(**_: Any) -> None:
+        gate.error = gate.error or sys.exception()
+
+    sys.modules["django.core.signals"].got_request_exception.connect(note_error, weak=False)
+
+
+def _call_before(owner: type, method: str, action: Any) -> None:
+    real = getattr(owner, method)
+
+    def call(instance: Any, *arguments: Any, **options: Any) -> Any:
+        action(instance)
+        return real(instance, *arguments, **options)
+
+    setattr(owner, method, call)

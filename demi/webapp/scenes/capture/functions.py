@@ -1,0 +1,94 @@
+"""Race plain functions, such as background tasks, that no HTTP request reaches."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import functools
+import inspect
+import json
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from demi.webapp.scenes.messages import FUNCTION, Request
+
+if TYPE_CHECKING:
+    from demi.webapp.scenes.capture.recorder import Recorder
+    from demi.webapp.scenes.capture.worker import Answer
+
+RETURNED = 200
+"""The status of a function that returns. One that raises gets 500, like a handler."""
+Function = Callable[[], Any]
+
+
+def call_functions(recorder: Recorder | None, functions: Sequence[Function]) -> Any:
+    """Call the functions in order, each with a scene. Return the result, or a tuple of several results.
+
+    If one of them is a coroutine function, so is this call, and its result must be awaited.
+    """
+    if not functions or not all(map(callable, functions)):
+        raise TypeError(
+            "demi_race takes functions without arguments, such as partial(charge, order.id)"
+        )
+    if recorder is not None and not recorder.is_listening:
+        recorder = None
+    if any(map(inspect.iscoroutinefunction, functions)):
+        return _call_async(recorder, functions)
+    results = []
+    for index, function in enumerate(functions):
+        if recorder is None:
+            results.append(function())
+            continue
+        with recorder.observing(_request(functions, index), _sender(functions)) as observed:
+            results.append(function())
+            observed.status = RETURNED
+    return results[0] if len(results) == 1 else tuple(results)
+
+
+async def _call_async(recorder: Recorder | None, functions: Sequence[Function]) -> Any:
+    results = []
+    for index, function in enumerate(functions):
+        if recorder is None:
+            results.append(await _result_of(function()))
+            continue
+        request = _request(functions, index)
+        snapshots = await recorder.take_snapshots_async(request)
+        with recorder.observing(request, _sender(functions), snapshots) as observed:
+            results.append(await _result_of(function()))
+            observed.status = RETURNED
+    return results[0] if len(results) == 1 else tuple(results)
+
+
+async def _result_of(result: Any) -> Any:
+    return await result if inspect.isawaitable(result) else result
+
+
+def _request(functions: Sequence[Function], index: int) -> Request:
+    function: Any = functions[index]
+    while isinstance(function, functools.partial):
+        function = function.func
+    name = getattr(function, "__qualname__", type(function).__name__).replace(".<locals>", "")
+    # The path tells the functions of one call, which share a fork, from those of another.
+    return Request(f"{name}()", FUNCTION, path=str(id(functions)), function=index)
+
+
+def _sender(functions: Sequence[Function]) -> Callable[[Request], Any]:
+    context = contextvars.copy_context()  # It holds, for example, Flask's application context.
+
+    async def finish(result: Any) -> Answer:
+        return _answer(
+            await asyncio.get_running_loop().create_task(_result_of(result), context=context)
+        )
+
+    def send(request: Request) -> Any:
+        result = context.run(functions[request.function])
+        return finish(result) if inspect.isawaitable(result) else _answer(result)
+
+    return send
+
+
+def _answer(result: Any) -> Answer:
+    try:
+        return RETURNED, json.loads(json.dumps(result))
+    except (TypeError, ValueError):
+        return RETURNED, None

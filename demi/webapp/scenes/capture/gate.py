@@ -1,0 +1,148 @@
+"""Connect the database calls of a worker to the scheduler."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import sys
+import threading
+from collections.abc import Callable
+from types import FrameType
+from typing import NoReturn, TypeVar
+
+from demi.webapp.scenes.capture.call_sites import (
+    current_stack,
+    describe_frames,
+    held_lock,
+    telling_frames,
+)
+from demi.webapp.scenes.messages import (
+    Address,
+    Channel,
+    DatabaseCall,
+    Message,
+    PrepareScene,
+    Proceed,
+    SqliteOutcome,
+    SqliteStatement,
+    StartWorker,
+    WorkerFailure,
+)
+
+Result = TypeVar("Result")
+
+
+class Gate:
+    """What the hooks of one worker share."""
+
+    def __init__(
+        self,
+        channel: Channel,
+        scene: PrepareScene,
+        start: StartWorker,
+        root: str,
+        terminal: list[int],
+    ) -> None:
+        self._channel, self._scene, self._start = channel, scene, start
+        self._root, self._terminal = root, terminal
+        self._sending, self._executing = threading.RLock(), threading.RLock()
+        self._calls = 0
+        self.asks_row_lock = self.has_slept = False
+        self.process_lock = ""
+        """An in-process lock that cannot be seen on the stack."""
+        self.error: BaseException | None = None
+        self.inherited: list[object] = []
+        """Connections of the test. They are kept, because their finalizers would talk to its database."""
+
+    def send(self, message: Message) -> None:
+        with self._sending:
+            self._channel.send(message)
+
+    def fail(self, reason: str) -> NoReturn:
+        self.send(WorkerFailure(reason))
+        os._exit(0)
+
+    def port_of(self, address: Address) -> int:
+        """Return the loopback port at which the copy of a database server is."""
+        if address.key not in self._scene.ports:
+            self.fail(f"a request uses a {address.engine} database that was not copied")
+        return self._scene.ports[address.key]
+
+    def sqlite_path(self, address: Address) -> str | None:
+        return self._scene.sqlite_paths.get(address.key)
+
+    def announce_call(self) -> None:
+        """Tell the scheduler where the next statement comes from."""
+        frames = telling_frames(current_stack(), self._root)
+        if not frames:  # This is a driver's own thread; the call was announced before it got here.
+            return
+        self._calls += 1
+        lock = held_lock(frames) or self.process_lock
+        described = describe_frames(frames, self._root)
+        self.send(DatabaseCall(self._calls, described, lock, self.asks_row_lock, self.has_slept))
+        self.asks_row_lock = self.has_slept = False
+        if self._calls == self._start.break_at:
+            self._open_debugger(frames[0])
+
+    def execute_sqlite(
+        self,
+        address: Address,
+        sql: str,
+        connection: sqlite3.Connection,
+        execute: Callable[[], Result],
+        can_wait: bool,
+    ) -> Result:
+        """Execute a statement when the scheduler allows it, and again after each SQLITE_BUSY."""
+        with self._executing:
+            self.announce_call()
+            self.send(SqliteStatement(address.key, sql))
+            while True:
+                permission = self._channel.receive()
+                if not isinstance(permission, Proceed):
+                    os._exit(0)
+                is_busy = False
+                try:
+                    return execute()
+                except sqlite3.OperationalError as error:
+                    is_busy = getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_BUSY
+                    is_busy = is_busy and can_wait and permission.may_wait
+                    if not is_busy:
+                        raise
+                finally:
+                    self.send(SqliteOutcome(is_busy, connection.in_transaction))
+
+    def describe_error(self) -> tuple[str, list[str]]:
+        """Return the exception of the request, and the frames of the application that it passed."""
+        error = self.error
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        if error is None:
+            return "", []
+        frames, entry = [], error.__traceback__
+        while entry is not None:
+            frames.append(entry.tb_frame)
+            entry = entry.tb_next
+        text = f"{type(error).__name__}: {' '.join(str(error).split())[:160]}"
+        return text, describe_frames(telling_frames(reversed(frames), self._root), self._root)
+
+    def _open_debugger(self, frame: FrameType) -> None:
+        import pdb
+
+        reader, writer = (
+            os.fdopen(number, mode) for number, mode in zip(self._terminal, "rw", strict=True)
+        )
+        debugger = pdb.Pdb(stdin=reader, stdout=writer, nosigint=True, readrc=False)
+        sys.stdout = sys.stderr = writer
+        writer.reconfigure(line_buffering=True)  # type: ignore[attr-defined]
+        debugger.reset()
+        if self._start.debugger_commands is not None:
+            debugger.cmdqueue = [*self._start.debugger_commands, "continue"]
+        for outer in current_stack():
+            outer.f_trace, debugger.botframe = debugger.trace_dispatch, outer
+        debugger.interaction(frame, None)
+        if debugger.quitting:
+            self.fail(DEBUGGER_QUIT)
+        sys.settrace(debugger.trace_dispatch)
+
+
+DEBUGGER_QUIT = "the debugger was quit"

@@ -1,0 +1,215 @@
+"""Take a scene before each request of a test, and offer the scheduler those that are worth racing."""
+
+from __future__ import annotations
+
+import signal
+import sys
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from demi.webapp.scenes.capture import sqlalchemy_hooks
+from demi.webapp.scenes.capture.fork import SceneFork
+from demi.webapp.scenes.capture.tracking import TRACKER, is_local
+from demi.webapp.scenes.capture.worker import Sender
+from demi.webapp.scenes.messages import (
+    FUNCTION,
+    Channel,
+    Observation,
+    RaceOptions,
+    Request,
+    SceneError,
+    SceneOffer,
+    SceneReport,
+    Skip,
+    Snapshot,
+)
+
+SCENES_PER_OPERATION = 3
+"""An operation is raced again if it writes other tables, or writes them in another way."""
+FRUITLESS_READS = 4
+FRUITLESS_WRITES = 25
+"""After so many scenes that brought nothing new, an operation gets no more until it does something new."""
+MAX_NEIGHBOURS = 50
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+Snapshots = dict[str, Snapshot | str]
+"""For each database, its snapshot or the reason why there is none."""
+
+
+@dataclass
+class _Scene:
+    observed: Observation
+    fork: SceneFork
+    snapshots: Snapshots
+    imported: list[str] = field(default_factory=list)
+
+
+class Recorder:
+    """The part of `pytest --demi-races` that lives in the test process."""
+
+    def __init__(self, options: RaceOptions) -> None:
+        self._options = options
+        self.scheduler: Channel | None = None
+        """The channel to the process that races the scenes."""
+        self.wanted: list[tuple[str, int]] | None = None
+        """For a replay, the test and the request number of each scene to take."""
+        self.report = SceneReport()
+        self._test = ""
+        self._observations: list[Observation] = []
+        self._scenes: list[_Scene] = []
+        self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
+        self._fruitless: Counter[str] = Counter()
+
+    @property
+    def is_listening(self) -> bool:
+        """Is a test running, and no other request?"""
+        return bool(self._test) and TRACKER.observation is None and not TRACKER.is_paused
+
+    def begin_test(self, test: str) -> None:
+        self._test, self._observations = test, []
+
+    def end_test(self, has_passed: bool) -> None:
+        """Race the scenes of a test that has passed. Call this before its teardown removes their files."""
+        scenes, self._scenes, self._test = self._scenes, [], ""
+        try:
+            while scenes and (has_passed or self.wanted is not None):
+                self._offer(scenes.pop(0))
+        finally:
+            for scene in scenes:
+                self._shapes[scene.observed.request.operation].discard(_shape(scene.observed))
+                self._skip(scene.observed, "the test did not pass")
+                scene.fork.close()
+
+    def _wants_scene(self, request: Request) -> bool:
+        if self.wanted is not None:
+            return (self._test, len(self._observations) + 1) in self.wanted
+        shapes = self._shapes[request.operation]
+        patience = (
+            FRUITLESS_READS if request.method in SAFE_METHODS and not shapes else FRUITLESS_WRITES
+        )
+        has_room = (
+            len(shapes) < SCENES_PER_OPERATION and self._fruitless[request.operation] < patience
+        )
+        return has_room or request.method == FUNCTION
+
+    def take_snapshots(self, request: Request) -> Snapshots | None:
+        """Read the databases if this request deserves a scene."""
+        if not self._wants_scene(request):
+            return None
+        snapshots: Snapshots = {}
+        TRACKER.is_paused = True
+        try:
+            for source in TRACKER.likely_sources():
+                address = source.address
+                try:
+                    if not is_local(address) and address.host not in self._options.allowed_hosts:
+                        raise SceneError(
+                            f"{address.engine} at {address.host} is not local; if demi may create a"
+                            f" database there, pass --demi-races-host={address.host}"
+                        )
+                    snapshots[address.key] = source.snapshot()
+                except SceneError as error:
+                    snapshots[address.key] = str(error)
+                except Exception as error:
+                    snapshots[address.key] = f"{address.engine} cannot be read: {error!r}"[:240]
+        finally:
+            TRACKER.is_paused = False
+        return snapshots
+
+    async def take_snapshots_async(self, request: Request) -> Snapshots | None:
+        if not sqlalchemy_hooks.has_async_engine():
+            return self.take_snapshots(request)
+        snapshots: Snapshots | None = await sys.modules["sqlalchemy.util"].greenlet_spawn(
+            self.take_snapshots, request
+        )
+        return snapshots
+
+    @contextmanager
+    def observing(
+        self, request: Request, send: Sender, snapshots: Snapshots | None = None
+    ) -> Iterator[Observation]:
+        """Surround the test's own request. The caller sets the status of the observation."""
+        observed = Observation(self._test, len(self._observations) + 1, request)
+        if not self.is_listening:  # Another request has begun since the caller asked.
+            yield observed
+            return
+        if snapshots is None:
+            snapshots = self.take_snapshots(request)
+        self._observations.append(observed)
+        scene = None
+        if snapshots is not None:
+            scene = _Scene(observed, SceneFork(send, self._options.root), snapshots)
+        module_count = len(sys.modules)
+        TRACKER.observation = observed
+        try:
+            yield observed
+        finally:
+            TRACKER.observation = None
+            if self._keeps(observed, scene) and scene is not None:
+                scene.imported = list(sys.modules)[module_count:]
+                self._scenes.append(scene)
+            elif scene is not None:
+                scene.fork.close()
+
+    def _keeps(self, observed: Observation, scene: _Scene | None) -> bool:
+        operation, report = observed.request.operation, self.report
+        report.requests += 1
+        report.database_requests += bool(observed.databases)
+        if self.wanted is not None:
+            return True
+        shapes, shape = self._shapes[operation], _shape(observed)
+        is_explicit = observed.request.method == FUNCTION
+        if observed.is_successful_write:
+            report.writing.add(operation)
+        if not observed.is_successful_write or (shape in shapes and not is_explicit):
+            self._fruitless[operation] += 1
+            return False
+        if len(shapes) >= SCENES_PER_OPERATION and not is_explicit:
+            return False
+        self._fruitless[operation] = 0
+        if scene is None:
+            self._skip(observed, "it was seen to write only once, when no scene had been taken")
+            return False
+        for key in observed.databases:
+            snapshot = scene.snapshots.get(key, "its database was first opened during the request")
+            if isinstance(snapshot, str):
+                self._skip(observed, snapshot)
+                return False
+        shapes.add(shape)
+        return True
+
+    def _skip(self, observed: Observation, reason: str) -> None:
+        self.report.skips.add(Skip(reason, observed.request.operation))
+
+    def _offer(self, scene: _Scene) -> None:
+        observed = scene.observed
+        snapshots = [scene.snapshots.get(key) for key in sorted(observed.databases)]
+        nearest = sorted(self._observations, key=lambda other: abs(other.number - observed.number))
+        offer = SceneOffer(
+            observed,
+            [snapshot for snapshot in snapshots if isinstance(snapshot, Snapshot)],
+            sorted(nearest[1 : MAX_NEIGHBOURS + 1], key=lambda other: other.number),
+            scene.imported,
+        )
+        report = None
+        assert self.scheduler is not None
+        alarm = signal.setitimer(
+            signal.ITIMER_REAL, 0
+        )  # Racing does not count toward a test's timeout.
+        try:
+            self.scheduler.send(offer, [scene.fork.channel.fileno()])
+            report = self.scheduler.receive()
+        except OSError:
+            pass
+        finally:
+            scene.fork.close(was_used=report is not None)
+            signal.setitimer(signal.ITIMER_REAL, *alarm)
+        if isinstance(report, SceneReport):
+            self.report.add(report)
+        else:
+            self._skip(observed, "demi's scheduling process has ended")
+
+
+def _shape(observed: Observation) -> frozenset[tuple[str, str]]:
+    return frozenset(observed.writes)

@@ -1,0 +1,72 @@
+"""Observe the commands of redis-py, and point the connections of a worker at the copy."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import socket
+import weakref
+from typing import Any
+
+from demi.interpose.framing.databases import Resp, read
+from demi.webapp.scenes.capture.gate import Gate
+from demi.webapp.scenes.capture.tracking import TRACKER, Source
+from demi.webapp.scenes.databases.redis import snapshot_redis
+from demi.webapp.scenes.messages import REDIS, Address, Snapshot
+from demi.webapp.scenes.statements import parse_redis
+
+
+class RedisSource(Source):
+    def __init__(self, connection: Any) -> None:
+        host = getattr(connection, "path", "") or connection.host
+        port = int(getattr(connection, "port", 0) or 0)
+        user, password = connection.username or "", connection.password or ""
+        self.address = Address(REDIS, str(connection.db or 0), host, port, user, password)
+
+    def snapshot(self) -> Snapshot:
+        return snapshot_redis(self.address)
+
+
+def hook_connections(module: Any) -> None:
+    """Hook `redis.connection` or `redis.asyncio.connection`."""
+    # Only these classes talk to a server; fakeredis derives its own from them.
+    kinds = module.Connection, module.SSLConnection, module.UnixDomainSocketConnection
+    base = getattr(module, "AbstractConnection", module.Connection)
+    real_send = base.send_packed_command
+    connections: weakref.WeakSet[Any] = weakref.WeakSet()
+
+    def send_packed_command(connection: Any, command: Any, *arguments: Any, **options: Any) -> Any:
+        if type(connection) in kinds and TRACKER.gate is not None:
+            TRACKER.gate.announce_call()
+        elif type(connection) in kinds and not TRACKER.is_paused:
+            connections.add(connection)
+            data = command if isinstance(command, bytes) else b"".join(command)
+            frames = Resp().pair()[0].feed(data)
+            words = [[str(word) for word in read(frame.data)] for frame in frames]
+            if words:
+                TRACKER.note(RedisSource(connection), parse_redis(words))
+        return real_send(connection, command, *arguments, **options)
+
+    def set_up_worker(gate: Gate) -> None:
+        for connection in connections:
+            gate.inherited.append(dict(vars(connection)))
+            connection._sock = connection._reader = connection._writer = None
+
+        def copy_of(connection: Any) -> tuple[str, int]:
+            port = gate.port_of(RedisSource(connection).address)
+            connection.username = connection.password = connection.credential_provider = None
+            return "127.0.0.1", port
+
+        async def open_streams(connection: Any) -> None:
+            connection._reader, connection._writer = await asyncio.open_connection(
+                *copy_of(connection)
+            )
+
+        def open_socket(connection: Any) -> socket.socket:
+            return socket.create_connection(copy_of(connection))
+
+        for kind in kinds:
+            kind._connect = open_streams if inspect.iscoroutinefunction(real_send) else open_socket
+
+    base.send_packed_command = send_packed_command
+    TRACKER.worker_setups.append(set_up_worker)

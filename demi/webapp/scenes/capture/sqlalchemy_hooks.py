@@ -1,0 +1,194 @@
+"""Observe SQLAlchemy's engines, and undo in a worker what test fixtures do to them.
+
+Fixtures usually bind every session to one connection, inside a transaction that is rolled back. A worker
+needs what production has: connections of its own, on which a commit is a commit.
+"""
+
+from __future__ import annotations
+
+import functools
+import getpass
+import os
+import sys
+import weakref
+from typing import Any
+
+from demi.webapp.scenes.capture.gate import Gate
+from demi.webapp.scenes.capture.tracking import TRACKER, Source, postgres_address, snapshot_server
+from demi.webapp.scenes.messages import MYSQL, POSTGRES, Address, Snapshot
+from demi.webapp.scenes.statements import parse_sql
+
+_ENGINES = {"postgresql": (POSTGRES, 5432), "mysql": (MYSQL, 3306), "mariadb": (MYSQL, 3306)}
+_connections: weakref.WeakSet[Any] = weakref.WeakSet()
+_sessions: weakref.WeakSet[Any] = weakref.WeakSet()
+_sources: weakref.WeakKeyDictionary[Any, SqlalchemySource | None] = weakref.WeakKeyDictionary()
+"""For each engine that has connected, its database server, or None for SQLite."""
+_writers: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
+"""For each connection, a weak reference to the transaction in which it last wrote."""
+
+
+class SqlalchemySource(Source):
+    def __init__(self, connection: Any) -> None:
+        self.address = _configured_address(connection.engine)
+        if self.address.engine == POSTGRES:
+            self.address = postgres_address(connection.connection.driver_connection, self.address)
+
+    def snapshot(self) -> Snapshot:
+        for connection, transaction in list(_writers.items()):
+            source = _sources.get(connection.engine)
+            is_open = (
+                transaction() is not None and transaction().is_active and not connection.closed
+            )
+            if is_open and source is not None and source.address.key == self.address.key:
+                raw = connection.connection.dbapi_connection
+                if getattr(raw, "autocommit", False) is not True:
+                    return snapshot_server(self.address, raw)
+        return snapshot_server(self.address)
+
+
+def _configured_address(engine: Any) -> Address:
+    kind, default_port = _ENGINES[engine.dialect.name]
+    url = engine.url
+    environment = os.environ if kind == POSTGRES else {}
+    host = url.host or url.query.get("host") or url.query.get("unix_socket")
+    return Address(
+        kind,
+        url.database or "",
+        host or environment.get("PGHOST", "localhost"),
+        int(url.port or url.query.get("port") or environment.get("PGPORT", default_port)),
+        url.username or environment.get("PGUSER") or getpass.getuser(),
+        str(url.password or environment.get("PGPASSWORD", "")),
+    )
+
+
+def hook_engines(sqlalchemy: Any) -> None:
+    """Hook the package `sqlalchemy`."""
+    engine = sqlalchemy.engine.Engine
+    sqlalchemy.event.listen(engine, "before_cursor_execute", _before_execute)
+    for event in ("commit", "rollback"):
+        sqlalchemy.event.listen(engine, event, _announce)
+    _register_instances(sqlalchemy.engine.Connection, _connections)
+    real_connect = engine.raw_connection
+
+    def raw_connection(self: Any, *arguments: Any, **options: Any) -> Any:
+        _sources.setdefault(self, None)
+        if TRACKER.gate is not None:
+            _replace_pool(self, TRACKER.gate)
+        return real_connect(self, *arguments, **options)
+
+    engine.raw_connection = raw_connection
+    TRACKER.worker_setups.append(_set_up_worker)
+
+
+def hook_sessions(module: Any) -> None:
+    """Hook `sqlalchemy.orm.session`."""
+    _register_instances(module.Session, _sessions)
+
+
+def _register_instances(kind: Any, instances: weakref.WeakSet[Any]) -> None:
+    real = kind.__init__
+
+    @functools.wraps(real)
+    def initialize(self: Any, *arguments: Any, **options: Any) -> None:
+        real(self, *arguments, **options)
+        instances.add(self)
+
+    kind.__init__ = initialize
+
+
+def _before_execute(
+    connection: Any, cursor: Any, sql: str, parameters: Any, context: Any, many: bool
+) -> None:
+    if TRACKER.gate is not None:
+        query = getattr(getattr(context, "compiled", None), "statement", None)
+        TRACKER.gate.asks_row_lock = getattr(query, "_for_update_arg", None) is not None
+        _announce(connection)
+    elif connection.dialect.name in _ENGINES:
+        source = _sources.get(connection.engine) or SqlalchemySource(connection)
+        _sources[connection.engine] = source
+        TRACKER.note(source, sql)
+    if (transaction := connection.get_transaction()) is not None:
+        statement = parse_sql(sql)
+        if statement.writes or statement.verb in ("CREATE", "ALTER", "DROP", "SET"):
+            _writers[connection] = weakref.ref(transaction)
+
+
+def _announce(connection: Any) -> None:
+    # A synchronous SQLite driver announces its own calls.
+    if TRACKER.gate is not None and (
+        connection.dialect.name != "sqlite" or connection.dialect.is_async
+    ):
+        TRACKER.gate.announce_call()
+
+
+def _replace_pool(engine: Any, gate: Gate) -> None:
+    """Give an engine a pool that opens a new connection, to the copy, whenever one is asked for."""
+    engine = getattr(engine, "_proxied", engine)
+    old = engine.pool
+    if hasattr(old, "_demi_is_replacement"):
+        return
+    gate.inherited.append(old)
+    sqlalchemy = sys.modules["sqlalchemy"]
+    engine.pool = sqlalchemy.pool.NullPool(
+        old._creator, _dispatch=old.dispatch, dialect=old._dialect
+    )
+    engine.pool._demi_is_replacement = True
+    if engine.dialect.name not in _ENGINES:
+        return
+    port = gate.port_of(_configured_address(engine))
+
+    def redirect(dialect: Any, record: Any, arguments: Any, options: dict[str, Any]) -> None:
+        for name in ("sslmode", "ssl", "ssl_context", "unix_socket", "unix_sock", "hostaddr"):
+            options.pop(name, None)
+        options.update(host="127.0.0.1", port=port)
+
+    sqlalchemy.event.listen(engine, "do_connect", redirect)
+
+
+def _set_up_worker(gate: Gate) -> None:
+    connections = [connection for connection in _connections if not connection.closed]
+    for connection in connections:  # Without a driver connection, it reconnects at its next use.
+        gate.inherited.append(dict(vars(connection)))
+        connection._dbapi_connection = connection._transaction = connection._nested_transaction = (
+            None
+        )
+        connection._trans_context_manager = None
+    sessions = list(_sessions)
+    for session in sessions:
+        gate.inherited.append(dict(vars(session)))
+        pending = list(session.new)
+        session._transaction = session._nested_transaction = session._trans_context_manager = None
+        for instance in pending:
+            if instance in session:
+                session.expunge(instance)
+        session.expire_all()
+        vars(session).pop("commit", None)  # Some fixtures replace it by `flush`.
+    if orm := sys.modules.get("sqlalchemy.orm.session"):
+        real = orm.SessionTransaction._connection_for_bind
+
+        def connection_for_bind(
+            transaction: Any, bind: Any, *arguments: Any, **options: Any
+        ) -> Any:
+            return real(
+                transaction, bind.engine if bind in connections else bind, *arguments, **options
+            )
+
+        orm.SessionTransaction._connection_for_bind = connection_for_bind
+
+    def commit_shared() -> None:
+        """Commit what was left open on the test's own session, as the overridden dependency would have."""
+        for shared in (*sessions, *connections):
+            if shared.in_transaction():
+                shared.commit()
+
+    if any(engine.dialect.is_async for engine in _sources):
+        TRACKER.request_endings.append(
+            lambda: sys.modules["sqlalchemy.util"].greenlet_spawn(commit_shared)
+        )
+    else:
+        TRACKER.request_endings.append(commit_shared)
+
+
+def has_async_engine() -> bool:
+    """Must a snapshot be taken inside SQLAlchemy's greenlet?"""
+    return any(engine.dialect.is_async and source for engine, source in _sources.items())

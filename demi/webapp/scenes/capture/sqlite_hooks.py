@@ -1,0 +1,235 @@
+"""Observe SQLite at the level of the `sqlite3` module, which Django, SQLAlchemy and aiosqlite all use."""
+
+from __future__ import annotations
+
+import os
+import re
+import sqlite3
+import threading
+import weakref
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import cache
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+from demi.webapp.scenes.capture.tracking import TRACKER, Source
+from demi.webapp.scenes.databases.sqlite import WHOLE_FILE
+from demi.webapp.scenes.messages import SQLITE, Address, SceneError, Snapshot
+
+MAX_DATABASE_BYTES = 200_000_000
+_connect = sqlite3.connect
+_CONNECT_PARAMETERS = ("timeout", "detect_types", "isolation_level", "check_same_thread", "factory")
+_FIXED_PRAGMA = re.compile(
+    r"\s*PRAGMA\s+(?:\w+\.)?(busy_timeout|journal_mode|locking_mode|synchronous)", re.I
+)
+_LOCAL_STATEMENT = re.compile(
+    r"\s*(PRAGMA|SAVEPOINT|ROLLBACK\s+TO|BEGIN(\s+DEFERRED)?(\s+TRANSACTION)?[\s;]*$)", re.I
+)
+_CONNECTION_SETUP = (
+    "create_function",
+    "create_aggregate",
+    "create_collation",
+    "create_window_function",
+)
+_connections: weakref.WeakSet[Any] = weakref.WeakSet()
+
+
+def install() -> None:
+    sqlite3.connect = sqlite3.dbapi2.connect = connect
+
+
+def connect(database: Any, *arguments: Any, **options: Any) -> Any:
+    """Replace `sqlite3.connect`. In a worker, connect to the copy."""
+    options |= dict(zip(_CONNECT_PARAMETERS, arguments, strict=False))
+    factory = options.pop("factory", sqlite3.Connection)
+    address = _address_of(os.fsdecode(database))
+    if not isinstance(factory, type) or (TRACKER.is_paused and TRACKER.gate is None):
+        return _connect(database, factory=factory, **options)
+    if TRACKER.gate is not None:
+        path = TRACKER.gate.sqlite_path(address)
+        if path is None and not _is_in_memory(address):
+            TRACKER.gate.fail("a request uses an SQLite database that was not copied")
+        if path is None:
+            return _connect(database, factory=factory, **options)
+        database, options = path, options | {"timeout": 0, "uri": False}
+    # A snapshot is taken from any thread, so the check of the thread is made here instead.
+    connection = _connect(
+        database, factory=_observed_connection(factory), **options | {"check_same_thread": False}
+    )
+    connection._demi = _ConnectionState(address, connection, options | {"factory": factory})
+    if TRACKER.gate is not None:
+        sqlite3.Connection.execute(connection, "PRAGMA synchronous = OFF")
+    _connections.add(connection)
+    return connection
+
+
+def _address_of(name: str) -> Address:
+    if name.startswith("file:") and "memory" not in name:
+        name = unquote(urlsplit(name).path)
+    address = Address(SQLITE, name or ":memory:")
+    return address if _is_in_memory(address) else Address(SQLITE, os.path.abspath(name))
+
+
+def _is_in_memory(address: Address) -> bool:
+    return address.database.startswith((":memory:", "file:"))
+
+
+class _ConnectionState(Source):
+    """What demi knows of one connection."""
+
+    def __init__(self, address: Address, connection: Any, options: dict[str, Any]) -> None:
+        self.address, self.options = address, options
+        self.connection = weakref.ref(connection)
+        self.pid = os.getpid()
+        self.thread = threading.get_ident() if options.get("check_same_thread", True) else None
+        self.setup: list[tuple[str, tuple[Any, ...], dict[str, Any]]] = []
+        """The calls that configured the connection, to repeat them on its replacement."""
+        self.replacement: Any = None
+        self.has_read = False
+
+    def snapshot(self) -> Snapshot:
+        candidates = [self.connection()]
+        if self.address.database != ":memory:":
+            candidates += [other for other in _connections if other._demi.address == self.address]
+        usable: list[tuple[bool, int, Any]] = []
+        for connection in filter(None, candidates):
+            with suppress(sqlite3.ProgrammingError):  # It is closed.
+                usable.append((not connection.in_transaction, len(usable), connection))
+        if usable:
+            return self._serialize(min(usable)[2])
+        if not os.path.isfile(self.address.database):
+            raise SceneError("its SQLite database does not exist before the request")
+        with closing(_connect(self.address.database)) as own:
+            return self._serialize(own)
+
+    def _serialize(self, connection: sqlite3.Connection) -> Snapshot:
+        with suppress(OSError):
+            if os.path.getsize(self.address.database) > MAX_DATABASE_BYTES:
+                raise SceneError(f"its SQLite database is larger than {MAX_DATABASE_BYTES:,} bytes")
+        return Snapshot(self.address, tables={WHOLE_FILE: connection.serialize()})
+
+    def usable_connection(self) -> Any:
+        """Return the connection or, in a worker that has inherited it, an equal one to the copy."""
+        connection: Any = self.connection()
+        if not TRACKER.is_paused or self.pid == os.getpid():
+            if self.thread not in (None, threading.get_ident()):
+                raise sqlite3.ProgrammingError(
+                    "SQLite objects created in a thread can only be used in that same thread."
+                )
+            return connection
+        if TRACKER.gate is None:
+            raise sqlite3.ProgrammingError("A scene's fork must not use the database of the tests.")
+        if self.replacement is None:
+            self.replacement = connect(
+                self.address.database, **self.options | {"check_same_thread": False}
+            )
+            for method, arguments, options in self.setup:
+                getattr(self.replacement, method)(*arguments, **options)
+        for attribute in ("row_factory", "text_factory", "isolation_level"):
+            if getattr(self.replacement, attribute) != getattr(connection, attribute):
+                setattr(self.replacement, attribute, getattr(connection, attribute))
+        return self.replacement
+
+    def execute(self, sql: str, run: Callable[[str], Any]) -> Any:
+        """Run a statement, in a worker only when the scheduler allows it."""
+        connection, gate = self.usable_connection(), TRACKER.gate
+        if gate is None:
+            if isinstance(sql, str):
+                TRACKER.note(self, sql)
+                if sql[:6].upper() == "PRAGMA" and "=" in sql:
+                    self.setup = [*self.setup[-50:], ("execute", (sql,), {})]
+            return run(sql)
+        if connection is self.replacement:
+            gate.fail("the request uses a cursor that its test has opened")
+        if pragma := _FIXED_PRAGMA.match(sql):  # Setting these would let SQLite wait by itself.
+            return run(f"PRAGMA {pragma[1]}")
+        self.has_read = self.has_read and connection.in_transaction
+        if _LOCAL_STATEMENT.match(sql):
+            return run(sql)
+        try:
+            # SQLite never lets a transaction that has read wait for the write lock.
+            return gate.execute_sqlite(
+                self.address, sql, connection, lambda: run(sql), not self.has_read
+            )
+        finally:
+            self.has_read = connection.in_transaction
+
+
+@cache
+def _observed_cursor(base: Any) -> Any:
+    class Cursor(base):  # type: ignore[misc]
+        def execute(self, sql: str, *parameters: Any) -> Any:
+            return self.connection._demi.execute(
+                sql, lambda text: base.execute(self, text, *parameters)
+            )
+
+        def executemany(self, sql: str, rows: Any) -> Any:
+            rows = list(rows) if TRACKER.gate else rows  # It may have to be repeated.
+            return self.connection._demi.execute(
+                sql, lambda text: base.executemany(self, text, rows)
+            )
+
+        def executescript(self, script: str) -> Any:
+            return self.connection._demi.execute(script, lambda _: base.executescript(self, script))
+
+    return Cursor
+
+
+@cache
+def _observed_connection(base: Any) -> Any:
+    class Connection(base):  # type: ignore[misc]
+        _demi: _ConnectionState
+
+        def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
+            if not hasattr(self, "_demi") or not isinstance(factory, type):
+                return base.cursor(self, factory)
+            return base.cursor(self._demi.usable_connection(), _observed_cursor(factory))
+
+        def commit(self) -> None:
+            self._end_transaction("COMMIT", base.commit)
+
+        def rollback(self) -> None:
+            self._end_transaction("ROLLBACK", base.rollback)
+
+        def _end_transaction(self, sql: str, end: Callable[[Any], None]) -> None:
+            connection = self._demi.usable_connection()
+            if TRACKER.gate is not None and connection.in_transaction:
+                connection._demi.execute(sql, lambda _: end(connection))
+            else:
+                end(connection)
+
+        def __exit__(self, kind: Any, *error: Any) -> Any:
+            if TRACKER.gate is None:
+                return base.__exit__(self, kind, *error)
+            return self.rollback() if kind else self.commit()
+
+        def close(self) -> None:
+            if TRACKER.gate is not None:
+                with suppress(sqlite3.ProgrammingError):
+                    self.rollback()
+            base.close(self._demi.usable_connection())
+
+    def delegate(method: str) -> Callable[..., Any]:
+        def to_cursor(connection: Any, *arguments: Any) -> Any:
+            return getattr(connection.cursor(), method)(*arguments)
+
+        def remember(connection: Any, *arguments: Any, **options: Any) -> Any:
+            if not hasattr(connection, "_demi"):
+                return getattr(base, method)(connection, *arguments, **options)
+            connection._demi.setup.append((method, arguments, options))
+            return getattr(base, method)(
+                connection._demi.usable_connection(), *arguments, **options
+            )
+
+        return remember if method in _CONNECTION_SETUP else to_cursor
+
+    for method in ("execute", "executemany", "executescript", *_CONNECTION_SETUP):
+        if getattr(base, method) is getattr(sqlite3.Connection, method):
+            setattr(Connection, method, delegate(method))
+    return Connection
+
+
+def keep_inherited_connections() -> list[Any]:
+    """Return all connections. A fork keeps them, since closing one could roll back the test's journal."""
+    return list(_connections)

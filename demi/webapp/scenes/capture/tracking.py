@@ -1,0 +1,155 @@
+"""Keep track of the databases that the tests use, and of the statements of the request in progress.
+
+The hooks on drivers and ORMs report to the one `TRACKER`. In a worker they find `TRACKER.gate` set, and
+send their statements to the private copies instead.
+"""
+
+from __future__ import annotations
+
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from importlib.abc import MetaPathFinder
+from importlib.machinery import ModuleSpec
+from ipaddress import ip_address
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
+
+from demi.webapp.scenes.messages import POSTGRES, Address, Observation, Snapshot
+from demi.webapp.scenes.statements import Statement, parse_sql
+
+if TYPE_CHECKING:
+    from demi.webapp.scenes.capture.gate import Gate
+
+MAX_DATABASES = 4
+"""How many of the most recently used databases a scene takes a snapshot of."""
+
+
+class Source(ABC):
+    """A database of the tests."""
+
+    address: Address
+
+    @abstractmethod
+    def snapshot(self) -> Snapshot:
+        """Read it as the test sees it, with what its open transaction has written."""
+
+
+class Tracker:
+    def __init__(self) -> None:
+        self.observation: Observation | None = None
+        self.gate: Gate | None = None
+        self.is_paused = False
+        """demi itself is using a database, or this is a scene's fork."""
+        self.worker_setups: list[Callable[[Gate], None]] = []
+        """What each hook does in a new worker to drop the connections of the test."""
+        self.request_endings: list[Callable[[], Any]] = []
+        """What hooks do in a worker after a successful request. The result may be awaitable."""
+        self._sources: dict[str, Source] = {}
+        self._used_by_requests: set[str] = set()
+        self._used_recently: set[str] = set()
+
+    def note(self, source: Source, statement: str | Statement) -> None:
+        """Record that a statement is sent to a database in the test process."""
+        if self.is_paused:
+            return
+        key = source.address.key
+        self._sources.pop(key, None)
+        self._sources[key] = source
+        self._used_recently.add(key)
+        if (observation := self.observation) is None:
+            return
+        parsed = parse_sql(statement) if isinstance(statement, str) else statement
+        observation.reads |= parsed.reads
+        observation.writes |= {(parsed.verb, table) for table in parsed.writes}
+        if key not in observation.databases:
+            observation.databases.append(key)
+            self._used_by_requests.add(key)
+
+    def likely_sources(self) -> list[Source]:
+        """Return the databases that the next request will probably use."""
+        likely = self._used_by_requests | self._used_recently
+        self._sources = {key: source for key, source in self._sources.items() if key in likely}
+        self._used_recently = set()
+        return list(self._sources.values())[-MAX_DATABASES:]
+
+
+TRACKER = Tracker()
+
+
+def is_local(address: Address) -> bool:
+    try:
+        return ip_address(address.host).is_loopback or ip_address(address.host).is_unspecified
+    except ValueError:
+        return address.host in ("", "localhost") or address.host.startswith("/")
+
+
+def snapshot_server(address: Address, open_transaction: Any = None) -> Snapshot:
+    """Read an SQL server through the DB-API connection of an open transaction, or through a new one."""
+    from demi.webapp.scenes.databases.drivers import OwnConnection
+    from demi.webapp.scenes.databases.mysql import snapshot_mysql
+    from demi.webapp.scenes.databases.postgres_snapshot import snapshot_postgres
+
+    def read(query: Callable[[str], list[tuple[Any, ...]]]) -> Snapshot:
+        if address.engine == POSTGRES:
+            return snapshot_postgres(address, query, open_transaction is not None)
+        return snapshot_mysql(address, query)
+
+    def query_in_transaction(sql: str) -> list[tuple[Any, ...]]:
+        with closing(open_transaction.cursor()) as cursor:
+            cursor.execute(sql)
+            return [tuple(row) for row in cursor.fetchall()] if cursor.description else []
+
+    if open_transaction is not None:
+        return read(query_in_transaction)
+    with closing(OwnConnection(address, address.database)) as own:
+        if address.engine == POSTGRES:
+            own.query("set lock_timeout = '5s'")
+        return read(own.query)
+
+
+def postgres_address(connection: Any, configured: Address) -> Address:
+    """Prefer what libpq reports, which includes its defaults, its environment and its password file."""
+    info = getattr(connection, "info", None)
+    if not hasattr(info, "dbname") or info is None:
+        return configured
+    return Address(
+        POSTGRES, configured.database, info.host, int(info.port), info.user, info.password or ""
+    )
+
+
+class ImportHooks(MetaPathFinder):
+    """Calls a function on a module as soon as the application has imported it."""
+
+    def __init__(self, hooks: dict[str, Callable[[Any], None]]) -> None:
+        self._waiting = dict(hooks)
+
+    def install(self) -> None:
+        sys.meta_path.insert(0, self)
+        for name in [name for name in self._waiting if name in sys.modules]:
+            self._waiting.pop(name)(sys.modules[name])
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if name not in self._waiting:
+            return None
+        others = (finder for finder in sys.meta_path if finder is not self)
+        spec = next(filter(None, (finder.find_spec(name, path, target) for finder in others)), None)
+        if spec is not None:
+            spec.loader = _HookedLoader(spec.loader, self._waiting[name])  # type: ignore[assignment]
+        return spec
+
+
+class _HookedLoader:
+    def __init__(self, loader: Any, hook: Callable[[Any], None]) -> None:
+        self._loader, self._hook = loader, hook
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: Any) -> None:
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        self._hook(module)

@@ -1,0 +1,121 @@
+"""Run one request in a process of its own, like one worker of a server."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import select
+import sys
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, NoReturn
+
+from demi.webapp.scenes.capture.gate import Gate
+from demi.webapp.scenes.capture.tracking import TRACKER
+from demi.webapp.scenes.messages import (
+    FIRST_REFUSAL_STATUS,
+    Channel,
+    PrepareScene,
+    Request,
+    Response,
+    StartWorker,
+)
+
+MAX_SLEEP_SECONDS = 0.002
+Answer = tuple[int, Any]
+"""A status and a JSON body. Other bodies are not compared."""
+Sender = Callable[[Request], Any]
+"""Sends a request inside a worker and returns an `Answer`, or an awaitable of one."""
+
+
+def prepare_workers(scene: PrepareScene, channel: Channel, root: str) -> None:
+    """Do once, in the scene's fork, what all its workers need."""
+    from demi.webapp.scenes.capture.isolation import isolate_scene
+
+    if blocker := sys.modules.get("pytest_socket"):  # Its job is taken over by the isolation.
+        blocker.enable_socket()
+    isolate_scene(scene, channel, root)
+    _revive_thread_pools()
+    _shorten_sleeps()
+
+
+def run_worker(
+    scene: PrepareScene, start: StartWorker, descriptors: list[int], send: Sender, root: str
+) -> NoReturn:
+    from demi.webapp.scenes.capture.isolation import isolate_request
+
+    channel = Channel(descriptors[0])
+    gate = TRACKER.gate = Gate(channel, scene, start, root, descriptors[1:])
+    try:
+        for set_up in TRACKER.worker_setups:
+            set_up(gate)
+        read_effects = isolate_request(start.seed)
+
+        def respond() -> None:
+            status, body = _answer(gate, send, start.request)
+            gate.send(Response(status, body, *gate.describe_error(), read_effects()))
+
+        # A new thread has no running event loop, no Flask context and no Django connection.
+        threading.Thread(target=respond).start()
+        hang_up = select.poll()
+        hang_up.register(channel.fileno(), select.POLLHUP)
+        hang_up.poll()
+    except BaseException as error:
+        gate.fail(f"its worker failed with {error!r}")
+    os._exit(0)
+
+
+def _answer(gate: Gate, send: Sender, request: Request) -> Answer:
+    async def finish(pending: Awaitable[Answer]) -> Answer:
+        answer = await pending
+        for end in TRACKER.request_endings if answer[0] < FIRST_REFUSAL_STATUS else ():
+            if inspect.isawaitable(ending := end()):
+                await ending
+        return answer
+
+    try:
+        answer = send(request)
+        if inspect.isawaitable(answer):
+            # The loop is not closed: that would wait for tasks which a server leaves running.
+            return asyncio.new_event_loop().run_until_complete(finish(answer))
+        for end in TRACKER.request_endings if answer[0] < FIRST_REFUSAL_STATUS else ():
+            if inspect.iscoroutine(ending := end()):
+                asyncio.run(ending)
+        return answer[0], answer[1]
+    except BaseException as error:
+        gate.error = gate.error or error
+        return 500, None
+
+
+def _revive_thread_pools() -> None:
+    """Let executors start new threads; they still count on those that the fork has left behind."""
+    real_submit = ThreadPoolExecutor.submit
+
+    def submit(executor: Any, /, *arguments: Any, **options: Any) -> Any:
+        if not all(thread.is_alive() for thread in executor._threads):
+            executor._threads = set()
+            executor._idle_semaphore = threading.Semaphore(0)
+            executor._work_queue = type(executor._work_queue)()
+        return real_submit(executor, *arguments, **options)
+
+    ThreadPoolExecutor.submit = submit  # type: ignore[method-assign]
+
+
+def _shorten_sleeps() -> None:
+    """Tell the scheduler of each sleep, so that it can recognize a request that polls for a lock."""
+    real_sleep, real_async_sleep = time.sleep, asyncio.sleep
+
+    def sleep(seconds: Any) -> None:
+        if TRACKER.gate is not None:
+            TRACKER.gate.has_slept = True
+        real_sleep(min(seconds, MAX_SLEEP_SECONDS))
+
+    async def async_sleep(delay: float, result: Any = None) -> Any:
+        if TRACKER.gate is not None and delay > 0:
+            TRACKER.gate.has_slept = True
+        return await real_async_sleep(delay, result)
+
+    time.sleep, asyncio.sleep = sleep, async_sleep

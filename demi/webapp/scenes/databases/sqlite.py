@@ -1,0 +1,136 @@
+"""Keep a private copy of an SQLite database in a file, and hold the statements that workers send to it."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection
+from pathlib import Path
+
+from demi.webapp.scenes.databases.base import DatabaseCopy, Link, Row, quote_name
+from demi.webapp.scenes.messages import Channel, Proceed, Snapshot, SqliteOutcome
+from demi.webapp.scenes.statements import Statement
+
+WHOLE_FILE = ""
+"""The key of `Snapshot.tables` under which the serialized database is."""
+_VERSION_BYTES = slice(18, 20)  # of the file header: 1 for a rollback journal, 2 for WAL
+
+
+class SqliteCopy(DatabaseCopy):
+    """The copy is in WAL mode, where readers and the writer do not block each other."""
+
+    product = f"SQLite {sqlite3.sqlite_version}"
+    isolation = "serializable inside a transaction"
+
+    def __init__(self, snapshot: Snapshot, path: Path) -> None:
+        super().__init__(snapshot.address)
+        self.path = path
+        self._connection = sqlite3.connect(":memory:")
+        self.restore(snapshot)
+        objects = self._connection.execute("select type, name, sql from sqlite_master").fetchall()
+        self.has_triggers = any(kind == "trigger" for kind, _, _ in objects)
+        virtual = tuple(f"{name}_" for _, name, sql in objects if "CREATE VIRTUAL" in (sql or ""))
+        self.tables = sorted(
+            name
+            for kind, name, _ in objects
+            if kind == "table" and not f"{name}_".startswith(("sqlite_", *virtual))
+        )
+        for table in self.tables:
+            keys = self._connection.execute(f"pragma foreign_key_list({quote_name(table)})")
+            self.references[table] = {key[3]: key[2] for key in keys}
+
+    def restore(self, snapshot: Snapshot) -> None:
+        self.close()
+        self.path.write_bytes(_with_version(snapshot.tables[WHOLE_FILE], 2))
+        self._connection = sqlite3.connect(self.path, timeout=0, isolation_level=None)
+        self._connection.text_factory = lambda data: data.decode("utf-8", "backslashreplace")
+        # While this connection is open, workers neither create the WAL file nor checkpoint it.
+        self._connection.executescript("pragma synchronous = off; pragma user_version")
+        self.written.clear()
+
+    def read(self, tables: Collection[str]) -> dict[str, list[Row]]:
+        found = {}
+        for table in tables:
+            cursor = self._connection.execute(f"select * from {quote_name(table)}")
+            columns = [column[0] for column in cursor.description]
+            found[table] = [
+                {
+                    column: value.hex() if isinstance(value, bytes) else value
+                    for column, value in zip(columns, row, strict=True)
+                }
+                for row in cursor
+            ]
+        return found
+
+    def capture(self, start: Snapshot, tables: Collection[str]) -> Snapshot:
+        present = _with_version(self._connection.serialize(), 1)
+        if set(tables) >= set(self.changed_tables()):
+            return Snapshot(self.address, tables={WHOLE_FILE: present})
+        merged = sqlite3.connect(":memory:", isolation_level=None)
+        try:
+            merged.deserialize(_with_version(start.tables[WHOLE_FILE], 1))
+            merged.execute("attach ':memory:' as present")
+            merged.deserialize(present, name="present")
+            for name in map(quote_name, tables):
+                merged.execute(f"delete from main.{name}")
+                merged.execute(f"insert into main.{name} select * from present.{name}")
+            return Snapshot(self.address, tables={WHOLE_FILE: merged.serialize()})
+        finally:
+            merged.close()
+
+    def is_locked(self) -> bool:
+        """Does a worker hold the write lock?"""
+        try:
+            self._connection.execute("begin immediate")
+        except sqlite3.OperationalError:
+            return True
+        self._connection.execute("rollback")
+        return False
+
+    def close(self) -> None:
+        self._connection.close()
+        for suffix in ("", "-wal", "-shm"):
+            Path(f"{self.path}{suffix}").unlink(missing_ok=True)
+
+
+def _with_version(data: bytes, version: int) -> bytes:
+    changed = bytearray(data)
+    if changed:
+        changed[_VERSION_BYTES] = version, version
+    return bytes(changed)
+
+
+class SqliteLink(Link):
+    """SQLite has no wire, so the worker itself asks before each statement and reports SQLITE_BUSY."""
+
+    database: SqliteCopy
+
+    def __init__(self, database: SqliteCopy, channel: Channel) -> None:
+        super().__init__(database)
+        self._channel = channel
+        self._is_busy = False
+        self.statement: Statement | None = None
+
+    def held(self) -> Statement | None:
+        return self.statement
+
+    def release(self) -> None:
+        self.statement = None
+        self.resume()
+
+    def finish(self, outcome: SqliteOutcome) -> None:
+        self.is_running = self._is_busy = outcome.is_busy
+        self.in_transaction = outcome.in_transaction
+
+    def is_waiting(self) -> bool:
+        return self._is_busy
+
+    def settle(self) -> bool:
+        return not self.database.is_locked()
+
+    def resume(self, may_wait: bool = True) -> None:
+        self.is_running, self._is_busy = True, False
+        self._channel.send(Proceed(may_wait))
+
+    def abort(self) -> bool:
+        self.resume(may_wait=False)
+        return True

@@ -1,0 +1,150 @@
+"""Execute requests once against the copies of a scene, statement by statement."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+
+from demi.webapp.scenes.messages import Request, Response, SceneError, StartWorker
+from demi.webapp.scenes.racing_request import Access, RacingRequest
+from demi.webapp.scenes.scene import Scene, StartState, Tables
+from demi.webapp.scenes.statements import ANY_TABLE
+
+MAX_STATEMENTS = 6000
+
+
+@dataclass(frozen=True)
+class Breakpoint:
+    """Where a debugger opens: in one request, before its database call of this number."""
+
+    request: int
+    call: int
+    terminal: tuple[int, int]
+    commands: list[str] | None = None
+
+
+@dataclass(frozen=True)
+class RunRecord:
+    """What a finished run has done. Requests that were not sent have no response."""
+
+    responses: dict[int, Response]
+    accesses: list[Access]
+    tables: dict[str, Tables] = field(repr=False)
+    """For each database, the rows of the tables that may have changed."""
+
+    def accesses_of(self, request: int) -> list[Access]:
+        return [access for access in self.accesses if access.request == request]
+
+    def writes_of(self, request: int) -> set[str]:
+        return {table for access in self.accesses_of(request) for table in access.statement.writes}
+
+
+class Execution:
+    """One run. Only one worker runs at a time, until it reaches a statement on one of the `focus` tables.
+
+    Args:
+        scene: The scene, whose copies are restored first.
+        start: The state to restore.
+        requests: All requests that may be started, by their index.
+        focus: The tables whose statements wait for `proceed`, or None for all tables.
+        variant: Selects the random streams of the requests.
+    """
+
+    def __init__(
+        self,
+        scene: Scene,
+        start: StartState,
+        requests: Sequence[Request],
+        focus: Collection[str] | None,
+        variant: int | str = 0,
+    ) -> None:
+        self._scene, self._requests, self._focus, self._variant = scene, requests, focus, variant
+        self.workers: dict[int, RacingRequest] = {}
+        self.accesses: list[Access] = []
+        """The statements in the order in which the databases have executed them."""
+        scene.runs += 1
+        scene.restore(start.snapshots)
+
+    def start(self, index: int, breakpoint: Breakpoint | None = None) -> None:
+        message = StartWorker(self._requests[index], f"{self._variant}/{index}")
+        terminal: tuple[int, ...] = ()
+        if breakpoint is not None and breakpoint.request == index:
+            message.break_at, message.debugger_commands = breakpoint.call, breakpoint.commands
+            terminal = breakpoint.terminal
+        worker = self.workers[index] = RacingRequest(self._scene, index, message, terminal)
+        self._advance(worker)
+
+    def can_proceed(self, index: int) -> bool:
+        worker = self.workers[index]
+        return worker.pending is not None and (worker.can_resume or not worker.is_blocked)
+
+    def proceed(self, index: int) -> None:
+        """Let the pending statement of a request reach its database, and the request run on."""
+        self._release(self.workers[index])
+        self._advance(self.workers[index])
+
+    def _release(self, worker: RacingRequest) -> None:
+        access = worker.pending
+        assert access is not None
+        statement, link = access.statement, access.link
+        if worker.is_blocked:
+            self.accesses.remove(access)
+            link.resume()
+        else:
+            link.release()
+        if statement.tables or (statement.ends_transaction and access.held_locks):
+            self.accesses.append(access)
+        link.locks = set() if statement.ends_transaction else {*access.held_locks, *statement.locks}
+        link.database.written |= statement.writes
+        if len(self.accesses) > MAX_STATEMENTS:
+            raise SceneError(f"its requests send more than {MAX_STATEMENTS:,} statements")
+
+    def _advance(self, worker: RacingRequest) -> None:
+        while True:
+            worker.run_until_rest()
+            others = [other for other in self.workers.values() if other is not worker]
+            for other in others:
+                if other.is_blocked and other.pending is not None and not other.can_resume:
+                    # If the holder has ended, what still blocks it is a lock of its own.
+                    other.can_resume = other.pending.link.settle() or worker.response is not None
+            access = worker.pending
+            if access is None:
+                return
+            if not worker.is_blocked:
+                if self._is_event(access):
+                    return
+                self._release(worker)
+            elif not any(self.can_proceed(other.index) for other in others):
+                access.link.abort()  # In a deadlock, the request that came to wait last is the victim.
+            elif any(other.can_resume for other in others) and access.link.settle():
+                access.link.resume()
+            else:
+                return
+
+    def _is_event(self, access: Access) -> bool:
+        statement = access.statement
+        tables = access.held_locks if statement.ends_transaction else statement.tables
+        if self._focus is None or ANY_TABLE in tables:
+            return bool(tables)
+        return not tables.isdisjoint(self._focus)
+
+    def run_alone(self, index: int) -> Response:
+        """Run one request to its end."""
+        self.start(index)
+        while (response := self.workers[index].response) is None:
+            self.proceed(index)
+        return response
+
+    def record(self) -> RunRecord:
+        responses = {
+            index: worker.response or Response(0) for index, worker in self.workers.items()
+        }
+        self.close()
+        tables = {
+            name: copy.read(copy.changed_tables()) for name, copy in self._scene.databases.items()
+        }
+        return RunRecord(responses, self.accesses, tables)
+
+    def close(self) -> None:
+        for worker in self.workers.values():
+            worker.stop()

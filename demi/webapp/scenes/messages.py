@@ -1,0 +1,338 @@
+"""Define what the test process, its forks and the scheduler send each other, and the channel for it."""
+
+from __future__ import annotations
+
+import _socket
+import array
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+from msgspec import Struct, field
+
+from demi.core.errors import TargetError
+
+SQLITE, POSTGRES, MYSQL, REDIS = "SQLite", "PostgreSQL", "MySQL", "Redis"
+FUNCTION = "CALL"
+"""The method of a `Request` that calls a Python function instead of an HTTP handler."""
+FIRST_REFUSAL_STATUS = 400
+DEFAULT_RUNS, DEFAULT_EXHAUSTIVE_RUNS = 24, 400
+REPLAY_VARIABLE = "DEMI_RACES_REPLAY"
+"""Tells a test process the descriptor of its channel to `demi replay`, and which scenes to take."""
+
+
+class SceneError(TargetError):
+    """A scene cannot be raced. `reason` completes the sentence "It was skipped because ..."."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
+
+class Address(Struct, frozen=True):
+    """Where a database of the tests is. For SQLite, `database` is the path or the in-memory name."""
+
+    engine: str
+    database: str
+    host: str = ""
+    port: int = 0
+    user: str = ""
+    password: str = ""
+
+    @property
+    def key(self) -> str:
+        """The name by which a worker looks up its private copy of this database."""
+        return f"{self.engine}:{self.database}"
+
+
+class Snapshot(Struct):
+    """The content of a database at one moment."""
+
+    address: Address
+    schema: list[str] = []
+    """The statements that create the schema on a server."""
+    tables: dict[str, bytes] = {}
+    """The content of each table, in a form that only the engine's own module reads."""
+    counters: dict[str, int] = {}
+    """The next value of each sequence or auto-increment column."""
+
+
+class Request(Struct):
+    """A request of a test, in a form that can be sent again."""
+
+    operation: str
+    """The method and the route, such as `POST /items/{id}`."""
+    method: str
+    path: str = ""
+    query: str = ""
+    headers: list[tuple[str, str]] = []
+    body: bytes = b""
+    environ: dict[str, str] = {}
+    """The WSGI variables that are not headers."""
+    forced_user: tuple[str, str] | None = None
+    """The model and primary key of a user that Django REST framework's client authenticates by force."""
+    function: int = 0
+    """Which of the scene's functions is called, if the method is `FUNCTION`."""
+
+
+class Observation(Struct):
+    """What a request did when its test sent it. `number` counts the requests of that test from 1."""
+
+    test: str
+    number: int
+    request: Request
+    status: int = 0
+    reads: set[str] = set()
+    writes: set[tuple[str, str]] = set()
+    """The verb and the table of each writing statement."""
+    databases: list[str] = []
+
+    @property
+    def written_tables(self) -> set[str]:
+        return {table for _, table in self.writes}
+
+    @property
+    def is_successful_write(self) -> bool:
+        return bool(self.writes) and 0 < self.status < FIRST_REFUSAL_STATUS
+
+
+class RaceOptions(Struct):
+    """The user's choices for a session."""
+
+    root: str = "."
+    runs: int = DEFAULT_RUNS
+    """The most concurrent runs for one scene."""
+    exhaustive: bool = False
+    allowed_hosts: list[str] = []
+    manage_py: str = ""
+    """The script that runs the tests, if that is not pytest."""
+
+    @classmethod
+    def chosen(
+        cls, root: str, runs: int | None, exhaustive: bool, hosts: list[str] | None
+    ) -> RaceOptions:
+        """Make options of command-line arguments, which are None where they were not given."""
+        default = DEFAULT_EXHAUSTIVE_RUNS if exhaustive else DEFAULT_RUNS
+        return cls(root, runs or default, exhaustive, hosts or [])
+
+
+class Race(Struct):
+    """One finding, with its trace as JSON lines."""
+
+    fingerprint: str
+    severity: str
+    test: str
+    trace: bytes
+
+
+class Skip(Struct, frozen=True, order=True):
+    """Something that was not raced, or not raced completely."""
+
+    reason: str
+    operation: str
+    is_partial: bool = False
+    """It concerns part of a search, so it matters even if the operation was raced."""
+
+
+# ---- between the test process and the scheduler
+
+
+class SceneOffer(Struct, tag=True):
+    """A scene to race. It comes with the descriptor of the channel to the scene's fork."""
+
+    observed: Observation
+    snapshots: list[Snapshot]
+    neighbours: list[Observation]
+    """The other requests of the same test."""
+    imported: list[str]
+    """The modules that the request imported, which the fork imports once instead of in every run."""
+
+
+class SceneReport(Struct, tag=True):
+    """What came of one scene, or the sum of many."""
+
+    requests: int = 0
+    database_requests: int = 0
+    """The requests that sent a statement to a supported database."""
+    writing: set[str] = set()
+    """The operations that were seen to write successfully."""
+    raced: set[str] = set()
+    pairs: int = 0
+    runs: int = 0
+    races: list[Race] = []
+    skips: set[Skip] = set()
+
+    def add(self, other: SceneReport) -> None:
+        """Add another report, keeping the first race of each fingerprint."""
+        known = {(race.fingerprint, race.severity) for race in self.races}
+        self.races += [
+            race for race in other.races if (race.fingerprint, race.severity) not in known
+        ]
+        self.requests += other.requests
+        self.database_requests += other.database_requests
+        self.writing |= other.writing
+        self.raced |= other.raced
+        self.skips |= other.skips
+        self.pairs += other.pairs
+        self.runs += other.runs
+
+
+# ---- between the scheduler and the scene's fork
+
+
+class PrepareScene(Struct, tag=True):
+    """Tell the fork where the copies are. It confines itself to them before it starts any worker."""
+
+    sqlite_paths: dict[str, str]
+    ports: dict[str, int]
+    """The loopback port of the proxy for each database server, by `Address.key`."""
+    folder: str
+    """The folder of the SQLite copies."""
+    imported: list[str]
+
+
+class StartWorker(Struct, tag=True):
+    """Fork a worker. It comes with the worker's channel and, for `break_at`, a debugger's terminal."""
+
+    request: Request
+    seed: str
+    break_at: int = 0
+    """The number of the `DatabaseCall` before which a debugger opens, or 0."""
+    debugger_commands: list[str] | None = None
+
+
+class StopWorker(Struct, tag=True):
+    """Kill a worker. The fork repeats this message once the process is gone."""
+
+    pid: int
+
+
+class WorkerStarted(Struct, tag=True):
+    pid: int
+
+
+# ---- between the scheduler and a worker
+
+
+class DatabaseCall(Struct, tag=True):
+    """Where the application is about to call its database driver."""
+
+    number: int = 0
+    frames: list[str] = []
+    """The innermost frames of the application as `file:line function`, the innermost first."""
+    process_lock: str = ""
+    """The name of an in-process lock that is held during the call."""
+    asks_row_lock: bool = False
+    """The application asked for FOR UPDATE, whether or not its database supports that."""
+    has_slept: bool = False
+
+
+class SqliteStatement(Struct, tag=True):
+    """A statement that waits for `Proceed`."""
+
+    database: str
+    sql: str
+
+
+class Proceed(Struct, tag=True):
+    may_wait: bool = True
+
+
+class SqliteOutcome(Struct, tag=True):
+    is_busy: bool
+    in_transaction: bool
+
+
+class Response(Struct, tag=True):
+    """How a request ended."""
+
+    status: int
+    body: Any = None
+    error: str = ""
+    """The type and message of the exception that the application raised."""
+    error_frames: list[str] = []
+    effects: dict[str, list[Any]] = field(default_factory=dict)
+    """What the request sent to the outside, by kind."""
+
+
+class WorkerFailure(Struct, tag=True):
+    reason: str
+
+
+Message = (
+    SceneOffer
+    | SceneReport
+    | PrepareScene
+    | StartWorker
+    | StopWorker
+    | WorkerStarted
+    | DatabaseCall
+    | SqliteStatement
+    | Proceed
+    | SqliteOutcome
+    | Response
+    | WorkerFailure
+)
+_DECODER: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
+_LENGTH_BYTES = 8
+_MAX_DESCRIPTORS = 4
+
+
+class Channel:
+    """Messages and file descriptors over a Unix socket.
+
+    It uses `_socket`, because tests often replace or disable the `socket` module.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        self._socket = _socket.socket(fileno=descriptor)
+        self._socket.setblocking(True)
+        self.descriptors: list[int] = []
+        """The descriptors that came with the last message. The receiver closes them."""
+
+    @classmethod
+    def pair(cls) -> tuple[Channel, Channel]:
+        first, second = _socket.socketpair()
+        return cls(first.detach()), cls(second.detach())
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def send(self, message: Message, descriptors: Sequence[int] = ()) -> None:
+        body = msgspec.msgpack.encode(message)
+        data = len(body).to_bytes(_LENGTH_BYTES) + body
+        if descriptors:
+            rights = _socket.SOL_SOCKET, _socket.SCM_RIGHTS, array.array("i", descriptors)
+            data = data[self._socket.sendmsg([data[:_LENGTH_BYTES]], [rights]) :]
+        self._socket.sendall(data)
+
+    def receive(self) -> Message | None:
+        """Return the next message, or None if the other side is gone."""
+        try:
+            head, rights, _, _ = self._socket.recvmsg(
+                _LENGTH_BYTES, _socket.CMSG_SPACE(4 * _MAX_DESCRIPTORS), _socket.MSG_WAITALL
+            )
+            self.descriptors = [number for *_, data in rights for number in array.array("i", data)]
+            length = int.from_bytes(head + self._read(_LENGTH_BYTES - len(head)))
+            return _DECODER.decode(self._read(length))
+        except (EOFError, ConnectionError):
+            return None
+
+    def _read(self, size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            chunk = self._socket.recv(size - len(data))
+            if not chunk:
+                raise EOFError
+            data += chunk
+        return data
+
+    def hang_up(self) -> None:
+        """Close the channel for the other side, even if a fork has inherited this end."""
+        with suppress(OSError):
+            self._socket.shutdown(_socket.SHUT_RDWR)
+        self.close()
+
+    def close(self) -> None:
+        self._socket.close()

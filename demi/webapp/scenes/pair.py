@@ -1,0 +1,121 @@
+"""Make a `Target` of two requests in a scene, and run them one after the other for comparison."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from typing import Any
+
+import msgspec
+
+from demi.core.events import Program
+from demi.core.invariant import Detail, Invariant, StateInvariant, View
+from demi.core.target import Config, Profile, Target
+from demi.webapp.accepted import AcceptedList
+from demi.webapp.scenes.execution import MAX_STATEMENTS, Execution, RunRecord
+from demi.webapp.scenes.partners import Partner
+from demi.webapp.scenes.scene import Scene, StartState
+from demi.webapp.scenes.verdict import PairChecker
+from demi.webapp.scenes.world import SceneWorld
+
+TARGET_NAME = "pytest-races"
+TARGET_DOC = "Two requests of a project's own tests, as `pytest --demi-races` found them racing."
+INVARIANT_NAME = "Serial"
+INVARIANT_DOC = "two concurrent requests end as they do in one of their sequential orders"
+
+
+class PairConfig(msgspec.Struct):
+    """The settings of a trace. They name requests, and hold none of their content or credentials."""
+
+    test: str = ""
+    request: int = 0
+    """The number of request A among those of its test."""
+    partner_test: str = ""
+    partner_request: int = 0
+    partner_credentials: int = 0
+    """The request of `test` whose credentials request B uses, or 0 for its own."""
+    warm_tables: list[str] = []
+    """The tables that start with what one execution of A leaves in them."""
+    repeats: int = 0
+    """How often A is sent before the race."""
+    tables: list[str] = []
+    """The tables whose statements are events; empty for all tables."""
+    manage_py: str = ""
+    """The script that runs the test, if that is not pytest."""
+
+    def as_settings(self) -> dict[str, Any]:
+        return dict(sorted(msgspec.structs.asdict(self).items()))
+
+
+def profile_of(config: Config) -> Profile:
+    return Profile(steps=MAX_STATEMENTS, again=lambda inputs, seed: Program())
+
+
+def start_state(scene: Scene, warm_tables: Sequence[str], repeats: int) -> StartState:
+    """Return the state from which a pair starts."""
+    start = scene.start
+    if warm_tables:
+        with closing(Execution(scene, start, [scene.observed.request], (), "warm")) as execution:
+            execution.run_alone(0)
+        start = scene.capture(start, warm_tables)
+    if repeats:
+        requests = [scene.observed.request] * repeats
+        with closing(Execution(scene, start, requests, (), "repeat")) as execution:
+            for index in range(repeats):
+                execution.run_alone(index)
+        start = scene.capture(start)
+    return start
+
+
+class Pair:
+    """The scene's own request A and a partner B, from one start state."""
+
+    def __init__(
+        self,
+        scene: Scene,
+        start: StartState,
+        partner: Partner,
+        config: PairConfig,
+        accepted: AcceptedList,
+    ) -> None:
+        self.scene, self.start = scene, start
+        self.requests = scene.observed.request, partner.request_in(scene)
+        self.is_symmetric = self.requests[0] == self.requests[1]
+        self.config = msgspec.structs.replace(
+            config,
+            test=scene.observed.test,
+            request=scene.observed.number,
+            partner_test=partner.donor.observed.test,
+            partner_request=partner.donor.observed.number,
+            partner_credentials=partner.credentials,
+        )
+        self.checker = PairChecker(scene, start, self.requests, self.sequential, accepted)
+        self._sequential: dict[tuple[tuple[int, ...], int], RunRecord] = {}
+        invariant = StateInvariant(INVARIANT_NAME, INVARIANT_DOC, self._check, local=True)
+        self.invariants: list[Invariant] = [invariant]
+        self.target = Target(
+            TARGET_NAME,
+            TARGET_DOC,
+            self.make_world,
+            lambda _: self.invariants,
+            profile_of,
+            PairConfig().as_settings(),
+        )
+
+    def make_world(self, config: Config) -> SceneWorld:
+        return SceneWorld(self.scene, self.start, self.requests, set(config["tables"]) or None)
+
+    def sequential(self, order: tuple[int, ...], variant: int = 0) -> RunRecord:
+        """Run the requests of `order` one after the other. Each such run is made once."""
+        if (order, variant) not in self._sequential:
+            with closing(
+                Execution(self.scene, self.start, self.requests, (), variant)
+            ) as execution:
+                for index in order:
+                    execution.run_alone(index)
+                self._sequential[order, variant] = execution.record()
+        return self._sequential[order, variant]
+
+    def _check(self, view: View) -> Detail | None:
+        assert isinstance(view, SceneWorld)
+        return self.checker.check(view.execution.record()) if view.quiescent() else None

@@ -1,0 +1,146 @@
+"""Choose the requests that a scene's own request is raced against, and fit them to the scene."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from demi.webapp.scenes.messages import FUNCTION, Observation, Request
+from demi.webapp.scenes.scene import Scene, Tables
+
+_CREDENTIAL_HEADER = re.compile("cookie|authoriz|csrf|xsrf|api-?key|token|user")
+_WORD = re.compile(r"[\w-]{12,}")
+Cell = tuple[str, str, int, str]
+"""A database, a table, the index of a row, and a column."""
+
+
+@dataclass(frozen=True)
+class Donor:
+    """A request of an earlier test.
+
+    Its keys and tokens mean nothing in another test. `cells` says where the database held each of them, so
+    that they can be replaced by what the same fixtures have put there this time.
+    """
+
+    observed: Observation
+    cells: Mapping[str, Cell] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Partner:
+    """A request of some test, sent as the user of the scene's request `credentials` if that is not 0."""
+
+    donor: Donor
+    credentials: int = 0
+
+    def request_in(self, scene: Scene) -> Request:
+        request = _translate(self.donor, scene.start.rows)
+        for other in (scene.observed, *scene.neighbours):
+            if other.number == self.credentials:
+                kept = [
+                    header for header in request.headers if not _CREDENTIAL_HEADER.search(header[0])
+                ]
+                headers = kept + _credential_headers(other.request)
+                return replace(request, headers=headers, forced_user=other.request.forced_user)
+        return request
+
+
+def donor_of(scene: Scene) -> Donor:
+    request = scene.observed.request
+    text = " ".join(
+        [request.path, request.query, str(request.headers), request.body.decode("latin-1")]
+    )
+    words = {word.replace("-", ""): word for word in _WORD.findall(text)}
+    cells: dict[str, Cell] = {}
+    for database, tables in scene.start.rows.items() if words else ():
+        for table, rows in tables.items():
+            for index, row in enumerate(rows):
+                for column, value in row.items():
+                    word = words.get(value.replace("-", "")) if isinstance(value, str) else None
+                    if word and (word not in cells or cells[word][3].endswith("_id")):
+                        cells[word] = database, table, index, column
+    return Donor(scene.observed, cells)
+
+
+def _translate(donor: Donor, rows: Mapping[str, Tables]) -> Request:
+    replacements = {}
+    for word, (database, table, index, column) in donor.cells.items():
+        present = rows.get(database, {}).get(table, [])
+        if index < len(present) and isinstance(value := present[index].get(column), str):
+            is_bare_uuid = "-" in word and re.fullmatch("[0-9a-f]{32}", value)
+            if value.isascii():
+                replacements[word] = str(UUID(value)) if is_bare_uuid else value
+
+    def translate(text: str) -> str:
+        return _WORD.sub(lambda found: replacements.get(found[0], found[0]), text)
+
+    request = donor.observed.request
+    return replace(
+        request,
+        path=translate(request.path),
+        query=translate(request.query),
+        headers=[(name, translate(value)) for name, value in request.headers],
+        body=translate(request.body.decode("latin-1")).encode("latin-1"),
+    )
+
+
+def _credential_headers(request: Request) -> list[tuple[str, str]]:
+    return [
+        header for header in request.headers if _CREDENTIAL_HEADER.search(header[0]) and header[1]
+    ]
+
+
+def _credentials(request: Request) -> object:
+    return request.forced_user or _credential_headers(request)
+
+
+def _overlap(own: Observation, other: Observation) -> int:
+    """Score how likely two requests are to race; 0 if neither writes what both depend on."""
+    changed = [{table for verb, table in each.writes if verb != "INSERT"} for each in (own, other)]
+    both_change = changed[0] & changed[1]
+    both_write = own.written_tables & other.written_tables & (own.reads | other.reads)
+    each_reads = bool(own.written_tables & other.reads and other.written_tables & own.reads)
+    return 4 * len(both_change) + 2 * len(both_write) + each_reads
+
+
+def partners_in_test(scene: Scene) -> Iterator[Partner]:
+    """Yield later requests of the same test, and then the scene's own request as another user."""
+    own = scene.observed
+    later = [
+        other
+        for other in scene.neighbours
+        if other.number > own.number
+        and other.is_successful_write
+        and other.request != own.request
+        and (other.request.method == FUNCTION) == (own.request.method == FUNCTION)
+        and (own.request.method != FUNCTION or other.request.path == own.request.path)
+        and (own.request.method == FUNCTION or _overlap(own, other))
+    ]
+    for other in sorted(later, key=lambda other: -_overlap(own, other)):
+        yield Partner(Donor(other))
+    users = [_credentials(own.request)]
+    for other in scene.neighbours if users[0] else ():
+        if (user := _credentials(other.request)) and user not in users:
+            users.append(user)
+            yield Partner(Donor(own), other.number)
+
+
+def partners_from_other_tests(scene: Scene, donors: Sequence[Donor]) -> Iterator[list[Partner]]:
+    """Yield, for each promising donor, the ways to send it: as its own user, or as the scene's."""
+    own = scene.observed
+    if own.request.method == FUNCTION:
+        return
+    scored = [
+        (_overlap(own, donor.observed), index, donor)
+        for index, donor in enumerate(donors)
+        if donor.observed.test != own.test and donor.observed.request.method != FUNCTION
+    ]
+    for score, _, donor in sorted(scored, key=lambda entry: entry[:2], reverse=True):
+        if score > 1:
+            ways = [Partner(donor), Partner(donor, own.number)]
+            is_same_user = _credentials(ways[0].request_in(scene)) == _credentials(own.request)
+            yield ways[:1] if is_same_user else ways

@@ -1,0 +1,242 @@
+"""Decide what to race in each scene, within its budget."""
+
+from __future__ import annotations
+
+import re
+from contextlib import closing
+from pathlib import Path
+
+from demi.core.invariant import Severity, Violation
+from demi.trace.codec import encode
+from demi.webapp.accepted import AcceptedList
+from demi.webapp.scenes.execution import Execution, RunRecord
+from demi.webapp.scenes.messages import (
+    FIRST_REFUSAL_STATUS,
+    FUNCTION,
+    Race,
+    RaceOptions,
+    SceneError,
+    SceneReport,
+    Skip,
+)
+from demi.webapp.scenes.pair import Pair, PairConfig, start_state
+from demi.webapp.scenes.partners import (
+    Donor,
+    Partner,
+    donor_of,
+    partners_from_other_tests,
+    partners_in_test,
+)
+from demi.webapp.scenes.racing_request import Access
+from demi.webapp.scenes.scene import Scene
+from demi.webapp.scenes.search import PairSearch
+
+MAX_WARM_UPS = 3
+MAX_REPEATS = 12
+"""The highest limit that is looked for."""
+PARTNERS_IN_TEST = 2
+DONORS_TRIED = 2
+PAIRS_IN_BUDGET = 4
+"""One pair may use this share of a scene's runs."""
+_COUNTS = re.compile(
+    r"\b(count|sum)\(|= ?\(?(\w+\.)?\w+ ?[+-] ?\?|^(H?INCR|DECR|[SZ]CARD|LLEN)", re.I
+)
+
+
+class Racer:
+    """Races scene after scene, and remembers what need not be raced or reported again."""
+
+    def __init__(self, options: RaceOptions) -> None:
+        self._options = options
+        self._accepted = AcceptedList.load(Path(options.root))
+        self._donors: list[Donor] = []
+        self._paired: set[frozenset[str]] = set()
+        self._reported: set[tuple[str, str]] = set()
+        self._racy_inserts: set[tuple[str, str]] = set()
+        """The table and the source line of each lazily created row whose race has been found."""
+
+    def race(self, scene: Scene, report: SceneReport) -> None:
+        """Race a scene. `report` is filled as the work goes, so that it survives a `SceneError`."""
+        self._scene, self._report, self._runs_left = scene, report, self._options.runs
+        own = self._pair(
+            Partner(Donor(scene.observed)), PairConfig(manage_py=self._options.manage_py)
+        )
+        twice = own.sequential((0, 1))
+        self._check_repeats(twice)
+        report.raced.add(scene.observed.request.operation)
+        if warmed := self._race_itself(own, twice):
+            self._race_at_limit(warmed)
+            self._race_partners(warmed)
+            self._donors.append(donor_of(scene))
+
+    def _pair(self, partner: Partner, config: PairConfig, like: Pair | None = None) -> Pair:
+        start = like.start if like else start_state(self._scene, config.warm_tables, config.repeats)
+        return Pair(self._scene, start, partner, config, self._accepted)
+
+    def _skip(self, reason: str) -> None:
+        self._report.skips.add(
+            Skip(reason, self._scene.observed.request.operation, is_partial=True)
+        )
+
+    def _check_repeats(self, record: RunRecord) -> None:
+        response, expected = record.responses[0], self._scene.observed.status
+        if response.status != expected:
+            cause = f" ({response.error})" if response.error else ""
+            raise SceneError(
+                f"on the copy it is answered {response.status} instead of {expected}{cause}"
+            )
+        if not record.writes_of(0):
+            raise SceneError("on the copy it writes nothing")
+
+    def _race_itself(self, pair: Pair, twice: RunRecord) -> Pair | None:
+        """Race the request against itself. Return the pair of the state from which to go on.
+
+        A row that is created on first use races in every request, and would hide all other races. Once that
+        has been found, the row is there from the start.
+        """
+        lazy = _lazy_inserts(twice)
+        warm: list[str] = []
+        for _ in range(MAX_WARM_UPS):
+            known = sorted(
+                {table for table, source in lazy if (table, source) in self._racy_inserts}
+            )
+            if known != warm:
+                if twice.writes_of(0) <= set(known) and not twice.writes_of(1):
+                    return pair if warm or self._runs_left < self._options.runs else None
+                warm = known
+                config = PairConfig(warm_tables=warm, manage_py=self._options.manage_py)
+                warmed = self._pair(Partner(Donor(self._scene.observed)), config)
+                if not _succeeds(warmed.sequential((0, 1)), 0):
+                    break
+                pair = warmed
+            tables = self._search(pair)
+            masking = [insert for insert in lazy if insert[0] in tables and insert[0] not in warm]
+            if not masking:
+                break
+            self._racy_inserts.add(masking[0])
+        return pair
+
+    def _race_at_limit(self, pair: Pair) -> None:
+        """If the request counts something and is refused after some repetitions, race for the last place."""
+        twice = pair.sequential((0, 1))
+        written = twice.writes_of(0)
+        counts = any(
+            _COUNTS.search(access.statement.text) and access.statement.tables & written
+            for access in twice.accesses_of(0)
+        )
+        if not counts or not _succeeds(twice, 1):
+            return
+        requests = [pair.requests[0]] * (MAX_REPEATS + 1)
+        with closing(Execution(self._scene, pair.start, requests, (), "repeat")) as execution:
+            for index in range(len(requests)):
+                status = execution.run_alone(index).status
+                wrote = any(
+                    access.statement.writes
+                    for access in execution.accesses
+                    if access.request == index
+                )
+                if status != twice.responses[min(index, 1)].status or not wrote:
+                    break
+            else:
+                return
+        if index > 1:
+            config = PairConfig(
+                warm_tables=pair.config.warm_tables,
+                repeats=index - 1,
+                manage_py=self._options.manage_py,
+            )
+            self._search(self._pair(Partner(Donor(self._scene.observed)), config))
+
+    def _race_partners(self, own: Pair) -> None:
+        in_test = [[partner] for partner in partners_in_test(self._scene)]
+        from_others = list(partners_from_other_tests(self._scene, self._donors))
+        for candidates, attempts in ((in_test, PARTNERS_IN_TEST), (from_others, DONORS_TRIED)):
+            fresh = (ways for ways in candidates if self._pair_key(ways[0]) not in self._paired)
+            for _, ways in zip(range(attempts), fresh, strict=False):
+                for partner in ways:
+                    if self._race_partner(own, partner):
+                        self._paired.add(self._pair_key(ways[0]))
+                        break
+
+    def _pair_key(self, partner: Partner) -> frozenset[str]:
+        own, other = self._scene.observed, partner.donor.observed
+        scope = (
+            own.test
+            if own.request.method == FUNCTION
+            else f"as another user: {bool(partner.credentials)}"
+        )
+        return frozenset((own.request.operation, other.request.operation, scope))
+
+    def _race_partner(self, own: Pair, partner: Partner) -> bool:
+        """Race the partner if it works in this scene. Return whether it does."""
+        pair = self._pair(partner, own.config, like=own)
+        if pair.is_symmetric:
+            return True
+        if self._runs_left <= 0:
+            self._skip("the budget ended before all partners were tried; raise --demi-races-runs")
+            return False
+        try:
+            record = pair.sequential((1, 0))
+        except SceneError:  # It needs something that this scene does not have.
+            return False
+        if not _succeeds(record, 1) or record.responses[1].status != partner.donor.observed.status:
+            return False
+        self._search(pair)
+        return True
+
+    def _search(self, pair: Pair) -> set[str]:
+        """Search a pair, report what is new, and return the tables that were involved in races."""
+        search = PairSearch(pair)
+        self._report.pairs += 1
+        schedules = search.single_preemptions()
+        budget = max(0, min(self._runs_left, -(-self._options.runs // PAIRS_IN_BUDGET)))
+        for schedule in schedules[:budget]:
+            search.run(schedule)
+        self._runs_left -= len(schedules[:budget])
+        if self._options.exhaustive:
+            is_complete = search.explore(self._options.runs)
+        else:
+            is_complete = len(schedules) <= budget
+        if not is_complete:
+            self._skip("the budget ended before all schedules were tried; raise --demi-races-runs")
+        if reason := pair.checker.inconclusive_reason():
+            self._skip(reason)
+        violations = [violation for violation, _ in search.found.values()]
+        has_failure = any(violation.severity is not Severity.NOTE for violation in violations)
+        for violation in violations:
+            is_minor = has_failure and violation.severity is Severity.NOTE
+            if (violation.fingerprint, violation.severity) not in self._reported and not is_minor:
+                self._report_race(search, pair, violation)
+        return {table for violation in violations for table in pair.checker.tables_of(violation)}
+
+    def _report_race(self, search: PairSearch, pair: Pair, violation: Violation) -> None:
+        trace = search.minimal_trace(violation.fingerprint)
+        if trace is None:
+            self._skip("an anomaly appeared once and did not repeat")
+            return
+        self._reported.add((violation.fingerprint, violation.severity))
+        self._report.races.append(
+            Race(violation.fingerprint, violation.severity, pair.config.test, encode(trace))
+        )
+
+
+def _succeeds(record: RunRecord, request: int) -> bool:
+    return 0 < record.responses[request].status < FIRST_REFUSAL_STATUS and bool(
+        record.writes_of(request)
+    )
+
+
+def _lazy_inserts(twice: RunRecord) -> list[tuple[str, str]]:
+    """Return the inserts of a request that its successful repetition does not make."""
+
+    def inserts(accesses: list[Access]) -> list[tuple[str, str]]:
+        return [
+            (access.statement.table, "".join(access.call.frames[:1]))
+            for access in accesses
+            if access.statement.verb == "INSERT"
+        ]
+
+    if twice.responses[1].status >= FIRST_REFUSAL_STATUS:
+        return []
+    repeated = {table for table, _ in inserts(twice.accesses_of(1))}
+    return [insert for insert in inserts(twice.accesses_of(0)) if insert[0] not in repeated]

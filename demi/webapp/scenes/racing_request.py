@@ -1,0 +1,160 @@
+"""Drive one worker process from the scheduler's side."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+from dataclasses import dataclass
+from time import monotonic
+
+from demi.webapp.scenes.databases.base import Link, ProxyLink, readable
+from demi.webapp.scenes.databases.sqlite import SqliteCopy, SqliteLink
+from demi.webapp.scenes.messages import (
+    Channel,
+    DatabaseCall,
+    Response,
+    SceneError,
+    SqliteOutcome,
+    SqliteStatement,
+    StartWorker,
+    StopWorker,
+    WorkerFailure,
+    WorkerStarted,
+)
+from demi.webapp.scenes.scene import Scene
+from demi.webapp.scenes.statements import Statement, parse_sql
+
+PATIENCE_SECONDS = 30.0
+"""How long a request may be silent before its scene is given up. It never decides an order."""
+LOCK_POLL_SECONDS = 0.004
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Access:
+    """A statement of one request, with what is known about it."""
+
+    request: int
+    ordinal: int
+    """How many statements the request has sent before."""
+    statement: Statement
+    call: DatabaseCall
+    link: Link
+    held_locks: frozenset[str]
+    """The tables that its transaction had written or locked before."""
+
+
+class RacingRequest:
+    """A request in its worker. At rest it has a `pending` statement or a `response`."""
+
+    def __init__(
+        self, scene: Scene, index: int, start: StartWorker, terminal: tuple[int, ...] = ()
+    ) -> None:
+        self._scene, self.index = scene, index
+        self._is_debugged = bool(terminal)
+        self._channel, theirs = Channel.pair()
+        try:
+            started = scene.ask_fork(start, [theirs.fileno(), *terminal])
+        finally:
+            theirs.close()
+        assert isinstance(started, WorkerStarted)
+        self._pid = started.pid
+        self._proxies: list[ProxyLink] = []
+        self._sqlite = {
+            copy.address.key: SqliteLink(copy, self._channel)
+            for copy in scene.databases.values()
+            if isinstance(copy, SqliteCopy)
+        }
+        self._call = DatabaseCall()
+        self._statement_count = 0
+        self.pending: Access | None = None
+        self.is_blocked = False
+        """The pending statement was released and waits for a lock."""
+        self.can_resume = False
+        self.response: Response | None = None
+
+    @property
+    def links(self) -> list[Link]:
+        return [*self._sqlite.values(), *self._proxies]
+
+    def run_until_rest(self) -> None:
+        """Relay its traffic until it has a new statement, waits for a lock, or has responded."""
+        self.is_blocked = self.can_resume = False
+        deadline, timeout = monotonic() + PATIENCE_SECONDS, 0.0
+        while self.response is None:
+            if self._relay(timeout):
+                timeout = 0.0
+                continue
+            held = [(link, statement) for link in self.links if (statement := link.held())]
+            if (
+                self.pending is not None
+                and self.pending.link.is_running
+                and self.pending.link in self.links
+            ):
+                is_due = timeout or isinstance(self.pending.link, SqliteLink)
+                if is_due and self.pending.link.is_waiting():
+                    self.is_blocked = True
+                    return
+            elif held:
+                link, statement = held[0]
+                locks = frozenset(link.locks if link.in_transaction else ())
+                self.pending = Access(
+                    self.index, self._statement_count, statement, self._call, link, locks
+                )
+                self._statement_count += bool(
+                    statement.tables or (statement.ends_transaction and locks)
+                )
+                return
+            if monotonic() > deadline and not self._is_debugged:
+                raise SceneError(
+                    f"a request neither ended nor used its database for {PATIENCE_SECONDS:.0f} s"
+                )
+            timeout = min(2 * timeout, 0.05) or LOCK_POLL_SECONDS
+        self.pending = None
+        self.stop()
+
+    def _relay(self, timeout: float) -> bool:
+        """Handle one source that has data. The worker's channel comes first: it announces each statement."""
+        ends = {end: link for link in self._proxies for end in (link.server, link.client)}
+        ready = readable([self._channel, *ends, *self._scene.listeners], timeout)
+        if not ready:
+            return False
+        if ready[0] is self._channel:
+            self._read_message()
+        elif ready[0] in ends:
+            self._relay_bytes(ready[0], ends[ready[0]])
+        else:
+            self._proxies.append(self._scene.listeners[ready[0]].link(ready[0].accept()[0]))
+        return True
+
+    def _relay_bytes(self, end: socket.socket, link: ProxyLink) -> None:
+        with suppress(ConnectionError):
+            if data := end.recv(1 << 16):
+                (link.from_server if end is link.server else link.from_client)(data)
+                return
+        self._proxies.remove(link)
+        link.close()
+
+    def _read_message(self) -> None:
+        match self._channel.receive():
+            case DatabaseCall() as call:
+                self._call = call
+            case SqliteStatement(database, sql):
+                self._sqlite[database].statement = parse_sql(sql)
+            case SqliteOutcome() as outcome:
+                next(link for link in self._sqlite.values() if link.is_running).finish(outcome)
+            case Response() as response:
+                self.response = response
+            case WorkerFailure(reason):
+                raise SceneError(reason)
+            case _:
+                raise SceneError("the process of a request has died")
+
+    def stop(self) -> None:
+        """End the process. When this returns, the databases have released its locks."""
+        if self._pid:
+            pid, self._pid = self._pid, 0
+            with suppress(SceneError):
+                self._scene.ask_fork(StopWorker(pid))
+            self._channel.close()
+            while self._proxies:
+                self._proxies.pop().close()

@@ -1,0 +1,211 @@
+"""Provide the target of recorded races, whose world is built by running the test again."""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from importlib.util import find_spec
+from pathlib import Path
+
+import msgspec
+
+from demi.core.errors import TargetError
+from demi.core.invariant import Invariant
+from demi.core.target import Config, Target
+from demi.webapp.accepted import AcceptedList
+from demi.webapp.scenes.messages import (
+    REPLAY_VARIABLE,
+    Channel,
+    SceneError,
+    SceneOffer,
+    SceneReport,
+)
+from demi.webapp.scenes.pair import (
+    TARGET_DOC,
+    TARGET_NAME,
+    Pair,
+    PairConfig,
+    profile_of,
+    start_state,
+)
+from demi.webapp.scenes.partners import Donor, Partner, donor_of
+from demi.webapp.scenes.scene import Copies, Scene
+from demi.webapp.scenes.world import SceneWorld
+
+DJANGO_RUNNER = "demi.django_runner.RaceRunner"
+
+
+class PausedTest:
+    """A test process that has offered the recorded scene, and waits before its teardown."""
+
+    def __init__(self, config: PairConfig, selection: Sequence[str]) -> None:
+        self._owner = os.getpid()
+        self._config = config
+        self._copies = Copies()
+        self._scene: Scene | None = None
+        self._channel, theirs = Channel.pair()
+        self._output = tempfile.TemporaryFile()  # noqa: SIM115 - it lives as long as the process
+        wanted = [(config.test, config.request)]
+        if config.partner_test != config.test:
+            wanted.append((config.partner_test, config.partner_request))
+        self._process = subprocess.Popen(
+            _test_command(config, selection),
+            env=os.environ | {REPLAY_VARIABLE: json.dumps([theirs.fileno(), wanted])},
+            pass_fds=[theirs.fileno()],
+            stdin=subprocess.DEVNULL,
+            stdout=self._output,
+            stderr=subprocess.STDOUT,
+        )
+        theirs.close()
+        atexit.register(self.close)
+
+    def await_pair(self) -> Pair | None:
+        """Return the recorded pair, or None if the tests end without having sent its requests."""
+        config, donors = self._config, []
+        while isinstance(offer := self._channel.receive(), SceneOffer):
+            if not offer.snapshots:
+                Channel(self._channel.descriptors[0]).close()
+                return None
+            scene = Scene(offer, Channel(self._channel.descriptors[0]), self._copies)
+            if offer.observed.test == config.test:
+                self._scene = scene
+                donors += [Donor(observed) for observed in (scene.observed, *scene.neighbours)]
+                for donor in donors:
+                    if (donor.observed.test, donor.observed.number) == (
+                        config.partner_test,
+                        config.partner_request,
+                    ):
+                        start = start_state(scene, config.warm_tables, config.repeats)
+                        return Pair(
+                            scene,
+                            start,
+                            Partner(donor, config.partner_credentials),
+                            config,
+                            AcceptedList.load(Path.cwd()),
+                        )
+                return None
+            donors.append(donor_of(scene))
+            scene.close()
+            self._channel.send(SceneReport())
+        return None
+
+    def last_output_line(self) -> str:
+        self._output.seek(0)
+        lines = self._output.read().decode("utf-8", "replace").strip().splitlines()
+        return next(
+            (line for line in reversed(lines) if line.startswith(("E ", "ERROR"))),
+            "".join(lines[-1:]),
+        )
+
+    def close(self) -> None:
+        """Let the test go on to its teardown, and wait for that."""
+        if self._owner == os.getpid():
+            self._owner = 0
+            if self._scene is not None:
+                self._scene.close()
+            self._copies.close()
+            self._channel.hang_up()
+            self._process.wait()
+
+
+def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
+    """A trace is data, so it may only name tests of the project in this folder, and no options."""
+    files = (
+        [config.manage_py] if config.manage_py else [test.partition("::")[0] for test in selection]
+    )
+    for file in files:
+        is_inside = (
+            Path(file).resolve().is_relative_to(Path.cwd().resolve()) and Path(file).is_file()
+        )
+        if not is_inside or (config.manage_py and Path(file).name != "manage.py"):
+            raise TargetError(
+                f"the trace was recorded with {file!r}, which is not in this folder",
+                remedy="go to the folder in which the tests ran",
+            )
+    if any(test.startswith(("-", "@")) for test in selection):
+        raise TargetError("the trace names an option instead of a test")
+    if config.manage_py:
+        return [
+            sys.executable,
+            config.manage_py,
+            "test",
+            "--noinput",
+            "--testrunner",
+            DJANGO_RUNNER,
+            *selection,
+        ]
+    serial = ["-n0"] if find_spec("xdist") else []
+    return [
+        sys.executable,
+        "-m",
+        "pytest",
+        "--demi-races",
+        "-q",
+        "-p",
+        "no:randomly",
+        *serial,
+        *selection,
+    ]
+
+
+_paused: dict[tuple[int, bytes], tuple[PausedTest, Pair]] = {}
+
+
+def _pair_of(settings: Config) -> Pair:
+    config = msgspec.convert({**settings, "tables": []}, PairConfig)
+    if not config.test:
+        raise TargetError(
+            "this target only replays what the tests of a project have found",
+            remedy="run pytest --demi-races",
+        )
+    key = os.getpid(), msgspec.json.encode(config)
+    if key not in _paused:
+        while _paused:  # Two test processes would share one test database.
+            _paused.popitem()[1][0].close()
+        _paused[key] = _run_tests(config)
+    return _paused[key][1]
+
+
+def _run_tests(config: PairConfig) -> tuple[PausedTest, Pair]:
+    """Run the test alone or, since it may depend on earlier ones, with the rest of its file or class."""
+    tests = list(dict.fromkeys([config.partner_test, config.test]))
+    groups = [
+        test.rpartition(".")[0] if config.manage_py else test.partition("::")[0] for test in tests
+    ]
+    for selection in (tests, list(dict.fromkeys(groups))):
+        paused = PausedTest(config, selection)
+        try:
+            pair = paused.await_pair()
+        except SceneError as error:
+            paused.close()
+            raise TargetError(
+                f"the race cannot be repeated, because {error}", where=config.test
+            ) from error
+        if pair is not None:
+            return paused, pair
+        paused.close()
+    raise TargetError(
+        f"the test no longer sends request {config.request} to a database: {paused.last_output_line()}"[
+            :400
+        ],
+        where=config.test,
+        remedy="check that the test runs; give options that it needs in PYTEST_ADDOPTS",
+    )
+
+
+def _make_world(settings: Config) -> SceneWorld:
+    return _pair_of(settings).make_world(settings)
+
+
+def _invariants(settings: Config) -> Sequence[Invariant]:
+    return _pair_of(settings).invariants
+
+
+TARGET = Target(
+    TARGET_NAME, TARGET_DOC, _make_world, _invariants, profile_of, PairConfig().as_settings()
+)

@@ -1,0 +1,77 @@
+"""Begin and end the racing of a test session, whichever runner executes the tests."""
+
+from __future__ import annotations
+
+import json
+import os
+import unittest
+from typing import Any
+
+from demi.webapp.scenes.capture import django_hooks, sqlalchemy_hooks, sqlite_hooks
+from demi.webapp.scenes.capture.clients import ClientHooks
+from demi.webapp.scenes.capture.recorder import Recorder
+from demi.webapp.scenes.capture.tracking import ImportHooks
+from demi.webapp.scenes.messages import REPLAY_VARIABLE, Channel, RaceOptions, SceneReport
+from demi.webapp.scenes.service import SchedulerProcess
+
+
+def _install_hooks(recorder: Recorder) -> None:
+    def hook_redis(module: object) -> None:
+        from demi.webapp.scenes.capture.redis_hooks import hook_connections
+
+        hook_connections(module)
+
+    sqlite_hooks.install()
+    hooks = ClientHooks(recorder).by_module() | {
+        "django.db.backends.utils": django_hooks.hook_cursors,
+        "sqlalchemy": sqlalchemy_hooks.hook_engines,
+        "sqlalchemy.orm.session": sqlalchemy_hooks.hook_sessions,
+        "redis.connection": hook_redis,
+        "redis.asyncio.connection": hook_redis,
+    }
+    ImportHooks(hooks).install()
+
+
+class RaceSession:
+    """Installs the hooks at once. Under `demi replay`, that command takes the place of the scheduler."""
+
+    def __init__(self, options: RaceOptions) -> None:
+        self._options = options
+        self._scheduler: SchedulerProcess | None = None
+        replay = os.environ.pop(REPLAY_VARIABLE, "")
+        self.is_replay = bool(replay)
+        self.recorder = Recorder(options)
+        if replay:
+            descriptor, wanted = json.loads(replay)
+            os.set_inheritable(descriptor, False)
+            self.recorder.scheduler = Channel(descriptor)
+            self.recorder.wanted = [(test, number) for test, number in wanted]
+        _install_hooks(self.recorder)
+
+    def start_scheduler(self) -> None:
+        """Call this before the first test, whose mocks could get in the way."""
+        if self.recorder.scheduler is None:
+            self._scheduler = SchedulerProcess(self._options)
+            self.recorder.scheduler = self._scheduler.channel
+
+    def hook_unittest(self) -> None:
+        """Race the scenes of a `TestCase` right after its test method, before `tearDown` removes files."""
+        real = getattr(unittest.TestCase, "_callTestMethod")  # noqa: B009 - typeshed does not know it
+        recorder = self.recorder
+
+        def call_test_method(case: Any, method: Any) -> None:
+            __tracebackhide__ = True
+            has_passed = False
+            try:
+                real(case, method)
+                has_passed = getattr(case._outcome, "success", True)
+            finally:
+                recorder.end_test(has_passed)
+
+        setattr(unittest.TestCase, "_callTestMethod", call_test_method)  # noqa: B010
+
+    def finish(self) -> SceneReport:
+        self.recorder.end_test(has_passed=False)
+        if self._scheduler is not None:
+            self._scheduler.close()
+        return self.recorder.report

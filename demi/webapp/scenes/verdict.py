@@ -1,0 +1,258 @@
+"""Grade a concurrent run of a pair with the common checker, and say under which conditions that holds."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+
+from demi.core.invariant import Detail, Violation
+from demi.history.anomaly import RACE, Anomaly, Grade
+from demi.history.grading import GradedChecker
+from demi.history.racing import name_sources
+from demi.history.serial import OTHERS, TABLE, HttpResult, Scenario, ServiceRun, Statement
+from demi.webapp.accepted import AcceptedList
+from demi.webapp.scenes.databases.base import statement_name
+from demi.webapp.scenes.execution import RunRecord
+from demi.webapp.scenes.messages import SQLITE, Request, Response
+from demi.webapp.scenes.racing_request import Access
+from demi.webapp.scenes.scene import Scene, StartState
+from demi.webapp.scenes.world import REQUEST_NODES
+from demi.webapp.verdict import to_detail
+
+RAISED, DATABASE, CAVEAT = "raised", "database", "caveat"
+"""The labels of the rows that scenes add to a report."""
+DATABASE_LOCKED = "database is locked"
+MAX_RACE_ROWS = 6
+Sequential = Callable[[tuple[int, ...], int], RunRecord]
+
+
+class PairChecker:
+    def __init__(
+        self,
+        scene: Scene,
+        start: StartState,
+        requests: Sequence[Request],
+        sequential: Sequential,
+        accepted: AcceptedList,
+    ) -> None:
+        self._accepted = accepted
+        self._scene, self._start, self._requests, self._sequential = (
+            scene,
+            start,
+            requests,
+            sequential,
+        )
+        self._scenario = Scenario(
+            (),
+            tuple(
+                {"operation": request.operation, "method": request.method} for request in requests
+            ),
+        )
+        # One repetition usually shows which values are generated. A second is made before a report.
+        self._quick, self._thorough = self._make_checker(OTHERS[0]), self._make_checker(OTHERS[-1])
+        self._tables: dict[str, list[str]] = {}
+
+    def _make_checker(self, last_variant: int) -> GradedChecker:
+        return GradedChecker(
+            lambda _, order, variant: self._run_sequentially(order, min(variant, last_variant)),
+            accepts=self._accepted.accepts,
+            back_to_back=False,
+        )
+
+    def check(self, record: RunRecord) -> Detail | None:
+        seen = self._service_run(record)
+        anomaly = self._quick.check(self._scenario, seen)
+        if anomaly is not None and anomaly.grade > Grade.ERROR:
+            anomaly = self._thorough.check(self._scenario, seen)
+        return None if anomaly is None else self._describe(anomaly, record)
+
+    def tables_of(self, violation: Violation) -> list[str]:
+        """Return the tables on which the requests of a finding race."""
+        return self._tables.get(violation.detail.key, [])
+
+    def inconclusive_reason(self) -> str:
+        if any(checker.is_unsteady(self._scenario) for checker in (self._quick, self._thorough)):
+            return "equal sequential runs are answered differently, so there is nothing to compare with"
+        return ""
+
+    def _run_sequentially(self, order: tuple[int, ...], variant: int) -> ServiceRun:
+        if not order:
+            return self._service_run(RunRecord({}, [], {}))
+        if self._requests[0] == self._requests[1] and order[0] == 1:
+            mirrored = self._run_sequentially(tuple(1 - index for index in order), variant)
+            return replace(mirrored, at_once=mirrored.at_once[::-1], statements=())
+        return self._service_run(self._sequential(order, variant))
+
+    def _service_run(self, record: RunRecord) -> ServiceRun:
+        results: list[HttpResult | None] = [None] * len(self._requests)
+        finished = [
+            *dict.fromkeys(
+                [*(access.request for access in reversed(record.accesses)), *record.responses]
+            )
+        ]
+        for index, response in record.responses.items():
+            operation = self._requests[index].operation
+            asked, answered = f"{REQUEST_NODES[index]}: {operation}", 3 - finished.index(index)
+            results[index] = HttpResult(
+                operation, response.status, response.body, 1, answered, asked
+            )
+        state, references = [], {}
+        for name, copy in self._scene.databases.items():
+            prefix = "" if name == "db" else f"{name}."
+            tables = self._start.rows[name] | record.tables.get(name, {})
+            state += [
+                HttpResult(f"{TABLE}{prefix}{table}", 200, rows) for table, rows in tables.items()
+            ]
+            for table, columns in copy.references.items():
+                references[prefix + table] = {
+                    column: prefix + target for column, target in columns.items()
+                }
+        statements = tuple(
+            Statement(access.request, access.statement.text, _source(access.call.frames))
+            for access in record.accesses
+        )
+        return ServiceRun(
+            (), tuple(results), tuple(state), statements=statements, references=references
+        )
+
+    def _describe(self, anomaly: Anomaly, record: RunRecord) -> Detail:
+        failed = {index: response for index, response in record.responses.items() if response.error}
+        racing = _racing_accesses(anomaly, record, [*failed])
+        key = anomaly.key
+        if anomaly.grade is Grade.ERROR and failed:
+            key = _error_key(next(iter(failed.values())))
+        elif anomaly.grade > Grade.ERROR and (stale := _stale_write(racing, record)):
+            place = name_sources([_source(stale.call.frames)])
+            key = f"{key.partition(':')[0]}: {TABLE}{stale.statement.table} in {place}"
+        detail = to_detail(anomaly, self._accepted, REQUEST_NODES)
+        if key.endswith(DATABASE_LOCKED) and not anomaly.is_accepted:
+            detail = self._describe_lock_error(anomaly)
+        self._tables[key] = sorted({access.statement.table for access in racing})
+        rows = [row for row in anomaly.rows if row[0] != RACE]
+        rows += [
+            (RAISED, f"{REQUEST_NODES[index]}: {response.error}", "")
+            for index, response in failed.items()
+        ]
+        rows += [
+            (
+                RACE,
+                f"{REQUEST_NODES[access.request]}: {' < '.join(access.call.frames[:2])}",
+                access.statement.text,
+            )
+            for access in racing
+        ]
+        copies = self._scene.databases.values()
+        rows += [
+            (DATABASE, ", ".join(filter(None, (copy.product, copy.isolation))), "")
+            for copy in copies
+        ]
+        rows += [(CAVEAT, caveat, "") for caveat in _caveats(racing, record, key)]
+        return replace(detail, key=key, rows=tuple(rows))
+
+    def _describe_lock_error(self, anomaly: Anomaly) -> Detail:
+        """SQLite's lock error has one cause under all operations, so one entry can accept it."""
+        differences = (replace(anomaly.differences[0], part=DATABASE_LOCKED),)
+        is_accepted = self._accepted.accepts(differences[0], anomaly.operations)
+        general = replace(
+            anomaly, differences=differences, accepted=differences if is_accepted else ()
+        )
+        detail = to_detail(general, self._accepted, REQUEST_NODES)
+        return replace(detail, advice=re.sub(r"(?m)^operations = .*\n", "", detail.advice))
+
+
+def _source(frames: Sequence[str]) -> str:
+    return frames[0].rpartition(" ")[0] if frames else ""
+
+
+def _error_key(response: Response) -> str:
+    """Name an error by its cause, so that it is one finding under all operations."""
+    if DATABASE_LOCKED in response.error:
+        return f"error: {DATABASE_LOCKED}"
+    place = name_sources([_source(response.error_frames)]) if response.error_frames else "a library"
+    return f"error: {response.error.partition(':')[0]} in {place}"
+
+
+def _racing_accesses(anomaly: Anomaly, record: RunRecord, failed: Sequence[int]) -> list[Access]:
+    """Return what shows the race: each request's first write to a table, and its read before that."""
+    written = record.writes_of(0) | record.writes_of(1)
+    users = [
+        {table for access in record.accesses_of(index) for table in access.statement.tables}
+        for index in (0, 1)
+    ]
+    read = {
+        table
+        for access in record.accesses
+        if not access.statement.writes
+        for table in access.statement.reads
+    }
+    shared = written & users[0] & users[1]
+    parts = [difference.part.removeprefix(TABLE) for difference in anomaly.differences]
+    wrong = {statement_name(part) for part in parts} | {
+        re.sub(r"^redis\d*\.", "", part) for part in parts
+    }
+    last = {
+        access.statement.table for index in failed for access in _table_accesses(record, index)[-1:]
+    }
+    tables = (
+        (shared & wrong & read) or (shared & last) or (shared & read) or (shared & wrong) or shared
+    )
+    chosen: list[Access] = []
+    for index in (0, 1):
+        for table in sorted(tables):
+            own = [
+                access
+                for access in _table_accesses(record, index)
+                if table in access.statement.tables
+            ]
+            first_write = next(
+                (n for n, access in enumerate(own) if table in access.statement.writes), len(own)
+            )
+            chosen += own[max(0, first_write - 1) : first_write + 1]
+    ordered = [access for access in record.accesses if access in chosen]
+    return (
+        ordered
+        if len(ordered) <= MAX_RACE_ROWS
+        else ordered[: MAX_RACE_ROWS // 2] + ordered[-MAX_RACE_ROWS // 2 :]
+    )
+
+
+def _stale_write(racing: Sequence[Access], record: RunRecord) -> Access | None:
+    """Return the last racing write that rests on a read which the other request's write had outdated.
+
+    It names the defect, whichever request happens to be the other one.
+    """
+    for write in reversed(racing):
+        table, earlier = write.statement.table, record.accesses[: record.accesses.index(write)]
+        has_read = any(a.request == write.request and table in a.statement.reads for a in earlier)
+        is_outdated = any(
+            a.request != write.request and table in a.statement.writes for a in earlier
+        )
+        if write.statement.writes and write.call.frames and has_read and is_outdated:
+            return write
+    return None
+
+
+def _table_accesses(record: RunRecord, request: int) -> list[Access]:
+    return [access for access in record.accesses_of(request) if access.statement.table]
+
+
+def _caveats(racing: Sequence[Access], record: RunRecord, key: str) -> Iterator[str]:
+    """Yield the ways in which production may differ from the tests that matter for this finding."""
+    on_sqlite = [
+        access for access in record.accesses if access.link.database.address.engine == SQLITE
+    ]
+    if any(access.call.asks_row_lock for access in on_sqlite):
+        yield (
+            "The code asks for FOR UPDATE, which SQLite ignores. On PostgreSQL or MySQL that lock may prevent"
+            " this race; run the tests on the engine of production."
+        )
+    if key.endswith(DATABASE_LOCKED):
+        yield (
+            "SQLite fails a transaction that has read and then writes while another one writes; BEGIN"
+            " IMMEDIATE avoids that. Other engines let both go on, and may show races that this error hides."
+        )
+    if lock := next(
+        (access.call.process_lock for access in racing if access.call.process_lock), ""
+    ):
+        yield f"An in-process lock is held ({lock}). It protects a single worker process, but not two."
