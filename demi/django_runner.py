@@ -14,6 +14,7 @@ from argparse import ArgumentParser
 from importlib import import_module
 from typing import Any
 
+from demi.core.errors import DemiError
 from demi.webapp.scenes.messages import RaceOptions
 from demi.webapp.scenes.session import RaceSession
 
@@ -56,7 +57,10 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         )
         is_script = os.path.basename(sys.argv[0]) == "manage.py"
         race_options.manage_py = os.path.relpath(sys.argv[0]) if is_script else "manage.py"
-        session = RaceSession(race_options)
+        try:
+            session = RaceSession(race_options)
+        except DemiError as error:
+            raise import_module("django.core.management").CommandError(f"demi: {error}") from None
         session.hook_unittest()
         session.start_scheduler()
         real_run = unittest.TestCase.run

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from demi.core.errors import DemiError
 from demi.webapp.scenes.messages import RaceOptions, SceneReport
 from demi.webapp.scenes.session import RaceSession
 
@@ -22,14 +23,16 @@ class RacePlugin:
         if arguments.demi_races_runs is not None and arguments.demi_races_runs < 1:
             raise pytest.UsageError("--demi-races-runs must be at least 1")
         self._config = config
-        self._session = RaceSession(
-            RaceOptions.chosen(
-                str(config.invocation_params.dir),
-                arguments.demi_races_runs,
-                arguments.demi_races_exhaustive,
-                arguments.demi_races_host,
-            )
+        options = RaceOptions.chosen(
+            str(config.invocation_params.dir),
+            arguments.demi_races_runs,
+            arguments.demi_races_exhaustive,
+            arguments.demi_races_host,
         )
+        try:
+            self._session = RaceSession(options)
+        except DemiError as error:
+            raise pytest.UsageError(f"demi: {error}") from None
         self._session.hook_unittest()
         self.recorder = self._session.recorder
         self._report = SceneReport()

@@ -13,6 +13,7 @@ from demi.core.formatting import plural
 from demi.core.invariant import Severity
 from demi.engine.project import Project
 from demi.engine.races import KeptRace, keep_races
+from demi.history.anomaly import RACE, RESULT
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.messages import SceneReport
@@ -102,11 +103,12 @@ def _describe_race(kept: KeptRace) -> Iterator[str]:
         shown, previous = label if label != previous else "", label
         if not right:
             yield from _labelled(shown, left)
-        elif label == "race" and len(left) + len(right) > WIDTH - LABEL_WIDTH - 2:
+        elif label == RACE and len(left) + len(right) > WIDTH - LABEL_WIDTH - 2:
             yield from _labelled(shown, left, wrap=False)
             yield from _labelled("", f"   {_cut(right, WIDTH - LABEL_WIDTH - 3)}", wrap=False)
         else:
-            yield from _labelled(shown, _cut(f"{left}  {right}", 2 * WIDTH), wrap=False)
+            room = (WIDTH - LABEL_WIDTH) * (3 if label == RESULT else 1)
+            yield from _labelled(shown, _cut(f"{left}  {right}", room), wrap=label == RESULT)
     for line in detail.advice.splitlines():
         yield from _labelled("", line, wrap=False)
     if kept.path is not None:

@@ -87,7 +87,7 @@ def debug(
     from demi.debugger.visiting import debug as visit_run
     from demi.debugger.visits import visit_of
     from demi.interpose.python.inspection import inside
-    from demi.webapp.scenes.world import SceneWorld
+    from demi.webapp.scenes.messages import TARGET_NAME
 
     session: CommandSession = context.obj
     run = session.read(trace)
@@ -96,7 +96,7 @@ def debug(
     job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
         session.warn_of_other_version(run, subject)
-        if isinstance(subject.world, SceneWorld):
+        if subject.target.name == TARGET_NAME:
             return _debug_request(
                 job,
                 visit.step if at else 0,

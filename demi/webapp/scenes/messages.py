@@ -13,6 +13,8 @@ from msgspec import Struct, field
 
 from demi.core.errors import TargetError
 
+TARGET_NAME = "pytest-races"
+"""The target that the traces of races name."""
 SQLITE, POSTGRES, MYSQL, REDIS = "SQLite", "PostgreSQL", "MySQL", "Redis"
 FUNCTION = "CALL"
 """The method of a `Request` that calls a Python function instead of an HTTP handler."""

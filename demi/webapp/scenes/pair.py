@@ -13,12 +13,12 @@ from demi.core.invariant import Detail, Invariant, StateInvariant, View
 from demi.core.target import Config, Profile, Target
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.scenes.execution import MAX_STATEMENTS, Execution, RunRecord
+from demi.webapp.scenes.messages import TARGET_NAME
 from demi.webapp.scenes.partners import Partner
 from demi.webapp.scenes.scene import Scene, StartState
 from demi.webapp.scenes.verdict import PairChecker
 from demi.webapp.scenes.world import SceneWorld
 
-TARGET_NAME = "pytest-races"
 TARGET_DOC = "Two requests of a project's own tests, as `pytest --demi-races` found them racing."
 INVARIANT_NAME = "Serial"
 INVARIANT_DOC = "two concurrent requests end as they do in one of their sequential orders"

@@ -20,6 +20,7 @@ from demi.core.target import Config, Target
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
+    TARGET_NAME,
     Channel,
     SceneError,
     SceneOffer,
@@ -27,7 +28,6 @@ from demi.webapp.scenes.messages import (
 )
 from demi.webapp.scenes.pair import (
     TARGET_DOC,
-    TARGET_NAME,
     Pair,
     PairConfig,
     profile_of,

@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import os
 import unittest
+from pathlib import Path
 from typing import Any
 
+from demi.webapp.accepted import AcceptedList
 from demi.webapp.scenes.capture import django_hooks, sqlalchemy_hooks, sqlite_hooks
 from demi.webapp.scenes.capture.clients import ClientHooks
 from demi.webapp.scenes.capture.recorder import Recorder
@@ -37,6 +39,7 @@ class RaceSession:
 
     def __init__(self, options: RaceOptions) -> None:
         self._options = options
+        AcceptedList.load(Path(options.root))  # A malformed entry is reported before any test runs.
         self._scheduler: SchedulerProcess | None = None
         replay = os.environ.pop(REPLAY_VARIABLE, "")
         self.is_replay = bool(replay)

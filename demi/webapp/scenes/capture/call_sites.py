@@ -19,6 +19,7 @@ _PLUMBING = re.compile(
     r"(sqlalchemy|sqlmodel|flask_sqlalchemy|django/(db|core|utils|test|dispatch)|aiosqlite|redis|asgiref|anyio"
     r"|psycopg\w*|asyncpg|pymysql|MySQLdb|aiomysql|greenlet|_pytest|pluggy|sentry_sdk|peewee)[/.]"
 )
+_DISPATCHERS = ("django/core/handlers/base.py", "starlette/routing.py", "flask/app.py")
 _TEST_FILE = re.compile(r"(^|/)(tests?/|conftest\.py|test_[^/]*$|[^/]*_test\.py|tests\.py)")
 _LOCK_TYPES = re.compile(
     r"(_thread|threading|asyncio\.locks|anyio\..*)\.(lock|R?Lock|\w*Semaphore)\w*"
@@ -60,9 +61,17 @@ def current_stack() -> Iterator[FrameType]:
 
 def telling_frames(stack: Iterable[FrameType], root: str) -> list[FrameType]:
     """Return the frames of the application or, without any, those of the next best origin."""
-    ranked = [(_classify(frame.f_code.co_filename, root)[0], frame) for frame in stack]
+    ranked: list[tuple[Origin, FrameType]] = []
+    for frame in stack:
+        origin, name = _classify(frame.f_code.co_filename, root)
+        if (
+            name in _DISPATCHERS and ranked
+        ):  # Beyond are middlewares that only passed the request on.
+            break
+        if origin != Origin.PLUMBING:
+            ranked.append((origin, frame))
     best = min((origin for origin, _ in ranked), default=Origin.PLUMBING)
-    return [frame for origin, frame in ranked if origin == best != Origin.PLUMBING]
+    return [frame for origin, frame in ranked if origin == best]
 
 
 def describe_frames(frames: list[FrameType], root: str) -> list[str]:

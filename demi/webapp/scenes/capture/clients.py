@@ -157,7 +157,6 @@ class ClientHooks:
                 b"".join(message.get("body", b"") for message in messages),
             )
             original = {name: copy.copy(value) for name, value in scope.items()}
-            snapshots = await self._recorder.take_snapshots_async(request)
 
             async def receive_again() -> Any:
                 return messages.pop(0) if messages else await receive()
@@ -167,7 +166,7 @@ class ClientHooks:
                 await send(message)
 
             with self._recorder.observing(
-                request, lambda again: _send_asgi(app, again, original), snapshots
+                request, lambda again: _send_asgi(app, again, original)
             ) as seen:
                 await app(scope, receive_again, note_status)
                 if "path_params" in scope:

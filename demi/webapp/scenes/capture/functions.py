@@ -52,8 +52,7 @@ async def _call_async(recorder: Recorder | None, functions: Sequence[Function]) 
             results.append(await _result_of(function()))
             continue
         request = _request(functions, index)
-        snapshots = await recorder.take_snapshots_async(request)
-        with recorder.observing(request, _sender(functions), snapshots) as observed:
+        with recorder.observing(request, _sender(functions)) as observed:
             results.append(await _result_of(function()))
             observed.status = RETURNED
     return results[0] if len(results) == 1 else tuple(results)

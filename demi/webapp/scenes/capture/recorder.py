@@ -8,10 +8,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 
-from demi.webapp.scenes.capture import sqlalchemy_hooks
 from demi.webapp.scenes.capture.fork import SceneFork
-from demi.webapp.scenes.capture.tracking import TRACKER, is_local
+from demi.webapp.scenes.capture.tracking import TRACKER, Source, is_local
 from demi.webapp.scenes.capture.worker import Sender
 from demi.webapp.scenes.messages import (
     FUNCTION,
@@ -33,15 +33,15 @@ FRUITLESS_WRITES = 25
 """After so many scenes that brought nothing new, an operation gets no more until it does something new."""
 MAX_NEIGHBOURS = 50
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
-Snapshots = dict[str, Snapshot | str]
-"""For each database, its snapshot or the reason why there is none."""
 
 
 @dataclass
 class _Scene:
     observed: Observation
     fork: SceneFork
-    snapshots: Snapshots
+    snapshots: list[Snapshot] = field(default_factory=list)
+    problem: str = ""
+    """Why a database could not be read."""
     imported: list[str] = field(default_factory=list)
 
 
@@ -93,53 +93,38 @@ class Recorder:
         )
         return has_room or request.method == FUNCTION
 
-    def take_snapshots(self, request: Request) -> Snapshots | None:
-        """Read the databases if this request deserves a scene."""
-        if not self._wants_scene(request):
-            return None
-        snapshots: Snapshots = {}
+    def _take_snapshot(self, scene: _Scene | None, source: Source) -> None:
+        """Read a database when the request first uses it: until then, the request has not changed it."""
+        if scene is None:
+            return
+        address = source.address
         TRACKER.is_paused = True
         try:
-            for source in TRACKER.likely_sources():
-                address = source.address
-                try:
-                    if not is_local(address) and address.host not in self._options.allowed_hosts:
-                        raise SceneError(
-                            f"{address.engine} at {address.host} is not local; if demi may create a"
-                            f" database there, pass --demi-races-host={address.host}"
-                        )
-                    snapshots[address.key] = source.snapshot()
-                except SceneError as error:
-                    snapshots[address.key] = str(error)
-                except Exception as error:
-                    snapshots[address.key] = f"{address.engine} cannot be read: {error!r}"[:240]
+            if not is_local(address) and address.host not in self._options.allowed_hosts:
+                raise SceneError(
+                    f"{address.engine} at {address.host} is not local; if demi may create a"
+                    f" database there, pass --demi-races-host={address.host}"
+                )
+            scene.snapshots.append(source.snapshot())
+        except SceneError as error:
+            scene.problem = error.reason
+        except Exception as error:  # The test must go on as it would without demi.
+            scene.problem = f"{address.engine} cannot be read: {error!r}"[:240]
         finally:
             TRACKER.is_paused = False
-        return snapshots
-
-    async def take_snapshots_async(self, request: Request) -> Snapshots | None:
-        if not sqlalchemy_hooks.has_async_engine():
-            return self.take_snapshots(request)
-        snapshots: Snapshots | None = await sys.modules["sqlalchemy.util"].greenlet_spawn(
-            self.take_snapshots, request
-        )
-        return snapshots
 
     @contextmanager
-    def observing(
-        self, request: Request, send: Sender, snapshots: Snapshots | None = None
-    ) -> Iterator[Observation]:
+    def observing(self, request: Request, send: Sender) -> Iterator[Observation]:
         """Surround the test's own request. The caller sets the status of the observation."""
         observed = Observation(self._test, len(self._observations) + 1, request)
         if not self.is_listening:  # Another request has begun since the caller asked.
             yield observed
             return
-        if snapshots is None:
-            snapshots = self.take_snapshots(request)
-        self._observations.append(observed)
         scene = None
-        if snapshots is not None:
-            scene = _Scene(observed, SceneFork(send, self._options.root), snapshots)
+        if self._wants_scene(request):
+            scene = _Scene(observed, SceneFork(send, self._options.root))
+        self._observations.append(observed)
+        TRACKER.on_first_use = partial(self._take_snapshot, scene)
         module_count = len(sys.modules)
         TRACKER.observation = observed
         try:
@@ -171,11 +156,9 @@ class Recorder:
         if scene is None:
             self._skip(observed, "it was seen to write only once, when no scene had been taken")
             return False
-        for key in observed.databases:
-            snapshot = scene.snapshots.get(key, "its database was first opened during the request")
-            if isinstance(snapshot, str):
-                self._skip(observed, snapshot)
-                return False
+        if scene.problem:
+            self._skip(observed, scene.problem)
+            return False
         shapes.add(shape)
         return True
 
@@ -184,11 +167,10 @@ class Recorder:
 
     def _offer(self, scene: _Scene) -> None:
         observed = scene.observed
-        snapshots = [scene.snapshots.get(key) for key in sorted(observed.databases)]
         nearest = sorted(self._observations, key=lambda other: abs(other.number - observed.number))
         offer = SceneOffer(
             observed,
-            [snapshot for snapshot in snapshots if isinstance(snapshot, Snapshot)],
+            [] if scene.problem else scene.snapshots,
             sorted(nearest[1 : MAX_NEIGHBOURS + 1], key=lambda other: other.number),
             scene.imported,
         )

@@ -187,8 +187,3 @@ def _set_up_worker(gate: Gate) -> None:
         )
     else:
         TRACKER.request_endings.append(commit_shared)
-
-
-def has_async_engine() -> bool:
-    """Must a snapshot be taken inside SQLAlchemy's greenlet?"""
-    return any(engine.dialect.is_async and source for engine, source in _sources.items())

@@ -8,7 +8,7 @@ import sqlite3
 import threading
 import weakref
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import cache
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -89,25 +89,20 @@ class _ConnectionState(Source):
         self.has_read = False
 
     def snapshot(self) -> Snapshot:
-        candidates = [self.connection()]
-        if self.address.database != ":memory:":
-            candidates += [other for other in _connections if other._demi.address == self.address]
-        usable: list[tuple[bool, int, Any]] = []
-        for connection in filter(None, candidates):
-            with suppress(sqlite3.ProgrammingError):  # It is closed.
-                usable.append((not connection.in_transaction, len(usable), connection))
-        if usable:
-            return self._serialize(min(usable)[2])
-        if not os.path.isfile(self.address.database):
-            raise SceneError("its SQLite database does not exist before the request")
-        with closing(_connect(self.address.database)) as own:
-            return self._serialize(own)
-
-    def _serialize(self, connection: sqlite3.Connection) -> Snapshot:
-        with suppress(OSError):
-            if os.path.getsize(self.address.database) > MAX_DATABASE_BYTES:
-                raise SceneError(f"its SQLite database is larger than {MAX_DATABASE_BYTES:,} bytes")
-        return Snapshot(self.address, tables={WHOLE_FILE: connection.serialize()})
+        connection: Any = self.connection()
+        if self.address.database != ":memory:" and not connection.in_transaction:
+            for other in _connections:
+                with suppress(sqlite3.ProgrammingError):  # It is closed.
+                    if other._demi.address == self.address and other.in_transaction:
+                        connection = other
+        cursor = sqlite3.Cursor(connection)
+        cursor.row_factory = None
+        (pages,), (page_size,) = (
+            cursor.execute(f"PRAGMA {name}").fetchall()[0] for name in ("page_count", "page_size")
+        )
+        if pages * page_size > MAX_DATABASE_BYTES:
+            raise SceneError(f"its SQLite database is larger than {MAX_DATABASE_BYTES:,} bytes")
+        return Snapshot(self.address, tables={WHOLE_FILE: connection.serialize() if pages else b""})
 
     def usable_connection(self) -> Any:
         """Return the connection or, in a worker that has inherited it, an equal one to the copy."""
@@ -136,8 +131,9 @@ class _ConnectionState(Source):
         connection, gate = self.usable_connection(), TRACKER.gate
         if gate is None:
             if isinstance(sql, str):
-                TRACKER.note(self, sql)
-                if sql[:6].upper() == "PRAGMA" and "=" in sql:
+                if sql[:6].upper() != "PRAGMA":  # Some have no effect once the file has been read.
+                    TRACKER.note(self, sql)
+                elif "=" in sql:
                     self.setup = [*self.setup[-50:], ("execute", (sql,), {})]
             return run(sql)
         if connection is self.replacement:

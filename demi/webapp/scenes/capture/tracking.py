@@ -1,4 +1,4 @@
-"""Keep track of the databases that the tests use, and of the statements of the request in progress.
+"""Keep track of the statements that the request in progress sends, and of their databases.
 
 The hooks on drivers and ORMs report to the one `TRACKER`. In a worker they find `TRACKER.gate` set, and
 send their statements to the private copies instead.
@@ -22,9 +22,6 @@ from demi.webapp.scenes.statements import Statement, parse_sql
 if TYPE_CHECKING:
     from demi.webapp.scenes.capture.gate import Gate
 
-MAX_DATABASES = 4
-"""How many of the most recently used databases a scene takes a snapshot of."""
-
 
 class Source(ABC):
     """A database of the tests."""
@@ -46,33 +43,19 @@ class Tracker:
         """What each hook does in a new worker to drop the connections of the test."""
         self.request_endings: list[Callable[[], Any]] = []
         """What hooks do in a worker after a successful request. The result may be awaitable."""
-        self._sources: dict[str, Source] = {}
-        self._used_by_requests: set[str] = set()
-        self._used_recently: set[str] = set()
+        self.on_first_use: Callable[[Source], None] = lambda source: None
+        """Is called before the observed request sends its first statement to a database."""
 
     def note(self, source: Source, statement: str | Statement) -> None:
-        """Record that a statement is sent to a database in the test process."""
-        if self.is_paused:
-            return
-        key = source.address.key
-        self._sources.pop(key, None)
-        self._sources[key] = source
-        self._used_recently.add(key)
-        if (observation := self.observation) is None:
+        """Record that a statement is about to be sent to a database in the test process."""
+        if self.is_paused or (observation := self.observation) is None:
             return
         parsed = parse_sql(statement) if isinstance(statement, str) else statement
         observation.reads |= parsed.reads
         observation.writes |= {(parsed.verb, table) for table in parsed.writes}
-        if key not in observation.databases:
-            observation.databases.append(key)
-            self._used_by_requests.add(key)
-
-    def likely_sources(self) -> list[Source]:
-        """Return the databases that the next request will probably use."""
-        likely = self._used_by_requests | self._used_recently
-        self._sources = {key: source for key, source in self._sources.items() if key in likely}
-        self._used_recently = set()
-        return list(self._sources.values())[-MAX_DATABASES:]
+        if source.address.key not in observation.databases:
+            observation.databases.append(source.address.key)
+            self.on_first_use(source)
 
 
 TRACKER = Tracker()

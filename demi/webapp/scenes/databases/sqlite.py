@@ -25,7 +25,18 @@ class SqliteCopy(DatabaseCopy):
         super().__init__(snapshot.address)
         self.path = path
         self._connection = sqlite3.connect(":memory:")
+        self._schema_version = -1
         self.restore(snapshot)
+
+    def changed_tables(self) -> list[str]:
+        self._read_catalog()  # Small applications create their tables at the first request.
+        return super().changed_tables()
+
+    def _read_catalog(self) -> None:
+        (version,) = self._connection.execute("pragma schema_version").fetchone()
+        if version == self._schema_version:
+            return
+        self._schema_version = version
         objects = self._connection.execute("select type, name, sql from sqlite_master").fetchall()
         self.has_triggers = any(kind == "trigger" for kind, _, _ in objects)
         virtual = tuple(f"{name}_" for _, name, sql in objects if "CREATE VIRTUAL" in (sql or ""))
@@ -44,7 +55,8 @@ class SqliteCopy(DatabaseCopy):
         self._connection = sqlite3.connect(self.path, timeout=0, isolation_level=None)
         self._connection.text_factory = lambda data: data.decode("utf-8", "backslashreplace")
         # While this connection is open, workers neither create the WAL file nor checkpoint it.
-        self._connection.executescript("pragma synchronous = off; pragma user_version")
+        self._connection.executescript("pragma synchronous = off; pragma journal_mode = wal")
+        self._read_catalog()
         self.written.clear()
 
     def read(self, tables: Collection[str]) -> dict[str, list[Row]]:

@@ -1,0 +1,29 @@
+"""Background tasks on one global SQLite connection."""
+
+import contextlib
+import socket
+import sqlite3
+import threading
+
+database = sqlite3.connect("tasks.db")
+database.execute("create table if not exists jobs (id integer primary key, runs integer)")
+lock = threading.Lock()
+
+
+def count_run():
+    with lock, database:
+        (runs,) = database.execute("select runs from jobs").fetchone()
+        database.execute("update jobs set runs = ?", (runs + 1,))
+
+
+def count_atomically():
+    with database:
+        database.execute("update jobs set runs = runs + 1")
+
+
+def count_and_report(port):
+    with open("report.txt", "a") as report:
+        report.write("ran\n")
+    with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+        pass
+    count_atomically()
