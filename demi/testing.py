@@ -21,6 +21,7 @@ from demi.console.messages import command, command_lines
 from demi.console.writer import HumanWriter, Line, format_lines
 from demi.core.errors import DemiError, NothingTested, TargetError, UsageError
 from demi.core.invariant import Invariant, same_bug
+from demi.core.secrets import Masker
 from demi.core.target import Target, configure, configure_recorded
 from demi.core.world import World
 from demi.engine.api import replay as replay_with_api
@@ -43,6 +44,7 @@ from demi.render.lanes import render
 from demi.scheduler.replay import Driver, follow, replay
 from demi.scheduler.workers import Killed, Workers
 from demi.trace.codec import load, save
+from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
 
 if TYPE_CHECKING:
@@ -135,7 +137,7 @@ def hunt_for(
             if finished.findings:
                 return _describe_failure(prepared, finished, events)
         finished.raise_error()
-        return _describe_pass(finished)
+        return PassedTest(Masker(prepared.config).data(_describe_pass(finished)))
 
 
 def _prepare(
@@ -187,7 +189,7 @@ def _describe_failure(
     from demi.console.violation import next_commands, write_finding
 
     text = io.StringIO()
-    writer = HumanWriter(text, text, "never")
+    writer = HumanWriter(text, text, "never", masker=Masker(prepared.config))
     for event in events:
         if isinstance(event, Notice):
             writer.emit(from_notice(event))
@@ -203,7 +205,7 @@ def _describe_failure(
     return failed_test(text.getvalue().rstrip(), worst.trace, commands)
 
 
-def _describe_pass(finished: HuntFinished) -> PassedTest:
+def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
     """Summarize a search without a failure. Raise DemiError if it has not tested anything."""
     from demi.console.activity import activity_in_one_line
 
@@ -229,11 +231,12 @@ def _describe_pass(finished: HuntFinished) -> PassedTest:
                 + (f"; saved as {path}" if path else "")
                 + "; it fails the test only with strict=True or --demi-strict"
             )
-    return PassedTest(tuple(notes))
+    return tuple(notes)
 
 
 def failed_test(message: str, trace: Trace, commands: Sequence[str]) -> FailedTest:
     """Return a report with a picture of the trace, followed by the commands to run next."""
+    trace = mask_trace(trace)
     rows = render(trace, PICTURE_WIDTH)
     if len(rows) > MAX_PICTURE_ROWS:
         rows = render(trace, PICTURE_WIDTH, first=max(1, len(trace) - MAX_PICTURE_ROWS + 15))

@@ -72,7 +72,7 @@ def test_a_failing_test_shows_the_sequence_its_trace_replays_and_corrected_code_
     code, said = project.pytest()
     assert code == 1
     assert "VIOLATED MutualExclusion  (both hold the lock)   seed 2, step 11 of 11" in said
-    assert re.search(r"minimized 11 -> 7 events \(2 externals\)", said)
+    assert re.search(r"minimized 11 -> 7 events \(2 inputs or faults\)", said)
     section = said.split("- demi -", 1)[1]
     assert "    3 ◀─────────acquire#1─────────┤         holder" in section
     assert "▌   7 ├─────────granted#1─────────▶" in section
@@ -109,7 +109,7 @@ def test_options_win_over_the_test_and_the_profile_over_the_file(project: Projec
     project.write("test_hunt.py", HUNT)
     code, said = project.pytest("--demi-runs", "2")
     assert code == 0
-    assert re.search(r"demi: test_hunt\.py::test_lock: 2 runs, \d+\.\d inputs a run", said), said
+    assert re.search(r"demi: test_hunt\.py::test_lock: 2 runs, \d+\.\d inputs per run", said), said
     code, said = project.pytest("--demi-seed", "2", "--demi-runs", "1", "--demi-save", "elsewhere")
     assert code == 1
     assert project.traces() == []
@@ -156,7 +156,7 @@ def test_never_held(tmp_path):
     assert code == 1
     assert "VIOLATED NeverHeld  (held)" in said
     assert "minimized" in said
-    assert "-> 2 events (1 external)" in said
+    assert "-> 2 events (1 input or fault)" in said
     assert "--target test_own.py:TARGET" in said.replace("\\\n", "").replace("  ", "")
 
 

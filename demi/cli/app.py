@@ -4,84 +4,121 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from importlib import import_module
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
+from typer.core import TyperGroup
 
 from demi import __version__
 from demi.console.session import CommandSession
 from demi.console.writer import make_writer
 from demi.core.errors import UsageError, nearest
+from demi.core.secrets import set_masking
 from demi.engine.project import load_entry_point
 from demi.interpose.python.sandbox import allow
 
+HELP = """Find the order of messages, timers and faults that breaks a distributed system, and reduce
+the failure to the few events that cause it.
+
+\b
+The everyday loop:
+  demi fuzz app.main:app    find a race, and save it as a finding
+  demi view                 read the latest finding
+  demi debug                stop in a debugger where it fails
+  demi again                check whether your fix works
+  demi findings             list everything that has been found
+
+No application at hand? Try `demi demo` or `demi init`.
+"""
+
 EPILOG = (
-    "--json, -q, -v, --color, --profile and --allow-escape can stand anywhere.  Exit codes: "
-    "0 nothing violated, 1 violation, 2 usage, target or file error, 3 internal error, 4 diverged, "
-    "5 no answer, 130 interrupted, 141 output closed by its reader."
+    "The options above can stand anywhere on the command line. Exit codes: 0 no violation,"
+    " 1 violation, 2 mistake in the command, the target or a file, 3 internal error, 4 replay"
+    " diverged, 5 inconclusive, 130 interrupted, 141 output closed by its reader."
 )
 
-BROUGHT = ""  # the place of a command that an entry point names, since the core does not import it
+ENTRY_POINT = ""
+"""The location of a command that is registered as an entry point, because it needs an extra."""
 
-COMMANDS = {
-    "init": ("start:init", "Write a small target with a bug, as a start for your own."),
-    "targets": ("targets:targets", "List the targets, or what one of them offers."),
-    "run": ("run:run", "Run a target once; save and show the trace."),
-    "fuzz": ("fuzz:fuzz", "Run a target in many random orders; minimize what breaks."),
-    "explore": ("explore:explore", "Run every order of events within a bound."),
-    "induct": ("induct:induct", "Check whether invariants are inductive."),
-    "decide": ("decide:decide", "Decide what can go wrong at all, without search."),
-    "resilience": (BROUGHT, "Decide whether packets arrive while links fail."),
-    "findings": ("findings:findings", "List or mark what hunts have found in this project."),
-    "again": ("findings:again", "Run all findings again with the code as it is now."),
-    "bisect": ("bisect:bisect", "Find the release or commit that brought a violation."),
-    "replay": ("replay:replay", "Run a trace again and compare every step."),
-    "debug": ("debug:debug", "Stop in a debugger at any step of a recorded run."),
-    "watch": ("watch:watch", "Print values over a whole recorded run."),
-    "why": ("why:why", "Show which step decided a failure."),
-    "shell": ("shell:shell", "Look at files and ask the system at a step of a recorded run."),
-    "what-if": ("what_if:what_if", "Run a trace with another event in place of a step."),
-    "minimize": ("minimize:minimize", "Remove every event that a violation does not need."),
-    "view": ("view:view", "Show a trace: a column per node, a row per step."),
-    "export": ("export:export", "Write a trace in the format of another tool."),
-    "report": ("export:report", "Write a report of a trace for a ticket, in Markdown."),
-    "diff": ("export:diff", "Compare two traces event by event."),
-    "import": ("imports:import_", "Make a trace of what another tool has recorded."),
-    "learn": ("imports:learn", "Write a model of a service from its recorded answers."),
-    "config": ("targets:config", "Show every setting and where its value was set."),
-    "check-history": ("check_history:check_history", "Check a recorded history of clients."),
-    "check": ("targets:check", "Check that a target is deterministic."),
-    "cluster": (BROUGHT, "Start a cluster for `--on`, or add workers to it."),
-    "serve": ("serve:serve", "Show findings, hunts and traces in a browser."),
-    "mcp": ("mcp:mcp", "Answer a coding agent over the Model Context Protocol."),
-    "demo": ("demo:demo", "Find, minimize and show a real bug."),
+GROUPS = {
+    "Find a failure": {
+        "fuzz": ("fuzz:fuzz", "Search random schedules, and minimize what fails."),
+        "explore": ("explore:explore", "Run every order of events within a bound."),
+    },
+    "Understand it": {
+        "view": ("view:view", "Show a trace, with a column for each node."),
+        "debug": ("debug:debug", "Stop in pdb or gdb at any step of a trace."),
+        "watch": ("watch:watch", "Print how values change during a trace."),
+        "shell": ("shell:shell", "Inspect a node's files, or query it, at a step."),
+        "why": ("why:why", "Show which step made the failure likely."),
+        "what-if": ("what_if:what_if", "Rerun a trace with another event at one step."),
+    },
+    "Track it": {
+        "findings": ("findings:findings", "List, mark or merge this project's findings."),
+        "again": ("again:again", "Check which findings still occur."),
+        "replay": ("replay:replay", "Run a trace again and compare every step."),
+        "bisect": ("bisect:bisect", "Find the release or commit that caused a violation."),
+    },
+    "Share it": {
+        "report": ("export:report", "Write a Markdown report for a ticket."),
+        "export": ("export:export", "Write a trace as HTML, JUnit, SARIF and more."),
+        "serve": ("serve:serve", "Show findings and running searches in a browser."),
+        "mcp": ("mcp:mcp", "Offer these commands to a coding agent."),
+    },
+    "Set up": {
+        "demo": ("demo:demo", "Find, minimize and show a real bug."),
+        "init": ("start:init", "Write a small target to start from."),
+        "targets": ("targets:targets", "List the targets, or describe one."),
+        "config": ("config:config", "Show every setting and where it was set."),
+    },
+    "Advanced": {
+        "run": ("run:run", "Run a target once, and show the trace."),
+        "minimize": ("minimize:minimize", "Remove every event that a violation does not need."),
+        "diff": ("export:diff", "Compare two traces event by event."),
+        "check": ("check:check", "Check that a target is deterministic."),
+        "check-history": ("check_history:check_history", "Check a client history for consistency."),
+        "import": ("imports:import_", "Convert another tool's recording into a trace."),
+        "learn": ("imports:learn", "Generate a model of a service from recordings."),
+        "cluster": (ENTRY_POINT, "Start a cluster for `--on`, or add workers to it."),
+    },
+    "Research": {
+        "induct": ("induct:induct", "Check whether invariants are inductive."),
+        "decide": ("decide:decide", "Run a target's own verifier, as for firewalls."),
+        "resilience": (ENTRY_POINT, "Verify that packets arrive while links fail."),
+    },
 }
+"""The commands by heading and name, each with its `module:function` and its summary."""
 
-"""Name -> (module:function, what it does in the list of all), in the order of the help."""
+COMMANDS = {name: entry for group in GROUPS.values() for name, entry in group.items()}
 
-WITH_OWN_OPTIONS = (
-    "run",
-    "fuzz",
-    "explore",
-    "decide",
-    "check",
-    "replay",
-)  # a target's settings may stand as options
-
-COLORS = ("auto", "always", "never")
-
-_VALUED = ("--color", "--profile", "--allow-escape")
-
-_ANYWHERE = {"--json", "-q", "--quiet", "-v", "--verbose"}
-
+WITH_OWN_OPTIONS = ("run", "fuzz", "explore", "decide", "check", "replay")
+"""The commands that accept a target's settings as options, after the target."""
 
 OPEN = {"allow_extra_args": True, "ignore_unknown_options": True}
+"""The parser settings of those commands."""
 
-"""Context settings of a command that takes them; they stand behind the target."""
+COLORS = ("auto", "always", "never")
+_GLOBAL_OPTIONS = ("--color", "--profile", "--allow-escape")
+_GLOBAL_FLAGS = {"--json", "-q", "--quiet", "-v", "--verbose", "--show-secrets"}
 
 
-def _version(asked: bool) -> None:
-    if asked:
+class GroupedCommands(TyperGroup):
+    """Lists the commands under their headings, and before the global options."""
+
+    # The parameters are untyped because typer uses its own copy of click or the installed one.
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        width = max(map(len, COMMANDS))
+        for heading, group in GROUPS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), entry[1]) for name, entry in group.items()])
+        super().format_options(ctx, formatter)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        """Write nothing, since `format_options` has listed them."""
+
+
+def _print_version(requested: bool) -> None:
+    if requested:
         print(f"demi {__version__}")
         raise typer.Exit()
 
@@ -95,10 +132,10 @@ def options(
         ),
     ] = False,
     quiet: Annotated[
-        bool, typer.Option("--quiet", "-q", help="Print results only, no progress.")
+        bool, typer.Option("--quiet", "-q", help="Print only results, without progress.")
     ] = False,
     verbose: Annotated[
-        bool, typer.Option("--verbose", "-v", help="Print more: every pass, every name.")
+        bool, typer.Option("--verbose", "-v", help="Print details, such as the minimizer's passes.")
     ] = False,
     color: Annotated[
         str,
@@ -114,19 +151,29 @@ def options(
         list[str] | None,
         typer.Option(
             "--allow-escape",
-            help="Allow programs a real socket, subprocess, thread or file; repeatable.",
+            help="Let the program use a real socket, subprocess, thread or file; repeatable.",
             metavar="KIND",
         ),
     ] = None,
+    show_secrets: Annotated[
+        bool,
+        typer.Option("--show-secrets", help="Do not mask passwords, tokens and cookies in output."),
+    ] = False,
     version: Annotated[
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version.")
+        bool,
+        typer.Option(
+            "--version", callback=_print_version, is_eager=True, help="Print the version."
+        ),
     ] = False,
 ) -> None:
-    """What every command knows."""
+    """Apply the options that every command accepts."""
     session: CommandSession = context.obj
     if color not in COLORS:
         raise UsageError(f"unknown color {color!r}", where="--color", remedy=nearest(color, COLORS))
-    session.writer = make_writer(json=json, color=color, quiet=quiet, verbose=verbose)
+    set_masking(not show_secrets)
+    session.writer = make_writer(
+        json=json, color=color, quiet=quiet, verbose=verbose, masker=session.writer.masker
+    )
     session.quiet, session.verbose, session.color = quiet, verbose, color
     session.profile = profile
     if allow_escape:
@@ -134,19 +181,19 @@ def options(
     session.command = context.invoked_subcommand or ""
 
 
-def _listed() -> None:
-    """Stands for a command in the list of all, where none is called."""
+def _placeholder() -> None:
+    """Stand in for a command that is listed but not called, so that it need not be imported."""
 
 
 def make_app(words: Sequence[str] = ()) -> typer.Typer:
-    """The command line.  words: its arguments, if known.
+    """Build the application for the given arguments, or with all commands if there are none.
 
-    With a known command, no other is imported: that would take longer than many commands run.  The list of
-    all needs none.
+    Only the command that is called is imported, since importing all takes longer than many run.
     """
     app = typer.Typer(
         name="demi",
-        help="Find the order of messages, timers and failures that breaks a distributed system.",
+        cls=GroupedCommands,
+        help=HELP,
         epilog=EPILOG,
         no_args_is_help=True,
         pretty_exceptions_enable=False,
@@ -154,40 +201,46 @@ def make_app(words: Sequence[str] = ()) -> typer.Typer:
     )
     app.callback()(options)
     _, others = split_global_options(words)
-    first = others[0] if others else ""
-    for name in [first] if first in COMMANDS else COMMANDS:
-        place, summary = COMMANDS[name]
-        command: Callable[..., object] = _listed
-        if first in COMMANDS or not words:
-            module, _, function = place.partition(":")
-            command = (
-                getattr(import_module(f"demi.cli.commands.{module}"), function)
-                if place != BROUGHT
-                else load_entry_point("demi.commands", name)
-            )
+    called = others[0] if others else ""
+    for name in [called] if called in COMMANDS else COMMANDS:
+        location, summary = COMMANDS[name]
+        function = (
+            _load_command(name, location) if called in COMMANDS or not words else _placeholder
+        )
         settings = OPEN if name in WITH_OWN_OPTIONS else {}
-        app.command(name, short_help=summary, context_settings=settings)(command)
+        app.command(name, short_help=summary, context_settings=settings)(function)
     return app
 
 
+def _load_command(name: str, location: str) -> Callable[..., object]:
+    if location == ENTRY_POINT:
+        return load_entry_point("demi.commands", name)
+    module, _, attribute = location.partition(":")
+    function: Callable[..., object] = getattr(
+        import_module(f"demi.cli.commands.{module}"), attribute
+    )
+    return function
+
+
 def general_first(words: Sequence[str]) -> list[str]:
-    """Options that every command knows, moved in front of the command; behind `--` nothing moves."""
-    general, others = split_global_options(words)
-    return [*general, *others]
+    """Move the global options in front of the command, where the parser expects them."""
+    global_options, others = split_global_options(words)
+    return [*global_options, *others]
 
 
 def split_global_options(words: Sequence[str]) -> tuple[list[str], list[str]]:
-    """The options that every command knows, and all else."""
-    general: list[str] = []
+    """Separate the global options from the other arguments. Nothing after `--` is an option."""
+    global_options: list[str] = []
     others: list[str] = []
-    at = 0
-    while at < len(words) and words[at] != "--":
-        if words[at] in _ANYWHERE or words[at].startswith(tuple(f"{one}=" for one in _VALUED)):
-            general.append(words[at])
-        elif words[at] in _VALUED and at + 1 < len(words):
-            general.extend(words[at : at + 2])
-            at += 1
+    index = 0
+    while index < len(words) and words[index] != "--":
+        word = words[index]
+        if word in _GLOBAL_FLAGS or ("=" in word and word.partition("=")[0] in _GLOBAL_OPTIONS):
+            global_options.append(word)
+        elif word in _GLOBAL_OPTIONS and index + 1 < len(words):
+            global_options.extend(words[index : index + 2])
+            index += 1
         else:
-            others.append(words[at])
-        at += 1
-    return general, [*others, *words[at:]]
+            others.append(word)
+        index += 1
+    return global_options, [*others, *words[index:]]

@@ -42,6 +42,7 @@ from demi.core.errors import (
     line_of,
     meant_keyword,
 )
+from demi.core.secrets import mask_arguments, secret_arguments
 from demi.engine.settings import renamed_option
 
 _FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
@@ -112,7 +113,7 @@ def _write_report(text: str) -> str:
         "w", prefix="demi-error-", suffix=".txt", delete=False, encoding="utf-8"
     ) as file:
         file.write(f"demi {__version__}, Python {sys.version}, {sys.platform}\n")
-        file.write(f"command: {' '.join(sys.argv[1:])}\n\n{text}")
+        file.write(f"command: {' '.join(mask_arguments(sys.argv[1:]))}\n\n{text}")
     return file.name
 
 
@@ -233,6 +234,8 @@ def perform(words: list[str], own_process: bool = False) -> int:
 
     session = plain_session()
     session.may_restart = own_process
+    for _, _, name, value in secret_arguments(words):
+        session.writer.masker.learn_config({name: value})
     try:
         result = get_command(
             make_app(words)

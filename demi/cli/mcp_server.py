@@ -1,10 +1,8 @@
-"""The tools of `demi mcp`: each runs one command with `--json` and gives its lines.
+"""The tools of `demi mcp`. Each runs one command with `--json` and returns its messages.
 
-A command is a process, so a target that hangs, prints or breaks harms neither the server nor
-the next question; what an agent may do is what the commands do, and a question that is given up ends its
-command as Ctrl-C does, which keeps what was found.
-
-Not here: the protocol, which is that of the package `mcp`.
+Every command is a process, so a target that hangs, prints or crashes harms neither the server nor
+the next call. A cancelled call ends its command as Ctrl-C does, which keeps what was found. The
+protocol itself is implemented by the package `mcp`.
 """
 
 from __future__ import annotations
@@ -14,153 +12,180 @@ import json
 import os
 import signal
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Annotated, Any
 
 from mcp.server.mcpserver import Context, MCPServer
+from mcp.types import CallToolResult, TextContent, ToolAnnotations
 from pydantic import Field
 
 from demi import __version__
 from demi.core.errors import ExitCode
 
-PATIENCE = 10.0  # seconds that a command has to end by itself
-LINES_MAX = 1_000  # of one answer: more is not read by anybody
-INSTRUCTIONS = """demi finds the order of messages, timers and failures that breaks a distributed system,
-and makes it short. Begin with `targets`, then `hunt`; a violation names its trace file, which the other tools
-take. Runs repeat exactly, so `watch`, `debug` and `what_if` answer any question afterwards."""
+STOP_SECONDS = 10.0
+"""The time that an interrupted command has to end by itself."""
+MAX_MESSAGES = 1_000
+MAX_LINE_BYTES = 1 << 26
+INSTRUCTIONS = """demi finds the order of messages, timers and faults that breaks a distributed system or
+a web application, and reduces it to a short trace. Start with `hunt`, which takes a name from `targets`, a
+Python file, or an application such as app.main:app. The other tools take the number of a finding or the
+path of a trace. Runs are deterministic, so `watch`, `debug` and `what_if` can examine any step afterwards.
+After changing the code, call `again` to check the fix."""
 
-Answer = list[dict[str, Any]]
-"""What the command says with `--json`, line by line; the last is its summary."""
-Trace = Annotated[str, Field(description="A trace file, as a violation names it.")]
+Messages = list[dict[str, Any]]
+"""The lines that a command prints with `--json`. The last one is its summary."""
+Result = Annotated[CallToolResult, Messages]
+Trace = Annotated[str, Field(description="The number of a finding, or the path of a trace file.")]
 Target = Annotated[
-    str,
-    Field(description="Where the name in the trace does not identify it: a name or file.py."),
+    str, Field(description="The target's name or file, if demi cannot tell it from the trace.")
 ]
-Step = Annotated[str, Field(description="A step: its number or its event id.")]
+Step = Annotated[str, Field(description="The number of a step, or its event id.")]
 Node = Annotated[str, Field(description="The name of a node.")]
 Settings = Annotated[
     dict[str, str] | None, Field(description="Settings of the target, as `targets` lists them.")
 ]
 
-
 _running: set[asyncio.subprocess.Process] = set()
 
 
-class _Command:
-    """One command, whose progress the agent sees."""
-
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._told = 0
-
-    async def run(self, *words: object) -> Answer:
-        process = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "demi", "--json", *(str(word) for word in words if word != ""),
-            stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE, limit=1 << 26,
-        )  # fmt: skip
-        assert process.stdout is not None and process.stderr is not None
-        _running.add(process)
-        try:
-            answer, said = await asyncio.gather(
-                self._answer(process.stdout), self._progress(process.stderr)
-            )
-            await process.wait()
-        finally:
-            await _end(process)
-            _running.discard(process)
-        return answer or [{"type": "error", "what": said or "the command said nothing"}]
-
-    async def _answer(self, stream: asyncio.StreamReader) -> Answer:
-        lines: Answer = []
-        left = 0
-        async for line in stream:
-            if len(lines) == LINES_MAX:
-                lines.pop()
-                left += 1
-            lines.append(json.loads(line))
-        if left:
-            what = f"{left} lines are left out before the last: ask for less, such as some steps"
-            lines.insert(-1, {"type": "note", "text": what})
-        return lines
-
-    async def _progress(self, stream: asyncio.StreamReader) -> str:
-        """What the command says to people is how far it is; the last of it, for one that fails."""
-        last = ""
-        async for line in stream:
-            last = line.decode("utf-8", "replace").strip() or last
-            self._told += 1
-            await self._context.report_progress(self._told, message=last)
-        return last
+async def _call(context: Context, *arguments: object) -> CallToolResult:
+    """Run a command with `--json`, and return its messages as the result of a tool."""
+    lines, last_error = await _execute(context, "--json", *arguments)
+    messages: Messages = [json.loads(line) for line in lines]
+    if len(messages) > MAX_MESSAGES:
+        text = f"{len(messages) - MAX_MESSAGES} lines are left out here; ask for fewer steps"
+        messages[MAX_MESSAGES - 1 : -1] = [{"type": "note", "text": text}]
+    messages = messages or [{"type": "error", "what": last_error or "the command printed nothing"}]
+    # A violation is a result. Only a command that could not do its work is an error.
+    summary = messages[-1]
+    failed = summary["type"] != "summary" or summary["exit"] in (ExitCode.USAGE, ExitCode.INTERNAL)
+    return CallToolResult(
+        content=[TextContent(type="text", text=json.dumps(message)) for message in messages],
+        structured_content={"result": messages},
+        is_error=failed,
+    )
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
-    """A command that nobody waits for stops as by Ctrl-C."""
+async def _execute(context: Context, *arguments: object) -> tuple[list[bytes], str]:
+    """Run demi without its empty arguments. Return its output, and the last line of its stderr."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "demi"),
+        *(str(argument) for argument in arguments if argument != ""),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+        limit=MAX_LINE_BYTES,
+    )
+    assert process.stdout is not None and process.stderr is not None
+    _running.add(process)
+    try:
+        output, last_error = await asyncio.gather(
+            process.stdout.read(), _forward_progress(context, process.stderr)
+        )
+        await process.wait()
+    finally:
+        await _stop(process)
+        _running.discard(process)
+    return output.splitlines(), last_error
+
+
+async def _forward_progress(context: Context, stream: asyncio.StreamReader) -> str:
+    """Report each line of a command's stderr as progress, and return the last one."""
+    last, count = "", 0
+    async for line in stream:
+        last, count = line.decode("utf-8", "replace").strip() or last, count + 1
+        await context.report_progress(count, message=last)
+    return last
+
+
+async def _stop(process: asyncio.subprocess.Process) -> None:
+    """Interrupt a command that is still running, and kill it if it does not end."""
     if process.returncode is not None:
         return
     with suppress(ProcessLookupError):
         process.send_signal(signal.SIGINT)
         with suppress(TimeoutError):
-            await asyncio.wait_for(process.wait(), PATIENCE)
+            await asyncio.wait_for(process.wait(), STOP_SECONDS)
             return
         process.kill()
 
 
-def _options(target: str = "", settings: Mapping[str, str] | None = None) -> list[str]:
-    named = ["--target", target] if target else []
-    return [*named, *(f"--set={name}={value}" for name, value in (settings or {}).items())]
-
-
-def _given(**options: object) -> list[str]:
-    """Options that the agent has given."""
+def _options(**options: object) -> list[str]:
+    """Format the options that the agent has given."""
     return [f"--{name}={value}" for name, value in options.items() if value not in (None, "")]
 
 
-async def targets(context: Context, name: str = "") -> Answer:
-    """List the systems under test that are known, or the inputs, settings and known bugs of one."""
-    return await _Command(context).run("targets", name)
+async def targets(context: Context, name: str = "") -> Result:
+    """List the known systems under test, or the settings, known bugs and invariants of one."""
+    return await _call(context, "targets", name)
 
 
 async def hunt(
     context: Context,
     target: Annotated[
-        str, Field(description="A name from `targets`, or a file.py of the project.")
+        str,
+        Field(description="A name from `targets`, a file.py, or an application like app.main:app."),
     ],
-    seconds: Annotated[int, Field(description="The longest it may take.", ge=1)] = 60,
-    seed: Annotated[int | None, Field(description="The first run; the same one repeats.")] = None,
+    seconds: Annotated[int, Field(description="The time limit of the search.", ge=1)] = 60,
+    seed: Annotated[int | None, Field(description="The same seed gives the same runs.")] = None,
     settings: Settings = None,
-) -> Answer:
-    """Run a target in many random orders until something breaks; the violation is minimized and saved."""
-    options = [*_given(seed=seed), *_options(settings=settings)]
-    return await _Command(context).run("fuzz", target, f"--max-time={seconds}s", *options)
+) -> Result:
+    """Search random schedules for a violation, then minimize it and save it as a finding."""
+    sets = [f"--set={name}={value}" for name, value in (settings or {}).items()]
+    return await _call(
+        context, "fuzz", target, f"--max-time={seconds}s", *_options(seed=seed), *sets
+    )
+
+
+async def findings(context: Context) -> Result:
+    """List the findings of this project, with their numbers."""
+    return await _call(context, "findings")
+
+
+async def again(context: Context, numbers: Sequence[int] = (), seconds: int = 30) -> Result:
+    """Check whether findings (by default all) still occur with the code as it is now."""
+    return await _call(context, "again", f"--max-time={seconds}s", *numbers)
 
 
 async def minimize(
     context: Context, trace: Trace, target: Target = "", seconds: int = 60
-) -> Answer:
+) -> Result:
     """Remove every event from a trace that its violation does not need."""
-    options = [f"--max-time={seconds}s", *_options(target)]
-    return await _Command(context).run("minimize", trace, *options)
+    return await _call(
+        context, "minimize", trace, f"--max-time={seconds}s", *_options(target=target)
+    )
 
 
 async def view(
-    context: Context, trace: Trace, first: int = 1, last: int = 100, filter: str = ""
-) -> Answer:
-    """The steps of a trace: who sent what to whom, what it changed, and what broke.
-
-    filter: only matching steps, as in `node:n1 term>=2`.
-    """
-    return await _Command(context).run(
-        "view", trace, "--plain", f"--from={first}", f"--to={last}", *_given(filter=filter)
-    )
+    context: Context,
+    trace: Trace,
+    first: int = 1,
+    last: int = 100,
+    filter: Annotated[str, Field(description="Show only matching steps: `node:n1 term>=2`.")] = "",
+) -> Result:
+    """Show the steps of a trace: who sent what to whom, what that changed, and what failed."""
+    arguments = [
+        "view",
+        trace,
+        "--plain",
+        f"--from={first}",
+        f"--to={last}",
+        *_options(filter=filter),
+    ]
+    result = await _call(context, *arguments)
+    if not result.is_error:  # a model reads the picture, which is far shorter than the events
+        lines, _ = await _execute(context, "--color=never", *arguments, "--width=100")
+        text = b"\n".join(lines[:MAX_MESSAGES]).decode("utf-8", "replace")
+        result.content = [TextContent(type="text", text=text)]
+    return result
 
 
 async def what_if(
     context: Context, trace: Trace, step: Step, event: str = "", target: Target = ""
-) -> Answer:
-    """Run a trace with another event in place of a step.  Without an event: which ones could happen."""
-    return await _Command(context).run("what-if", trace, event, f"--at={step}", *_options(target))
+) -> Result:
+    """Rerun a trace with another event at one step. Without an event, list those that could happen."""
+    return await _call(context, "what-if", trace, event, *_options(at=step, target=target))
 
 
 async def watch(
@@ -168,17 +193,15 @@ async def watch(
     trace: Trace,
     expressions: Annotated[
         Sequence[str],
-        Field(
-            description="As in `n1.role`; with `node`, variables of a program that is no Python."
-        ),
+        Field(description="Such as `n1.role`; with `node`, variables of a compiled program."),
     ],
     node: Node = "",
     line: Annotated[str, Field(description="FILE:LINE: print them whenever it is reached.")] = "",
     target: Target = "",
-) -> Answer:
-    """What expressions were over a whole recorded run, or who wrote to a variable, and in which step."""
-    options = [*_given(node=node, line=line), *_options(target)]
-    return await _Command(context).run("watch", trace, *options, "--", *expressions)
+) -> Result:
+    """Show how expressions change during a trace, or which code writes to a variable in which step."""
+    options = _options(node=node, line=line, target=target)
+    return await _call(context, "watch", trace, *options, "--", *expressions)
 
 
 async def debug(
@@ -186,32 +209,46 @@ async def debug(
     trace: Trace,
     commands: Annotated[
         Sequence[str],
-        Field(description="For pdb, or gdb for programs that are no Python: `p self.term`, `bt`."),
+        Field(description="Commands for pdb, or gdb for compiled programs: `p self.term`, `bt`."),
     ],
     step: Step = "",
     node: Node = "",
     target: Target = "",
-) -> Answer:
-    """Stop a node of a recorded run in a debugger at a step, and see what its commands print."""
-    typed = [f"--do={one}" for one in commands]
-    return await _Command(context).run(
-        "debug", trace, *_given(at=step, node=node), *typed, *_options(target)
+) -> Result:
+    """Stop a node in a debugger at one step of a trace, and return the output of the commands."""
+    typed = [f"--do={command}" for command in commands]
+    return await _call(
+        context, "debug", trace, *_options(at=step, node=node, target=target), *typed
     )
 
 
-TOOLS = (targets, hunt, minimize, view, what_if, watch, debug)
+_READS = ToolAnnotations(read_only_hint=True, open_world_hint=False)
+_RUNS_TARGET = ToolAnnotations(read_only_hint=False, destructive_hint=False, open_world_hint=False)
+_RUNS_ANY_CODE = ToolAnnotations(read_only_hint=False, destructive_hint=True, open_world_hint=True)
+
+TOOLS: Mapping[Callable[..., Awaitable[CallToolResult]], ToolAnnotations] = {
+    targets: _RUNS_TARGET,  # with a name, it imports the target
+    hunt: _RUNS_TARGET,
+    findings: _READS,
+    again: _RUNS_TARGET,
+    minimize: _RUNS_TARGET,
+    view: _READS,
+    what_if: _RUNS_TARGET,
+    watch: _RUNS_ANY_CODE,  # expressions and debugger commands are the agent's own code
+    debug: _RUNS_ANY_CODE,
+}
 
 
 def make_server() -> MCPServer:
-    """All tools."""
+    """Return a server with all tools."""
     server = MCPServer("demi", instructions=INSTRUCTIONS, version=__version__, log_level="WARNING")
-    for tool in TOOLS:
-        server.tool()(tool)
+    for tool, hints in TOOLS.items():
+        server.tool(annotations=hints)(tool)
     return server
 
 
 def serve() -> int:
-    """Until the agent closes standard input, or Ctrl-C; the exit code."""
+    """Serve until the agent closes standard input or Ctrl-C arrives, and return the exit code."""
     return asyncio.run(_serve())
 
 
@@ -222,7 +259,7 @@ async def _serve() -> int:
     server = asyncio.create_task(make_server().run_stdio_async())
     stop = asyncio.create_task(stopped.wait())
     await asyncio.wait([server, stop], return_when=asyncio.FIRST_COMPLETED)
-    await asyncio.gather(*(_end(process) for process in [*_running]))
+    await asyncio.gather(*(_stop(process) for process in [*_running]))
     if not server.done():
         os._exit(ExitCode.INTERRUPTED)  # a thread reads standard input, and cannot be ended
     stop.cancel()

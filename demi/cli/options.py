@@ -34,7 +34,7 @@ Strict = Annotated[
 
 TargetOption = Annotated[
     str,
-    typer.Option("--target", help="The target, where the name in the trace does not identify it."),
+    typer.Option("--target", help="The target, if demi cannot tell it from the trace."),
 ]
 
 Sets = Annotated[
@@ -48,7 +48,7 @@ Times = Annotated[
 
 Only = Annotated[
     list[str] | None,
-    typer.Option("--invariant", help="Check this invariant only; repeatable.", metavar="NAME"),
+    typer.Option("--invariant", help="Check only this invariant; repeatable.", metavar="NAME"),
 ]
 
 Ignored = Annotated[
@@ -59,7 +59,10 @@ Ignored = Annotated[
 TargetName = Annotated[
     str,
     typer.Argument(
-        help="A name, module:ATTRIBUTE or file.py.", metavar="TARGET", autocompletion=target_names
+        help="A web application (app.main:app, a command or a Compose file),"
+        " a target's file, or a name from `demi targets`.",
+        metavar="TARGET",
+        autocompletion=target_names,
     ),
 ]
 
@@ -78,13 +81,13 @@ Depth = Annotated[
     ),
 ]
 
-Bug = Annotated[str, typer.Option(help='Switch a known bug on; "none" switches all off.')]
+Bug = Annotated[str, typer.Option(help='Enable a known bug; "none" disables all.')]
 
 Minimize = Annotated[
     bool | None, typer.Option("--minimize/--no-minimize", help="Minimize what was found [yes].")
 ]
 
-Out = Annotated[str | None, typer.Option(help=f"The folder for traces [{DEFAULTS.out}].")]
+Out = Annotated[str | None, typer.Option(help=f"The directory for traces [{DEFAULTS.out}].")]
 
 On = Annotated[
     str | None,
@@ -95,9 +98,7 @@ On = Annotated[
 
 FullScreen = Annotated[
     bool,
-    typer.Option(
-        "--ui", help="Show progress on the full screen; q closes it, and the search goes on."
-    ),
+    typer.Option("--ui", help="Show progress full-screen; q closes it, and the search continues."),
 ]
 
 
@@ -112,7 +113,7 @@ REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host", "stub"})
 
 
 def own_options(context: typer.Context, target: Target) -> list[str]:
-    """The words that the command did not know, as `KEY=VALUE`.  Raises UsageError."""
+    """Read the unknown options as settings of a target, and return them as `KEY=VALUE`."""
     known = {name.replace("_", "-"): name for name in target.defaults}
     options = [*_options(context), *(f"--{option}" for option in known)]
     words = list(context.args)
@@ -120,12 +121,15 @@ def own_options(context: typer.Context, target: Target) -> list[str]:
     while words:
         word = words.pop(0)
         if not word.startswith("--"):
-            raise UsageError(f"{word!r} is not expected here", remedy="options are --NAME VALUE")
+            raise UsageError(
+                f"{word!r} is not expected here",
+                remedy="write an option as --NAME VALUE, and quote a value that has spaces",
+            )
         option, equals, value = word[2:].partition("=")
         name = known.get(option)
         if name is None:
             raise UsageError(
-                f"no option --{option}, and {target.name} has no such setting",
+                f"there is no option --{option}, and {target.name} has no such setting",
                 remedy=renamed_option(option) or nearest(f"--{option}", options),
             )
         if not equals:
@@ -136,12 +140,12 @@ def own_options(context: typer.Context, target: Target) -> list[str]:
 
 
 def _value(option: str, default: object, words: list[str], options: Sequence[str]) -> str:
-    """The next word, which may be options of somebody else's; a flag may do without."""
+    """Take an option's value, which may itself look like an option. A flag needs none."""
     if words and words[0].partition("=")[0] not in options:
         return words.pop(0)
     if isinstance(default, bool):
         return "true"
-    raise UsageError(f"--{option} wants a value", remedy=f"the default is {default!r}")
+    raise UsageError(f"--{option} needs a value", remedy=f"the default is {default!r}")
 
 
 def _options(context: typer.Context) -> Sequence[str]:

@@ -15,6 +15,7 @@ from demi.console.writer import HEAD, SUMMARY, WIDTH, Line, Message
 from demi.core.errors import ExitCode
 from demi.core.formatting import count, plural
 from demi.core.invariant import Severity, as_columns
+from demi.core.secrets import MASK, Masker, mask_arguments
 
 if TYPE_CHECKING:
     from demi.core.invariant import Violation
@@ -43,7 +44,7 @@ def command(*arguments: object) -> str:
             words[-1:] = [word for line in value.split("\n") for word in (f"--{key}", line)]
         else:
             words.append(argument)
-    return shlex.join(words)
+    return shlex.join(mask_arguments(words))
 
 
 def debug_command(world: World, *arguments: object) -> list[str]:
@@ -66,6 +67,8 @@ def command_lines(commands: Sequence[str]) -> list[Line]:
             else:
                 row = f"{row} {word}" if row else word
         lines.append(Line(head, row, wrap=False))
+    if any(f":{MASK}" in text or f": {MASK}" in text for text in commands):
+        lines.append(Line("", f"# replace {MASK} with the secret", wrap=False))
     return lines
 
 
@@ -149,8 +152,10 @@ def violated(
         stack: The stack of a crashed process, with the innermost function first.
         fails: Whether it fails the command. If not, the JSON type is `advisory`.
     """
+    from demi.trace.masking import mask_violation, masker_for
     from demi.trace.model import original_text
 
+    violation = mask_violation(masker_for(trace.header, trace.entries), violation)
     seed, detail = trace.header.seed, violation.detail.text
     before = before or len(trace)
     step = f"step {violation.step + 1} of {len(trace)}" if len(trace) else "before any event"
@@ -212,8 +217,11 @@ def violated(
     return Message("violation" if fails else "advisory", data, tuple(lines))
 
 
-def advisory_without_trace(violation: Violation, seed: int) -> Message:
+def advisory_without_trace(violation: Violation, seed: int, masker: Masker) -> Message:
     """Return the block of a possible violation or a note that was not recorded."""
+    from demi.trace.masking import mask_violation
+
+    violation = mask_violation(masker, violation)
     condition = violation.detail.condition
     lines = [*_violation_lines(violation, "not saved", condition), *_advice_lines(violation)]
     data = {

@@ -128,11 +128,13 @@ class CommandSession:
         """Return a target's configuration, given `--bug` and the `KEY=VALUE` of each `--set`."""
         self.setting_options = setting_options(bug, sets)
         try:
-            return self.project.configure(loaded, bug, parse_sets(loaded.target, sets))
+            config = self.project.configure(loaded, bug, parse_sets(loaded.target, sets))
         except TargetError:
             if self.setting_options:  # that command lists the bugs and settings
                 self.next_on_error = (command("targets", loaded.spec),)
             raise
+        self.writer.masker.learn_config(config)
+        return config
 
     # Traces
 
@@ -153,10 +155,18 @@ class CommandSession:
     def read(self, argument: Path | None) -> Trace:
         """Load the trace that an argument refers to; see `resolve`."""
         from demi.trace.codec import load
+        from demi.trace.masking import learn_secrets
 
-        if self.reference is not None and argument == self.reference.path:
-            return load(self.reference.path)
-        return load(self.resolve(argument))
+        is_resolved = self.reference is not None and argument == self.reference.path
+        trace = load(argument if is_resolved and argument else self.resolve(argument))
+        learn_secrets(self.writer.masker, trace.header, trace.entries)
+        return trace
+
+    def read_masked(self, argument: Path | None) -> Trace:
+        """Load a trace for display, without its secrets."""
+        from demi.trace.masking import mask_trace
+
+        return mask_trace(self.read(argument))
 
     def stored_target(self, given: str) -> str:
         """Return the value of `--target`, or else the stored target of the named finding."""

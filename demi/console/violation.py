@@ -143,7 +143,9 @@ def write_advisory(
 ) -> None:
     """Print a possible violation or a note, with its traces if it was recorded."""
     if finding is None:
-        writer.emit(advisory_without_trace(advisory.first.violation, advisory.first.seed))
+        writer.emit(
+            advisory_without_trace(advisory.first.violation, advisory.first.seed, writer.masker)
+        )
     else:
         commands = next_commands(loaded, subject, finding)
         write_finding(writer, subject, finding, commands, fails=False)

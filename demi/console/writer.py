@@ -7,13 +7,14 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import IO, Any, Protocol
 
 import msgspec
 
 from demi.core.errors import outcome_of
 from demi.core.quoting import visible
+from demi.core.secrets import Masker
 
 SCHEMA = 1  # of an NDJSON line
 
@@ -60,7 +61,10 @@ class Message:
 
 
 class Writer(Protocol):
-    """Where messages go."""
+    """The destination of a command's messages."""
+
+    masker: Masker
+    """Removes the secrets that the command has learned from every message."""
 
     def emit(self, message: Message) -> None:
         """A result: always shown."""
@@ -88,12 +92,14 @@ class HumanWriter:
         color: str = "auto",
         quiet: bool = False,
         verbose: bool = False,
+        masker: Masker | None = None,
     ) -> None:
         self._out = out
         self._err = err
         self._color = color
         self._quiet = quiet
         self._verbose = verbose
+        self.masker = masker or Masker()
 
     def emit(self, message: Message) -> None:
         self._print(message, self._out)
@@ -116,9 +122,15 @@ class HumanWriter:
         colored = wants_color(self._color, stream)
         encoding = getattr(stream, "encoding", None) or "utf-8"
         for line in message.lines:
-            for text in layout(line, colored):
+            for text in layout(self._mask(line), colored):
                 stream.write(text.encode(encoding, "backslashreplace").decode(encoding) + "\n")
         stream.flush()  # forked workers must not inherit half a text
+
+    def _mask(self, line: Line) -> Line:
+        if not self.masker.has_secrets:
+            return line
+        text = self.masker.text(line.text)
+        return line if text == line.text else replace(line, text=text, painted="")
 
 
 class JsonWriter:
@@ -127,10 +139,13 @@ class JsonWriter:
     The last line of every command is its summary, with `exit`, its exit code.
     """
 
-    def __init__(self, out: IO[str], err: IO[str], color: str = "auto") -> None:
+    def __init__(
+        self, out: IO[str], err: IO[str], color: str = "auto", masker: Masker | None = None
+    ) -> None:
         self._out = out
-        self._human = HumanWriter(err, err, color)
+        self._human = HumanWriter(err, err, color, masker=masker)
         self._summary: Message | None = None
+        self.masker = self._human.masker
 
     def emit(self, message: Message) -> None:
         if message.type == SUMMARY:
@@ -146,6 +161,7 @@ class JsonWriter:
 
     def _write(self, message: Message) -> None:
         data = {"type": message.type, "schema": SCHEMAS.get(message.type, SCHEMA), **message.data}
+        data = self.masker.data(data) if self.masker.has_secrets else data
         self._out.write(msgspec.json.encode(data).decode() + "\n")
         self._out.flush()
 
@@ -160,12 +176,12 @@ class JsonWriter:
         self._human.fail(message)
 
 
-def make_writer(*, json: bool, color: str, quiet: bool, verbose: bool) -> Writer:
+def make_writer(*, json: bool, color: str, quiet: bool, verbose: bool, masker: Masker) -> Writer:
     """The writer of this process.  With json, whatever the target prints goes to stderr."""
     if not json:
-        return HumanWriter(sys.stdout, sys.stderr, color, quiet, verbose)
+        return HumanWriter(sys.stdout, sys.stderr, color, quiet, verbose, masker)
     out, sys.stdout = sys.stdout, sys.stderr
-    return JsonWriter(out, sys.stderr, color)
+    return JsonWriter(out, sys.stderr, color, masker)
 
 
 def wants_color(color: str, stream: IO[str]) -> bool:

@@ -188,7 +188,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "demi.cli.commands": {
         "EPILOG": "demi.cli.app:EPILOG",
-        "BROUGHT": "demi.cli.app:BROUGHT",
+        "BROUGHT": "demi.cli.app:ENTRY_POINT",
         "COMMANDS": "demi.cli.app:COMMANDS",
         "WITH_OWN_OPTIONS": "demi.cli.app:WITH_OWN_OPTIONS",
         "COLORS": "demi.cli.app:COLORS",

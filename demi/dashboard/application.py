@@ -36,6 +36,7 @@ from demi.export.steps import Source
 from demi.store import findings as table
 from demi.store.database import Store, campaigns, exists, open_store
 from demi.trace.codec import load, trace_files
+from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
 
 PAGE_ROWS = 50  # findings on one page
@@ -188,9 +189,8 @@ def finding(site: Site, request: Request) -> Response:
         one = table.finding(store, number)
         seen = table.sightings(store, one, SEEN_MAX)
         notes = table.notes(store, number)
-    target = " ".join(finding_target_options(one, site.store.parent, site.root))
     return site.page(
-        "finding", title=f"Finding {number}", one=one, seen=seen, notes=notes, target=target,
+        "finding", title=f"Finding {number}", one=one, seen=seen, notes=notes,
         link=one.link if one.link.startswith(("https://", "http://")) else "",
     )  # fmt: skip
 
@@ -216,7 +216,7 @@ def note(site: Site, request: Request, given: Form) -> Response:
 def small(site: Site, request: Request) -> Response:
     """The drawing of a minimized run.  Its name is the digest of the run, so it never changes."""
     trace = load(site.store / table.TRACES / f"{request.path_params['name']}.jsonl")
-    return Response(write_small(trace), media_type="image/svg+xml", headers=FOREVER)
+    return Response(write_small(mask_trace(trace)), media_type="image/svg+xml", headers=FOREVER)
 
 
 # ---- runs
@@ -244,7 +244,7 @@ def _told(file: Path, changed: int, size: int) -> tuple[str, str]:
     if size > LISTED_MAX:
         return "", f"{size / 1e6:.1f} MB"
     try:
-        trace = load(file)
+        trace = mask_trace(load(file))
     except DemiError as error:
         return f"cannot be read: {error.what}", ""
     found = trace.violation

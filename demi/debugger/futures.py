@@ -183,6 +183,11 @@ def explain(
         before, after = ask(step - 1, again), ask(step, again)
         if before.tries and after.tries and apart(before, after):
             found.turns.append(DecidingStep(step, trace.entries[step - 1].id, before, after))
+    # "Every order fails" needs more evidence than the few samples of a slow target.
+    while (
+        found.complete and not found.turns and sampler.rate(0).hits == sampler.rate(0).tries < FIRST
+    ):
+        ask(0, 1)
     found.turns.sort(key=lambda one: one.step)
     return found
 

@@ -42,14 +42,35 @@ class HttpQuestion:
         try:
             reader, writer = await asyncio.open_connection(self.host, self._port)
             writer.write(self._sent)
-            data = await reader.read()
+            data = b""
+            # A server may keep the connection open, so stop as soon as the response is complete.
+            while (chunk := await reader.read(1 << 16)) and not _is_complete(data + chunk):
+                data += chunk
             writer.close()
-            response = HTTPResponse(_Received(data))  # type: ignore[arg-type]
-            response.begin()
+            response = _parse(data + chunk)
             self.body = response.read().decode("utf-8", "replace")
             self.status = response.status
         except (OSError, HTTPException) as error:
             self.status, self.body = -1, f"{type(error).__name__}: {error}"
+
+
+def _parse(data: bytes) -> HTTPResponse:
+    response = HTTPResponse(_Received(data))  # type: ignore[arg-type]
+    response.begin()
+    return response
+
+
+def _is_complete(data: bytes) -> bool:
+    """Tell whether the bytes hold a whole response that states its own length."""
+    if b"\r\n\r\n" not in data:
+        return False
+    try:
+        response = _parse(data)
+        has_length = response.length is not None or response.chunked
+        response.read()
+    except HTTPException:
+        return False
+    return has_length
 
 
 class _Received:

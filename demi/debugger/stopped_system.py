@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol, runtime_checkable
 
 from demi.core.errors import DivergenceError, TargetError, UsageError, nearest
-from demi.core.events import FIRST_EXTERNAL, External, Kind
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.invariant import Failure
-from demi.core.world import Step, World
+from demi.core.world import Step, World, due_of, now_of
 from demi.debugger.breakpoints import program_of
 from demi.debugger.core_file import write_core
 from demi.debugger.http_question import HttpQuestion
@@ -31,6 +31,7 @@ from demi.trace.model import Trace
 
 _TIMER = int(Kind.TIMER)
 _QUESTION = "asked"  # the label of a request as an input
+SOON = 0.1  # virtual seconds: a short sleep on the way to an answer, rather than a timeout
 EVENTS_MAX = 5_000  # of another future, in which a command does not end
 
 
@@ -49,11 +50,13 @@ class AskedCommand:
     """What a question came to.  code: of a command that ended, or of an HTTP answer; None without an answer.
 
     events: that happened meanwhile.  failures: of nodes, in these events.
+    released: how many of them were pending in the recorded run, and had to happen before the answer.
     """
 
     code: int | None
     events: int
     failures: tuple[Failure, ...] = ()
+    released: int = 0
 
 
 @runtime_checkable
@@ -148,8 +151,8 @@ class StoppedSystem:
     def ask(self, node: str, question: str, told: Callable[[str], object]) -> AskedCommand:
         """Run a command on a node, beside what runs there, until it ends; told: each line that it prints.
 
-        For asyncio services it is a request: see `http_question.py`.  node: "" for one that fits.  Everything
-        else goes on in the ordinary order, without new inputs and failures.
+        For asyncio services it is a request: see `http_question.py`.  node: "" for one that fits.
+        The rest of the system is held still; see `_answer`.
         """
         if isinstance(self._subject.world, WithInputs):
             return self._request(self._subject.world, node, HttpQuestion(question), told)
@@ -159,10 +162,9 @@ class StoppedSystem:
             remedy = nearest(names[0], world.names)
             raise UsageError(f"the system has no node {names[0]!r}", where="--ask", remedy=remedy)
         process = world.begin_command(world.index[node or self.asker], words, told)
-        self._order[0].note(world.current)
-        taken, failures = self._go_on(lambda: process.ended is not None)
+        result = self._answer(world.current, lambda: process.ended is not None)
         ended = process.ended
-        return AskedCommand(None if ended is None else ended >> 8 or ended, taken, failures)
+        return replace(result, code=None if ended is None else ended >> 8 or ended)
 
     def _request(
         self, world: WithInputs, node: str, question: HttpQuestion, told: Callable[[str], object]
@@ -177,28 +179,48 @@ class StoppedSystem:
         world.add_input(_QUESTION, question)
         asked = External(Kind.INJECT, (sender,), _QUESTION, None, 1)
         (event,) = self._subject.world.offer((asked,))
-        self._order[0].note(self._subject.world.take(event))
-        taken, failures = self._go_on(lambda: question.status != 0)
+        result = self._answer(self._subject.world.take(event), lambda: question.status != 0)
         for line in question.body.splitlines():
             told(line)
-        return AskedCommand(question.status if question.status > 0 else None, taken, failures)
+        return replace(result, code=question.status if question.status > 0 else None)
 
-    def _go_on(self, is_answered: Callable[[], bool]) -> tuple[int, tuple[Failure, ...]]:
-        """Let the oldest message arrive, or the next timer fire, until then.
+    def _answer(self, start: Step, is_answered: Callable[[], bool]) -> AskedCommand:
+        """Execute the events that a question causes, until it is answered.
 
-        How many events that were, and the nodes that failed in them.
+        What was pending in the recorded run stays pending, so that the answer describes the state
+        at the chosen step. Only if the question cannot proceed, as when it waits for a lock, are
+        such events released, one at a time.
         """
-        world, order, taken = self._subject.world, self._order[0], 0
-        failures = []
+        world, order = self._subject.world, self._order[0]
+        order.note(start)
+        own = {*start.sent, *start.armed}
+        taken, released, failures = 0, 0, []
         while not is_answered() and taken < EVENTS_MAX:
             enabled = [event for event in world.enabled() if event[0] < FIRST_EXTERNAL]
-            messages = [event for event in enabled if event[0] != _TIMER]
-            event = order.first(messages, [event for event in enabled if event[0] == _TIMER])
+            event = self._next([event for event in enabled if event in own], enabled)
             if event is None:
                 break
             step = world.take(event)
             order.note(step)
             taken += 1
+            if event in own:
+                own.remove(event)
+            else:
+                released += 1
+            # After a release, whatever follows may be what the question is waiting for.
+            own.update(step.sent, step.armed if not released else ())
             if step.failure is not None:
                 failures.append(step.failure)
-        return taken, tuple(failures)
+        return AskedCommand(None, taken, tuple(failures), released)
+
+    def _next(self, own: list[Event], enabled: list[Event]) -> Event | None:
+        """Choose the question's oldest message, else any other message, else the earliest timer."""
+        order = self._order[0]
+        messages = [event for event in own if event[0] != _TIMER]
+        # A timer of the question's is its turn to run if it is due now, and a timeout otherwise.
+        now = now_of(self._subject.world)
+        due = [e for e in own if e[0] == _TIMER and due_of(self._subject.world, e) <= now + SOON]
+        return order.first(messages, due) or order.first(
+            [event for event in enabled if event[0] != _TIMER],
+            [event for event in enabled if event[0] == _TIMER],
+        )

@@ -34,7 +34,6 @@ from demi.trace.model import Trace
 if TYPE_CHECKING:
     from demi.scheduler.execute import Subject
 
-FEW = 0.5  # of the events of a trace; when fewer happen, "no violation" says little
 Targets = Target | str | Any
 """A target, a builder of one (`demi.actors(...)`), or a name in any form that the commands accept."""
 Recorded = Any
@@ -286,7 +285,9 @@ def replay(
 
 def tests_nothing(trace: Trace, again: Replay) -> bool:
     """Tell whether a lenient replay missed the violation and also most of the events."""
-    return again.violation is None and len(trace) - len(again.absent) < FEW * len(trace)
+    from demi.engine.recheck import MIN_EVENT_SHARE
+
+    return again.violation is None and len(trace) - len(again.absent) < MIN_EVENT_SHARE * len(trace)
 
 
 @confined_call

@@ -24,12 +24,12 @@ from demi.engine.references import rebase_target_path
 if TYPE_CHECKING:
     from demi.engine.prepare import PreparedHunt
     from demi.fuzzer.results import HuntResult
-    from demi.store.database import Purpose, Store
+    from demi.store.database import Purpose, Store, Unfinished
     from demi.trace.model import Trace
 
 GIT_TIMEOUT_SECONDS = 5.0
-PENDING_FOLDER = "pending"
-"""Holds a small file for each trace that is being minimized, in case the process is killed."""
+PENDING_SUFFIX = ".pending.json"
+"""Ends the name of the file that marks a trace as being minimized, in case the process is killed."""
 
 _RUN_SELECTORS = ("strategy", "depth", "steps")
 """The fields of a plan that, together with a seed, select a run."""
@@ -68,7 +68,7 @@ def pending_traces(folder: Path | None) -> list[PendingTrace]:
     if folder is None:
         return []
     found = []
-    for marker in sorted((folder / PENDING_FOLDER).glob("*.json")):
+    for marker in sorted(folder.glob(f"*{PENDING_SUFFIX}")):
         with suppress(OSError, ValueError, TypeError, KeyError):
             data = json.loads(marker.read_bytes())
             path = Path(os.path.relpath(folder.parent / data["trace"]))
@@ -127,11 +127,10 @@ class HuntStore:
             self._listener(Notice(f"findings are not stored: {reason}", is_warning=True))
             return None
 
-    def _read(self, action: Callable[[Store], Result]) -> Result | None:
-        """Like `_use`, but do not create a database that does not exist yet."""
-        from demi.store.database import exists
-
-        return self._use(action) if self._folder is not None and exists(self._folder) else None
+    @property
+    def _exists(self) -> bool:
+        """Whether there is a store to read. Asking this first saves the import of SQLite."""
+        return self._folder is not None and self._folder.is_dir()
 
     def _ensure_hunt(self, store: Store) -> int:
         """Return the id of this search, whose row is written only when it is first needed."""
@@ -162,7 +161,7 @@ class HuntStore:
                 "target": rebase_target_path(self._prepared.loaded.spec, Path(), root),
             }
             with suppress(OSError, DemiError):  # `record` will say what is wrong with the store
-                marker = make_folder(self._folder) / PENDING_FOLDER / f"{path.stem}.json"
+                marker = make_folder(self._folder) / f"{path.stem}{PENDING_SUFFIX}"
                 write(marker, json.dumps(data))
         try:
             yield
@@ -198,21 +197,25 @@ class HuntStore:
 
     def failing_seeds(self) -> list[tuple[int, Mapping[str, Any]]]:
         """Return the seeds that failed with this target and configuration, with their plans."""
+        if not self._exists:
+            return []
         from demi.store.database import failing_seeds
 
         def read(store: Store) -> list[tuple[int, Mapping[str, Any]]]:
             found = failing_seeds(store, self._purpose)
             return [(seed, {key: plan[key] for key in _RUN_SELECTORS}) for seed, plan in found]
 
-        return self._read(read) or []
+        return self._use(read) or []
 
     def failing_traces(self) -> list[Trace]:
         """Return the readable minimized traces of this target and configuration."""
+        if not self._exists:
+            return []
         from demi.store.findings import failing_runs
         from demi.trace.codec import load
 
         traces = []
-        for path in self._read(lambda store: failing_runs(store, self._purpose)) or []:
+        for path in self._use(lambda store: failing_runs(store, self._purpose)) or []:
             with suppress(DemiError):
                 traces.append(load(path))
         return traces
@@ -244,9 +247,11 @@ class HuntStore:
         newer = self._prepared.loaded.target.since
         config = {name: value for name, value in self._purpose.config.items() if name not in newer}
         earlier = replace(self._purpose, config=config)
-        found = self._read(
-            lambda store: unfinished(store, self._purpose, seed) or unfinished(store, earlier, seed)
-        )
+
+        def read(store: Store) -> Unfinished | None:
+            return unfinished(store, self._purpose, seed) or unfinished(store, earlier, seed)
+
+        found = self._use(read) if self._exists else None
         if found is None:
             raise UsageError(
                 "no search with this target and these options was interrupted or killed",

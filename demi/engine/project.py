@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import DemiError, TargetError, TargetRequiredError, UsageError, meant_keyword
+from demi.core.secrets import MASK, is_masked
 from demi.core.target import Bug, Target, as_target, configure, configure_recorded, find, names
 from demi.engine.applications import loading_recorded
 from demi.engine.loader import LoadedTarget, load_recorded, load_target
@@ -85,6 +86,12 @@ class Project:
         self, loaded: LoadedTarget, bug: str, chosen: Mapping[str, Any]
     ) -> dict[str, Any]:
         """Return a target's configuration: its defaults, the bug's, pyproject.toml's, `chosen`."""
+        for name, value in chosen.items():
+            if is_masked(name, value):
+                raise UsageError(
+                    f"--{name} contains {MASK}, which stands for a secret in demi's output",
+                    remedy=f"replace {MASK} with the real value",
+                )
         configured = self.configuration.sets.get(loaded.spec, {})
         known_bug = find_bug(loaded.target, bug)
         if known_bug is not None:  # the file must not undo a bug that was asked for explicitly

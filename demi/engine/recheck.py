@@ -1,116 +1,206 @@
-"""Check whether a stored finding still occurs with today's code."""
+"""Check whether a stored finding still occurs with today's code.
+
+Each check is `demi replay --lenient` in a process of its own, so a target that crashes its process
+or needs another hash seed costs no other result. The minimized trace is replayed first, and other
+orders of its inputs are then tried within a time budget. A replay without a violation counts only if
+the trace can still happen: if an input is rejected, or most events are absent, the result is unclear.
+"""
 
 from __future__ import annotations
 
 import json
+import os
+import select
+import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from demi.core.errors import ExitCode
-from demi.core.invariant import same_bug
-from demi.engine.api import FEW
+from demi.core.formatting import plural
+from demi.core.invariant import Severity, same_bug
+from demi.store.findings import GONE, STILL, UNCLEAR
 
-ENDS_PROCESS = "crash/ProcessDied"  # as `demi/fuzzer/run.py` names it
+ENDS_PROCESS = "crash/ProcessDied"
+"""The fingerprint of a run that ends the process in which it runs."""
 
+MIN_EVENT_SHARE = 0.5
+"""If a smaller share of a trace's events can happen, "no violation" says little."""
 
-# ---- is it still there?
+INEXACT_REPLAYS = 5
+"""Replays of a target that is not deterministic: enough for a majority."""
 
-REPEATS = 5  # replays: enough for a majority where runs differ, and nothing where they do not
+MAX_ORDERS = 200
+DEFAULT_SECONDS = 30.0
+"""Other orders are tried until either of these limits is reached."""
 
-ORDERS = 200  # other orders of the same inputs, since a minimized run is only one
+HANG_SECONDS = 600.0
+"""A check that takes this much longer than its budget is given up."""
+
+_TICK_SECONDS = 0.25
+_STOP_SECONDS = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class Reproduction:
-    """verdict: GONE, STILL or UNCLEAR of `demi/store/findings.py`, with the reason.
-
-    remedy: of an error that left it unclear.  recorded: settings of the run that are not today's defaults;
-    today: the words that choose these instead.
-    """
+    """The result of checking one finding."""
 
     verdict: str
+    """`GONE`, `STILL` or `UNCLEAR`, as the store records them."""
     reason: str
     remedy: str = ""
+    """What to do about an error that left the result unclear."""
     recorded: str = ""
+    """The settings of the trace that differ from today's defaults."""
     today: tuple[str, ...] = ()
+    """The options that select today's defaults instead."""
+    severity: Severity = Severity.FAILURE
+    """The severity of the violation that still occurs."""
 
 
 def recheck_finding(
     trace: Path,
     fingerprint: str,
-    words: Sequence[str],
+    options: Sequence[str],
     folder: Path,
     environment: Mapping[str, str],
-    seconds: float = 600.0,
+    *,
+    seconds: float = DEFAULT_SECONDS,
+    on_replay: Callable[[Reproduction], None] = lambda result: None,
+    on_tick: Callable[[], None] = lambda: None,
 ) -> Reproduction:
-    """Does a run still fail with the code that a process in `folder` and `environment` imports?"""
-    from demi.store.findings import STILL, UNCLEAR
+    """Check whether a trace still fails with the code that a new process imports.
 
-    replay = ["replay", str(trace), "--lenient", "--times", str(REPEATS), "--orders", str(ORDERS)]
-    command = [
-        sys.executable,
-        "-P",
-        "-m",
-        "demi",
-        "--json",
-        *replay,
-        *words,
-    ]  # -P: not `folder` first
+    Args:
+        trace: The minimized trace.
+        fingerprint: Its violation.
+        options: Further options for `demi replay`, such as `--target`.
+        folder: The working directory of the process.
+        environment: Its environment.
+        seconds: The time for other orders, or 0 for no limit.
+        on_replay: Called as soon as the first replay has passed, before other orders are tried.
+        on_tick: Called several times a second, to show progress.
+    """
+    # -P keeps `folder` off the module path, where an old checkout could hide demi itself.
+    command = [sys.executable, "-P", "-m", "demi", "--json", "replay", str(trace), "--lenient"]
+    command += [f"--inexact-times={INEXACT_REPLAYS}", f"--orders={MAX_ORDERS}"]
+    command += [f"--max-time={seconds:f}", *options]
+    messages: dict[str, dict[str, Any]] = {}
+    process = subprocess.Popen(
+        command,
+        cwd=folder,
+        env=dict(environment),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+    )
     try:
-        done = subprocess.run(
-            command, cwd=folder, env=dict(environment), capture_output=True, text=True,
-            timeout=seconds, check=False,
-        )  # fmt: skip
-    except subprocess.TimeoutExpired:
-        return Reproduction(UNCLEAR, f"no answer within {seconds:.0f} s")
-    told: dict[str, dict[str, Any]] = {}
-    for line in done.stdout.splitlines():
-        with suppress(ValueError):  # half a line of a process that was ended
-            message = json.loads(line)
-            told[message.get("about", message["type"])] = message
-    answer, settings = _judged(told, fingerprint, done.returncode), told.get("settings")
-    if settings is None or answer.verdict != STILL:
-        return answer
-    return replace(answer, recorded=settings["recorded"], today=tuple(settings["today"]))
+        for message in _read_messages(process, seconds + HANG_SECONDS, on_tick):
+            messages[message.get("about", message["type"])] = message
+            if message["type"] == "replay" and not message.get("fingerprint"):
+                on_replay(_judge_passing_replay(message, None))
+        code = process.wait(_STOP_SECONDS)
+    except (TimeoutError, subprocess.TimeoutExpired):
+        return Reproduction(
+            UNCLEAR, f"the check did not finish within {seconds + HANG_SECONDS:.0f} s"
+        )
+    finally:
+        _stop(process)
+    result, settings = judge_replay(messages, fingerprint, code), messages.get("settings")
+    if settings is None or result.verdict != STILL:
+        return result
+    return replace(result, recorded=settings["recorded"], today=tuple(settings["today"]))
 
 
-def _judged(told: Mapping[str, Mapping[str, Any]], fingerprint: str, code: int) -> Reproduction:
-    """What the messages of a replay say.  code: how its process ended."""
-    from demi.store.findings import GONE, STILL, UNCLEAR
+def _read_messages(
+    process: subprocess.Popen[bytes], timeout: float, on_tick: Callable[[], None]
+) -> Iterator[dict[str, Any]]:
+    """Yield the JSON lines of a process as they arrive. Raise TimeoutError after `timeout`."""
+    assert process.stdout is not None
+    end, pending = time.monotonic() + timeout, b""
+    while time.monotonic() < end:
+        on_tick()
+        if not select.select([process.stdout], [], [], _TICK_SECONDS)[0]:
+            if process.poll() is None:
+                continue
+            if not select.select([process.stdout], [], [], 0)[0]:
+                return  # it has crashed, and one of its children still holds the pipe open
+        chunk = os.read(process.stdout.fileno(), 1 << 16)
+        if not chunk:
+            return
+        *lines, pending = (pending + chunk).split(b"\n")
+        for line in lines:
+            with suppress(ValueError):  # the target's compiled code may print, too
+                message = json.loads(line)
+                if isinstance(message, dict) and "type" in message:
+                    yield message
+    raise TimeoutError
 
-    if "summary" not in told and fingerprint == ENDS_PROCESS:
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    """End a process that is still running, and give it time to stop its own servers."""
+    with process:
+        if process.poll() is None:
+            process.send_signal(signal.SIGTERM)
+            try:
+                process.wait(_STOP_SECONDS)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+
+def judge_replay(
+    messages: Mapping[str, Mapping[str, Any]], fingerprint: str, code: int
+) -> Reproduction:
+    """Interpret the JSON messages of `demi replay`, by their type or topic, and its exit code."""
+    if "summary" not in messages and fingerprint == ENDS_PROCESS:
         return Reproduction(STILL, "its run ends the process")
-    if "summary" not in told or code not in (ExitCode.OK, ExitCode.VIOLATION):
-        error = told.get("error", {"what": f"the process ended with {code}", "remedy": ""})
+    if "summary" not in messages or code not in (ExitCode.OK, ExitCode.VIOLATION):
+        error = messages.get("error", {"what": f"the process exited with {code}", "remedy": ""})
         return Reproduction(UNCLEAR, str(error["what"]), str(error["remedy"]))
-    replay, orders = told.get("replay"), told.get("orders")
-    seen = told["summary"].get("fingerprint")
+    replay, orders = messages.get("replay"), messages.get("orders")
+    seen = messages["summary"].get("fingerprint")
     if seen and same_bug(fingerprint, seen):
-        if replay is None:  # its requests were sent anew
-            return Reproduction(STILL, "its requests fail")
-        if orders:
-            return Reproduction(STILL, "in another order of its inputs")
-        hits, tries = told["rate"]["hits"], told["rate"]["tries"]
-        often = f" in {hits} of {tries} replays" if hits < tries else ""
-        return Reproduction(STILL, f"its minimized run fails{often}")
+        severity = Severity(messages["summary"].get("severity") or Severity.FAILURE)
+        return Reproduction(STILL, _how_it_fails(messages), severity=severity)
     if seen:
         return Reproduction(UNCLEAR, f"its run now shows {seen}")
     if orders and orders["refused"]:
         return Reproduction(UNCLEAR, str(orders["refused"]))
     if replay is None:
-        tried = orders["tried"] if orders else 0
-        return Reproduction(GONE, f"its requests do not fail in any of {tried} orders")
+        tried = plural(orders["tried"] if orders else 0, "order")
+        return Reproduction(GONE, f"its requests do not fail in any of {tried}")
+    return _judge_passing_replay(replay, orders)
+
+
+def _how_it_fails(messages: Mapping[str, Mapping[str, Any]]) -> str:
+    if "replay" not in messages:  # the driver has sent its requests anew
+        return "its requests fail"
+    if "orders" in messages and not messages["replay"].get("fingerprint"):
+        return "it fails in another order of its inputs"
+    rate = messages.get("rate")
+    if rate is not None and rate["hits"] < rate["tries"]:
+        return f"its minimized run fails in {rate['hits']} of {rate['tries']} replays"
+    return "its minimized run fails"
+
+
+def _judge_passing_replay(
+    replay: Mapping[str, Any], orders: Mapping[str, Any] | None
+) -> Reproduction:
+    """Decide what a lenient replay without a violation is worth."""
     absent = replay["absent"]
-    every = replay["used"] + len(absent)
-    inputs = [name for name in absent if name.startswith("ext:")]
-    if inputs:
+    total = replay["used"] + len(absent)
+    if inputs := [name for name in absent if name.startswith("ext:")]:
         return Reproduction(UNCLEAR, f"the input {inputs[0]} is not possible here")
-    if replay["used"] < FEW * every:
-        return Reproduction(UNCLEAR, f"only {replay['used']} of its {every} events happen here")
-    tried = f", nor do {orders['tried']} other orders of its inputs" if orders else ""
-    return Reproduction(GONE, f"its minimized run does not fail{tried}")
+    if replay["used"] < MIN_EVENT_SHARE * total:
+        return Reproduction(UNCLEAR, f"only {replay['used']} of its {total} events happen here")
+    reason = "its minimized run does not fail"
+    if orders:
+        reason += f", nor {'does' if orders['tried'] == 1 else 'do'}"
+        reason += f" {plural(orders['tried'], 'other order')} of its inputs"
+        reason += " (all that the time allowed; see --max-time)" if orders.get("timed_out") else ""
+    return Reproduction(GONE, reason)

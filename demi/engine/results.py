@@ -45,8 +45,9 @@ class Run:
 
     def __str__(self) -> str:
         from demi.render.lanes import render
+        from demi.trace.masking import mask_trace
 
-        return "\n".join(row.rstrip() for row in render(self.trace, 100))
+        return "\n".join(row.rstrip() for row in render(mask_trace(self.trace), 100))
 
     def save(self, path: str | Path) -> Path:
         """Write the trace as a file (`.jsonl` or `.jsonl.gz`).  Raises TraceError where that fails."""

@@ -26,6 +26,7 @@ from demi.render.lanes import render
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
 from demi.trace.codec import digest, load, stem
+from demi.trace.masking import mask_trace
 from demi.trace.model import Entry, Trace
 
 PAYLOAD_MAX = 400  # characters of a payload that an export shows
@@ -41,6 +42,13 @@ class Source:
     trace: Trace
     name: str = "trace.jsonl"
     original: Trace | None = None
+
+    def __post_init__(self) -> None:
+        # Every export, report and page is made from a Source, so none can forget to mask.
+        object.__setattr__(self, "trace", mask_trace(self.trace))
+        object.__setattr__(
+            self, "original", None if self.original is None else mask_trace(self.original)
+        )
 
 
 def original_of(path: Path, parent: str) -> Path | None:

@@ -7,7 +7,7 @@ applications.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
@@ -29,6 +29,15 @@ RECHECK_MAX_STEPS = 20_000
 
 REORDERED_LENGTH_FACTOR = 3
 """A run of the same inputs in another order may be this many times as long as the trace."""
+
+
+KeepGoing = Callable[[int], bool]
+"""Is called with the number of finished attempts of a recheck, and says whether to make another."""
+
+
+def always(attempts: int) -> bool:
+    """The `KeepGoing` of a recheck without a time limit."""
+    return True
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +87,13 @@ class SearchDriver(Protocol):
             single_pass: The user set no budget, so the search may end once it has tried everything.
         """
 
-    def recheck(self, subject: Subject, trace: Trace, attempts: int) -> RecheckResult:
-        """Run the inputs of a trace in up to `attempts` other orders, with today's code."""
+    def recheck(
+        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+    ) -> RecheckResult:
+        """Run the inputs of a trace in up to `attempts` other orders, with today's code.
+
+        A driver that tries a fixed list of orders may ignore `attempts` and `keep_going`.
+        """
 
     def describe_coverage(
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
@@ -110,7 +124,9 @@ class DefaultDriver:
     ) -> TaskEngine[RunSpan, Block] | None:
         return None
 
-    def recheck(self, subject: Subject, trace: Trace, attempts: int) -> RecheckResult:
+    def recheck(
+        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+    ) -> RecheckResult:
         """Run random schedules in which each input comes at about its recorded position.
 
         A target whose profile has `again` places the inputs itself.
@@ -136,6 +152,8 @@ class DefaultDriver:
             # One order in which the program accepts the inputs settles that it does.
             if rejected != "" and recorded is not None:
                 rejected = profile.refused(subject.world.observe(), recorded)
+            if not keep_going(attempt):
+                break
         hit_step_limit = steps_left <= 0 and attempt < attempts
         return RecheckResult(seen, attempt, rejected or "", hit_step_limit)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -135,16 +135,12 @@ def _create(folder: Path) -> None:
     """Make the file under another name first, so that no process ever sees half a database."""
     part = make_folder(folder) / f"{FILE}.{os.getpid()}.part"
     part.unlink(missing_ok=True)
-    connection = sqlite3.connect(part, isolation_level=None)
     try:
-        connection.execute("PRAGMA synchronous = OFF")  # there is nothing yet that could be lost
-        connection.executescript(f"BEGIN; {_SCHEMA} PRAGMA user_version = {VERSION}; COMMIT;")
-    finally:
-        connection.close()
-    try:
-        os.link(part, folder / FILE)
-    except FileExistsError:  # another process was quicker
-        pass
+        with closing(sqlite3.connect(part, isolation_level=None)) as connection:
+            connection.execute("PRAGMA synchronous = OFF")  # nothing can be lost yet
+            connection.executescript(f"BEGIN; {_SCHEMA} PRAGMA user_version = {VERSION}; COMMIT;")
+        with suppress(FileExistsError):  # another process was quicker
+            os.link(part, folder / FILE)
     finally:
         part.unlink(missing_ok=True)
 

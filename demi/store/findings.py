@@ -29,6 +29,7 @@ from demi.core.events import DELAY, INTERRUPT, TIME_PASSES, Kind
 from demi.core.invariant import Severity
 from demi.store.database import SEEDS_MAX, Purpose, Store
 from demi.trace.codec import digest, load, save
+from demi.trace.masking import masker_for
 from demi.trace.model import Trace
 
 _NUMBER = re.compile(r"\d+")
@@ -187,7 +188,8 @@ def record(
     program = _program(ran, choosing)
     with store.change() as change:
         row = _same(store, change, minimized, key, program, choosing)
-        text = violation.detail.text.encode("utf-8", "replace").decode()
+        text = masker_for(minimized.header, minimized.entries).text(violation.detail.text)
+        text = text.encode("utf-8", "replace").decode()
         if row is None:
             save(minimized, _file(store, name))
             own = change.execute(

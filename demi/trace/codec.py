@@ -18,6 +18,7 @@ import io
 import os
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
 from operator import attrgetter
@@ -213,6 +214,15 @@ class TraceWriter:
             )
         return line
 
+    def discard(self) -> None:
+        """Give the file up, and remove what has been written of it."""
+        for file in (self._file, self._raw):
+            with suppress(OSError):
+                file.close()
+        if self._part != self._whole:
+            with suppress(OSError):
+                self._part.unlink()
+
     def close(self, footer: Footer | None) -> None:
         """Finish the file and give it its name; without a footer it counts as interrupted."""
         self._flush()
@@ -264,9 +274,13 @@ def beside(path: Path, mark: str) -> Path:
 def save(trace: Trace, path: Path) -> None:
     """Write a whole trace; a reader sees the old file or the new one, never half of it."""
     writer = TraceWriter(path, trace.header)
-    for entry in trace.entries:
-        writer.write(entry)
-    writer.close(trace.footer)
+    try:
+        for entry in trace.entries:
+            writer.write(entry)
+        writer.close(trace.footer)
+    except BaseException:
+        writer.discard()  # the caller still has the trace, so half a file is of no use
+        raise
 
 
 def load(path: Path) -> Trace:

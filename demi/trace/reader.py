@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import IO
 
 from demi.core.errors import TraceError
+from demi.core.secrets import Masker
 from demi.trace.codec import (
     GZIP_FREE_BYTES,
     GZIP_MAGIC,
@@ -26,10 +27,12 @@ from demi.trace.codec import (
     unreadable,
 )
 from demi.trace.foreign import HEAD_BYTES
+from demi.trace.masking import mask_entry, mask_footer, mask_header, masker_for
 from demi.trace.model import Entry, Footer, RunHeader, read_entry, read_footer, read_object
 from demi.trace.oversize import LINE_BYTES_MAX
 
 CHUNK = 1 << 20
+SCANNED_FOR_SECRETS = 1000  # events; later tokens are masked only in headers and token fields
 CACHE_BYTES = (
     4 << 20
 )  # decoded lines that are kept, by their length in the file: ten times that in memory
@@ -45,6 +48,7 @@ class TraceFile:
         self._starts = array("Q", [0])
         self._cache: OrderedDict[int, Entry] = OrderedDict()
         self._cached = 0
+        self._masker: Masker | None = None
         try:
             self._file = _opened(path)
             self._scan()
@@ -59,6 +63,15 @@ class TraceFile:
         self._nodes = frozenset(self.header.nodes)
         self._find_footer()
 
+    def mask_secrets(self) -> None:
+        """From now on return the header, the events and the footer without their secrets."""
+        first = [self.unmasked_entry(at) for at in range(min(len(self), SCANNED_FOR_SECRETS))]
+        self._masker = masker_for(self.header, first)
+        self.header = mask_header(self._masker, self.header)
+        self.footer = mask_footer(self._masker, self.footer)
+        self._cache.clear()
+        self._cached = 0
+
     def __len__(self) -> int:
         return len(self._starts) - 2 - (self.footer is not None)
 
@@ -72,13 +85,19 @@ class TraceFile:
         if found is not None:
             self._cache.move_to_end(at)
             return found
-        where = f"{self.path}:{at + 2}"
-        try:
-            entry = read_entry(read_object(self._line(at + 1), where), self._nodes, where)
-        except TraceError as error:
-            entry = Entry(f"ext:unreadable()#{at + 1}", log=(error.what,))
+        entry = self.unmasked_entry(at)
+        if self._masker is not None:
+            entry = mask_entry(self._masker, entry)
         self._keep(at, entry)
         return entry
+
+    def unmasked_entry(self, at: int) -> Entry:
+        """Decode the event at an index as it was recorded, which is how a replay needs it."""
+        where = f"{self.path}:{at + 2}"
+        try:
+            return read_entry(read_object(self._line(at + 1), where), self._nodes, where)
+        except TraceError as error:
+            return Entry(f"ext:unreadable()#{at + 1}", log=(error.what,))
 
     def refresh(self) -> bool:
         """Look for new lines; True when there are some.  Raises TraceError when the file shrank."""
@@ -114,7 +133,8 @@ class TraceFile:
         try:
             data = read_object(self._line(last), where)
             if "verdict" in data:
-                self.footer = read_footer(data, where, last - 1)
+                footer = read_footer(data, where, last - 1)
+                self.footer = mask_footer(self._masker, footer) if self._masker else footer
         except TraceError:
             return  # shown as a line that cannot be read
 

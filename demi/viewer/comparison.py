@@ -137,7 +137,9 @@ AT_ONCE = 20_000  # steps that are folded before the first screen: half a second
 
 def opened(path: Path) -> Story[TraceFile]:
     """A trace file.  Raises TraceError."""
-    facts = Story(TraceFile(path))
+    source = TraceFile(path)
+    source.mask_secrets()
+    facts = Story(source)
     if len(facts.source) <= AT_ONCE:
         facts.advance(AT_ONCE)
     return facts
@@ -166,7 +168,7 @@ def choices(facts: Story[TraceFile], step: int, known: KnownBefore) -> dict[str,
     for later in range(step + 1, min(len(facts.source), step + LOOKED_MAX) + 1):
         entry = facts.entry(later)
         if entry.is_external and inputs < INPUTS_MAX:
-            found[entry.id] = entry.msg
+            found[entry.id] = facts.source.unmasked_entry(later - 1).msg
             inputs += 1
     return found
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from demi.core.target import Config, Scope
-from demi.fuzzer.driver import DefaultDriver, RecheckResult
+from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.fuzzer.plan import FuzzPlan
 from demi.scheduler.execute import Subject
 from demi.webapp.funnel import Funnel
@@ -83,7 +83,9 @@ class MultiprocessDriver(WebDriver):
 
         return service_engine(subject, plan, count, keep, single_pass)
 
-    def recheck(self, subject: Subject, trace: Trace, attempts: int) -> RecheckResult:
+    def recheck(
+        self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
+    ) -> RecheckResult:
         """Send the recorded requests to a newly started system, in every order with one switch."""
         from demi.history.serial import Scenario
         from demi.history.serial_report import refused_since

@@ -6,7 +6,7 @@ import pytest
 from marks import mostly_slow
 
 from demi.core.errors import TargetError
-from demi.engine.determinism import Schedule, run_elsewhere, settings
+from demi.engine.determinism import Schedule, process_variants, run_in_process
 
 from .conftest import Demi
 from .test_targets import HEAD
@@ -151,7 +151,7 @@ def test_a_target_that_kills_its_process_is_refused(demi: Demi) -> None:
 
 
 def test_each_process_but_the_first_differs_in_one_thing() -> None:
-    first, *others = settings(4)
+    first, *others = process_variants(4)
     assert [one.hash_seed for one in others] == [0, 0, 1, 2, 3]
     assert others[0].threshold == first.threshold
     assert len({one.cause for one in others}) == 3
@@ -188,4 +188,4 @@ def test_a_target_that_raises_is_named_with_its_line(
     spec = demi.write("t.py", text + "def bad(view): return view['a'].name['x']\n")
     schedule = Schedule(spec, "", (), 1, 10)
     with pytest.raises(TargetError, match=r"the target fails: .*\(TypeError at .*t\.py:4\)"):
-        run_elsewhere(schedule, settings(1)[0])
+        run_in_process(schedule, process_variants(1)[0])

@@ -88,7 +88,7 @@ def test_what_bit_is_named_and_require_complete_is_kept(tmp_path: Path) -> None:
 def test_a_search_that_sees_no_run_end_names_the_bound_that_helps(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--bound", "steps=3", "--algorithm", "source")
     done = demi(tmp_path, *words, "--max-executions", "3")
-    assert "endless   no run came to its end" in done.stdout
+    assert "endless   no run has reached its end" in done.stdout
     assert "--max-executions 3 --bound timers=4" in " ".join(done.stdout.replace("\\", "").split())
 
 
@@ -293,7 +293,7 @@ def test_raft_with_three_nodes_is_refuted_and_proved_within_one_bound(tmp_path: 
 def test_without_a_budget_it_stops_and_says_how_to_go_on(
     demi: Demi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("demi.cli.commands.explore.BUDGET_SECONDS", 0.3)
+    monkeypatch.setattr("demi.cli.commands.explore.DEFAULT_SECONDS", 0.3)
     words = ("explore", "toy.py", "--items", 6, "--algorithm", "source")
     monkeypatch.setattr("sys.argv", ["demi", *map(str, words)])
     done = demi.here(*words)
@@ -314,7 +314,7 @@ def test_without_items_two_inputs_are_drawn_and_named(tmp_path: Path) -> None:
 def test_as_many_inputs_are_drawn_as_the_shortest_run_has_and_fewer_are_said(demi: Demi) -> None:
     words = ("explore", "toy.py", "--max-executions", 1, "--no-minimize")
     assert demi(*words).out.splitlines()[0].count("ext:") == 4
-    missing = "every run of this target has at least 2 inputs more"
+    missing = "every run of this target has at least 2 more inputs"
     assert missing in " ".join(demi(*words, "--items", 2).out.split())
 
 

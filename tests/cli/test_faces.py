@@ -14,11 +14,13 @@ from demi.cli.app import COMMANDS, make_app
 from demi.core.errors import Verdicts, outcome_of
 from demi.engine.settings import KEYS
 from demi.trace.codec import load
+from demi.webapp.config import SETTINGS as WEB_SETTINGS
 
 from .conftest import ENVIRONMENT, ROOT, Demi
 
 every_command = pytest.mark.parametrize("name", COMMANDS)
-HELP_LINES_MAX = 60
+HELP_LINES_MAX = 75  # `demi fuzz` also lists the options of web applications
+WEB_OPTIONS = {f"--{name}" for name in (*WEB_SETTINGS, "with")}
 RAFT = ROOT / "traces/raft/raft-45.min.jsonl"
 
 
@@ -43,7 +45,7 @@ def test_the_help_fits_a_screen_and_has_an_example_that_parses(demi: Demi, name:
         known = {option for one in inner.params for option in (*one.opts, *one.secondary_opts)}
         options = words[: words.index("sdn") if "sdn" in words else None]  # behind it, its own
         used = {word for word in options if word.startswith("-")}
-        assert used <= known | {"--json", "--profile"}, example
+        assert used <= known | WEB_OPTIONS | {"--json", "--profile"}, example
 
 
 @pytest.mark.parametrize(

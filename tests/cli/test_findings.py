@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.recheck import Reproduction, _judged
+from demi.engine.recheck import Reproduction, judge_replay
 from demi.store.findings import STILL
 
 from .conftest import Demi, in_folder
@@ -128,7 +128,7 @@ def test_the_run_of_a_finding_stays_while_one_has_it(demi: Demi) -> None:
     (demi.folder / file).unlink()
     lost = demi("again", 3)
     assert lost.code == 5
-    assert "its minimized run is missing" in lost.out
+    assert "its minimized trace is missing" in lost.out
     assert "known     finding 3" in demi("fuzz", "copy.py", *hunt).out
     assert demi("again", 3).code == 1, "the hunt has saved it again"
     assert demi.here("findings", "forget", 3, 2).code == 0
@@ -161,7 +161,9 @@ def test_how_often_a_run_fails_is_said_where_it_does_not_always() -> None:
     for hits, often in ((5, ""), (2, " in 2 of 5 replays")):
         rate = {"hits": hits, "tries": 5}
         told = {"replay": replay, "rate": rate, "summary": {"fingerprint": "Lost"}}
-        assert _judged(told, "Lost", 1) == Reproduction(STILL, f"its minimized run fails{often}")
+        assert judge_replay(told, "Lost", 1) == Reproduction(
+            STILL, f"its minimized run fails{often}"
+        )
 
 
 def test_again_asks_for_other_orders(demi: Demi) -> None:

@@ -55,7 +55,7 @@ def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
     assert re.fullmatch(r"toy-MutualExclusion-[0-9a-f]{8}\.jsonl", original.name)
     assert small.name == original.name.replace(".jsonl", ".min.jsonl")
     assert f"saved     traces/{original.name}" in block
-    assert re.search(r"18 -> \d+ events \(\d+ externals\) in .* s, \d+ replays", done.out)
+    assert re.search(r"18 -> \d+ events \(\d+ inputs or faults\) in .* s, \d+ replays", done.out)
     assert len(load(small)) < len(load(original))
     assert done.next[0] == f"demi view traces/{small.name} --target toy.py"
 
@@ -98,7 +98,7 @@ def test_an_input_that_never_ended_well_is_named() -> None:
     answers = {"an error or no answer to add": 3, "200 read": 1, "an error or no answer to read": 2}
     lines = activity_lines(replace(NOTHING, activity=RunStats(1, answers=answers)))
     asked = [line.text for line in lines if line.head == "untested"]
-    assert asked == ["add: 3 x an error or no answer, so it was not tested"]
+    assert asked == ["add never succeeded: 3 x an error or no response"]
 
 
 @pytest.mark.parametrize(
@@ -326,9 +326,9 @@ def test_a_hunt_that_tested_nothing_says_so(demi: Demi) -> None:
     target = demi.write("idle.py", IDLE)
     done = demi("fuzz", target, "-n", 10, "--seed", 1, "-j", 1)
     assert done.code == 0
-    assert "runs      2.0 inputs a run; 10 ended when nothing was left to happen" in done.out
+    assert "runs      2.0 inputs per run; 10 ended when nothing was left to happen" in done.out
     assert "never     happened in any run: timer lease" in done.out
-    assert "never     had anything to judge in any run: in_order" in done.out
+    assert "never     had anything to check in any run: in_order" in done.out
     assert "logged    20 times in 10 runs: function not found" in done.out
     seen = demi("fuzz", target, "-n", 10, "--seed", 1, "--json").last("summary")["activity"]
     assert (seen["never"], seen["never_applied"]) == (["timer lease"], ["in_order"])
@@ -361,7 +361,7 @@ def fine(view):
 def test_a_service_is_false_until_its_function_returns(demi: Demi) -> None:
     done = demi("fuzz", demi.write("slow.py", STARTING), "-n", 2, "--seed", 1, "-j", 1)
     assert done.code == 0
-    said = "never returned or set host.state in any run: forever, so invariants saw nothing of it"
+    said = "never returned or set host.state in any run: forever, so invariants could not see its state"
     assert said in " ".join(done.out.split())
 
 
@@ -401,7 +401,7 @@ def test_invariants_that_are_ignored_end_no_run_and_replays_know_it(demi: Demi) 
     words = ("fuzz", target, "-n", 200, "--seed", 1, "-j", 1)
     hidden = demi(*words, "--expect", "lower")
     assert hidden.code == 5, "each run ends at `low` before"
-    assert "lower could not be shown" in " ".join(hidden.out.split())
+    assert "lower could not be tested" in " ".join(hidden.out.split())
     assert hidden.next == [f"demi fuzz {target} --expect lower --ignore low -n 200"]
     found = demi(*hidden.next[0].split()[1:], "--seed", 1, "-j", 1, "--json").last("violation")
     assert found["fingerprint"] == "lower"
@@ -501,7 +501,7 @@ def test_what_is_checked_at_rest_needs_a_run_that_rests(demi: Demi) -> None:
     target = demi.write("restless.py", RESTLESS)
     done = demi("fuzz", target, "-n", 3, "--steps", 20, "--seed", 1, "-j", 1)
     said = " ".join(done.out.split())
-    assert "never had anything to judge in any run: done" in said
+    assert "never had anything to check in any run: done" in said
     assert (
         "never came to rest in any run: what is checked at rest needs a check after every step"
         in said

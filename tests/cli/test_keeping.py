@@ -50,7 +50,7 @@ def test_a_stopped_minimization_says_where_its_result_is(demi: Demi, recorded: P
     done = demi(*words, "--max-replays", 1)
     assert done.code == 0, done.text
     assert small.read_bytes() == before
-    assert "small.jsonl holds" in done.text and "saved     small.partial.jsonl" in done.text
+    assert "small.jsonl already holds" in done.text and "saved     small.partial.jsonl" in done.text
 
     assert demi(*words).code == 0
     assert small.read_bytes() == before, "the same again"
@@ -73,4 +73,4 @@ def test_a_folder_is_no_file(demi: Demi, recorded: Path) -> None:
     (demi.folder / "small.jsonl").mkdir()
     done = demi("minimize", recorded, "--target", "toy.py", "-o", "small.jsonl")
     assert done.code == 2
-    assert "this is a folder" in done.text and "-o" in done.text
+    assert "this is a directory" in done.text and "-o" in done.text

@@ -50,8 +50,11 @@ def test_an_agent_finds_and_looks_into_a_violation(demi: Demi) -> None:
             assert given.structured_content is not None, given
             lines: list[dict[str, Any]] = given.structured_content["result"]
             assert lines[-1]["type"] == "summary"
+            assert given.is_error == (lines[-1]["exit"] == 2)
             return lines
 
+        tools = {tool.name: tool.annotations for tool in (await client.list_tools()).tools}
+        assert tools["view"].read_only_hint and tools["debug"].destructive_hint
         found = await answer("hunt", target="toy.py", seed=1, settings={"forgetful": "true"})
         violation = next(line for line in found if line["type"] == "violation")
         trace = violation["minimized"]["saved"]
@@ -59,7 +62,7 @@ def test_an_agent_finds_and_looks_into_a_violation(demi: Demi) -> None:
         assert len(steps) == violation["minimized"]["after"]
         choices = (await answer("what_if", trace=trace, step="1", target="toy.py"))[-2]
         assert choices["recorded"] == steps[0]["id"]
-        about = {"trace": trace, "target": "toy.py"}
+        about = {"trace": str(violation["finding"]["id"])}
         typed = await answer("debug", commands=["p 6 * 7"], **about)
         assert "42" in typed[-2]["text"]
         missing = await answer("view", trace="none.jsonl")

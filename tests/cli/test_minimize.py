@@ -134,7 +134,7 @@ def test_a_replay_that_outlasts_the_time_limit_is_no_interruption(
     monkeypatch: pytest.MonkeyPatch, handler: Any
 ) -> None:
     """Nobody pressed Ctrl-C: a hunt reports the violation that it could not minimize."""
-    monkeypatch.setattr(shrink, "GRACE_S", 0.0)
+    monkeypatch.setattr(shrink, "GRACE_SECONDS", 0.0)
     before = signal.signal(signal.SIGINT, handler)
     try:
         late = pytest.raises(shrink.OutOfTime, match=r"one replay takes longer than 0\.01 s")
@@ -172,7 +172,7 @@ def test_a_trace_of_a_release_in_which_it_still_fails(demi: Demi, recorded: Path
     other_release(demi, '"at most one client holds the lock"', '"not two clients hold the lock"')
     done = demi("minimize", recorded, *TOY, "-o", "small.jsonl")
     assert done.code == 0, done.text
-    assert "recorded with toy 1.0; installed is 2.0" in " ".join(done.text.split())
+    assert "recorded with toy 1.0, but 2.0 is installed" in " ".join(done.text.split())
     header = json.loads((demi.folder / "small.jsonl").read_text("utf-8").splitlines()[0])
     assert header["target_version"] == "2.0"
 

@@ -219,7 +219,7 @@ def test_an_exploration_without_an_end_says_so_after_its_first_runs(demi: Demi) 
     polls = demi.write("t.py", POLLS)
     done = demi.here("explore", polls, "--algorithm", "source", "--max-executions", 65)
     early, said = " ".join(done.err.split()), " ".join(done.out.split())
-    assert "no run came to its end" in early and "--bound timers=4. The search goes on" in early
+    assert "no run has reached its end" in early and "--bound timers=4. The search goes on" in early
     assert "0 executions, 0 blocked, 65 cut" in said and done.next[0].endswith("--bound timers=4")
 
 

@@ -66,7 +66,7 @@ def test_new_only_passes_over_what_is_known(demi: Demi) -> None:
     shown = [one for one in done.json if one["type"] == "finding"]
     assert done.code == 0, "the same runs have shown nothing else"
     assert {one["id"] for one in shown} == {1}
-    assert "counts as known, too" in demi.here(*HUNT, "--seed", 1, "-n", 60, "--new-only").out
+    assert "counts as known" in demi.here(*HUNT, "--seed", 1, "-n", 60, "--new-only").out
     fragile = demi("fuzz", "toy.py", "--bug", "fragile", "--seed", 1, "--new-only")
     assert fragile.code == 1
     assert "\nnew       finding 2\n" in fragile.out
@@ -103,7 +103,7 @@ def test_a_minimized_run_shows_a_bug_that_its_seed_no_longer_does(demi: Demi) ->
     demi.write("toy.py", calm)
     done = demi(*HUNT, "-n", 5, "-j", 1)
     assert done.code == 1
-    assert "\nfirst     a minimized run of an earlier hunt fails again\n" in done.out
+    assert "\nfirst     a minimized run of an earlier search fails again\n" in done.out
     assert "\nknown     finding 1, seen 2 times\n" in done.out
     demi.write("toy.py", calm.replace('Server(config["forgetful"])', "Server(False)"))
     mended = demi(*HUNT, "-n", 5, "-j", 1)
@@ -125,7 +125,7 @@ def test_a_killed_hunt_goes_on_to_the_same_answer(demi: Demi, at: int) -> None:
     with open_store(demi.folder / ".demi") as store:  # as if it had been killed at its end
         record(store, small, 1, small.header.seed, 1)
     went_on = demi(*hunt, "--resume")
-    assert re.search(r"^resumed   after \d+ runs$", went_on.out, re.M), went_on.text
+    assert re.search(r"^resumed   continuing after \d+ runs$", went_on.out, re.M), went_on.text
     assert "\nnew       finding 1\n" in went_on.out
     assert went_on.out.splitlines()[0] == undisturbed.out.splitlines()[0]
     assert [path.read_bytes() for path in demi.traces()] == [
@@ -144,7 +144,7 @@ def test_a_rest_of_other_code_is_refused(demi: Demi) -> None:
     demi.write("sudden.py", SUDDEN + "\n# changed\n")
     done = demi(*hunt, "--resume")
     assert done.code == 2
-    assert "the code of the target has changed since that hunt" in done.err
+    assert "code has changed since that search" in done.err
 
 
 def test_two_hunts_at_once_lose_nothing(demi: Demi) -> None:
@@ -191,7 +191,7 @@ def test_a_database_that_cannot_be_used_costs_no_violation(demi: Demi, prepare: 
     assert done.code == 1
     assert "VIOLATED MutualExclusion" in done.out
     said = " ".join(done.text.split())
-    assert said.count("nothing is remembered: ") == 1
+    assert said.count("findings are not stored: ") == 1
     assert reason in said
     assert len(demi.traces()) == 2
 
@@ -202,7 +202,7 @@ def test_a_database_with_other_contents_costs_no_violation(demi: Demi) -> None:
         change.execute("UPDATE campaigns SET plan = '{}'")
     done = demi(*HUNT)
     assert done.code == 1
-    assert "cannot be (KeyError('strategy'))" in " ".join(done.text.split())
+    assert "invalid data (KeyError('strategy'))" in " ".join(done.text.split())
 
 
 def with_full_disk(demi: Demi, room: int, *words: object) -> subprocess.CompletedProcess[str]:
@@ -217,7 +217,7 @@ def with_full_disk(demi: Demi, room: int, *words: object) -> subprocess.Complete
 def test_a_full_disk_costs_no_violation(demi: Demi) -> None:
     done = with_full_disk(demi, 20_000, *HUNT, "--seed", 1, "-j", 1)
     assert done.returncode == 1, done.stdout
-    assert "nothing is remembered: " in done.stdout
+    assert "findings are not stored: " in done.stdout
     assert len(demi.traces()) == 2
     assert "\nnew       finding 1\n" in demi(*HUNT, "--seed", 1).out, (
         "no half of a database is left"
@@ -235,7 +235,7 @@ def test_what_cannot_be_compared_is_refused(demi: Demi) -> None:
     assert demi.here(*HUNT, "--new-only", "--no-minimize").code == 2
     refused = demi(*HUNT, "--new-only", DEMI_STORE="none")
     assert refused.code == 2
-    assert "nothing is remembered" in refused.err
+    assert "findings are not stored" in refused.err
 
 
 def test_nothing_is_written_where_nothing_is_found(demi: Demi) -> None:

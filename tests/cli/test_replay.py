@@ -131,7 +131,7 @@ def test_another_release_is_said(demi: Demi, recorded: Path) -> None:
     demi.write("toy.py", newer)
     done = demi("replay", recorded, *TOY)
     assert done.code == 1  # the change makes no difference to this run
-    assert "recorded with toy 1.0; installed is 2.0" in done.out
+    assert "recorded with toy 1.0, but 2.0 is installed" in done.out
 
 
 def test_a_trace_never_names_code_to_import(demi: Demi, recorded: Path) -> None:
@@ -219,7 +219,7 @@ def test_minimize_writes_beside_its_input(demi: Demi, recorded: Path) -> None:
 def test_minimize_within_a_budget(demi: Demi, recorded: Path) -> None:
     done = demi("minimize", recorded, *TOY, "--max-replays", 2, "-o", "small.jsonl")
     assert done.code == 0, done.text
-    assert "budget used up" in " ".join(done.out.split())
+    assert "budget is used up" in " ".join(done.out.split())
     assert demi("replay", "small.jsonl", *TOY).code == 1
 
 

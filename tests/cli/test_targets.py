@@ -102,7 +102,7 @@ def test_a_raising_invariant_is_the_targets_fault(demi: Demi, workers: int) -> N
         (("fuzz", "toy.py", "--bug", "forgetfull"), "did you mean 'forgetful'?"),
         (("fuzz", "toy.py", "--set", "client=3"), "did you mean 'clients'?"),
         (("fuzz", "toy.py", "--set", "clients=many"), "must be int, not 'many'"),
-        (("fuzz", "toy.py", "--set", "clients"), "--set wants KEY=VALUE"),
+        (("fuzz", "toy.py", "--set", "clients"), "--set needs KEY=VALUE"),
         (("fuzz", "toy.py", "--strategy", "randum"), "did you mean 'random'?"),
         (("fuzz", "toy.py", "--expect", "MutualExlusion"), "did you mean 'MutualExclusion'?"),
         (("fuzz", "toy.py", "--seed", "-4"), "a whole number from 0"),

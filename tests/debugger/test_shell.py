@@ -214,3 +214,18 @@ def test_asyncio_services_are_asked_by_http(tmp_path: Path) -> None:
         for wrong, why in (("http://wbe/", "no node 'wbe'"), ("ls", "'ls' is no request")):
             with pytest.raises(UsageError, match=why):
                 stopped.ask("", wrong, lines.append)
+
+
+def test_a_question_does_not_let_the_pending_messages_of_other_nodes_arrive() -> None:
+    builder = demi.services("counting", {"web": serve, "ann": None})
+
+    @builder.input("ann", path=["/a"])
+    async def visit(host: Any, path: str) -> None:
+        await HttpQuestion(f"http://web{path}")(host, None)
+
+    with Subject(as_target(builder), {}) as subject:
+        driver = Driver(subject)
+        driver.take("ext:visit(ann)#1", {"path": "/a"})  # its request is still in flight
+        lines: list[str] = []
+        done = StoppedSystem(subject, driver.trace(), 1).ask("", "http://web/b", lines.append)
+        assert (done.code, done.released, lines) == (201, 0, ["1 GET /b "])

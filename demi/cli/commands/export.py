@@ -223,7 +223,7 @@ def diff(
 
     session: CommandSession = context.obj
     first, second = session.resolve(first), session.resolve(second)
-    left, right = session.read(first), session.read(second)
+    left, right = session.read_masked(first), session.read_masked(second)
     if out:
         from demi.export import html
         from demi.export.steps import Source

@@ -31,7 +31,8 @@ def fuzz(
     context: typer.Context,
     target: TargetName,
     runs: Annotated[
-        int | None, typer.Option("--runs", "-n", help=f"Stop after so many runs [{DEFAULTS.runs}].")
+        int | None,
+        typer.Option("--runs", "-n", help=f"Stop after this many runs [{DEFAULTS.runs}]."),
     ] = None,
     max_time: Annotated[
         str | None,
@@ -52,15 +53,15 @@ def fuzz(
         ),
     ] = None,
     bug: Annotated[
-        str, typer.Option(help='Switch a known bug on and look for it; "none" switches all off.')
+        str, typer.Option(help='Enable a known bug and look for it; "none" disables all.')
     ] = "",
     set_: Sets = None,
     max_violations: Annotated[
-        int | None, typer.Option(help="Stop after so many violations [1].")
+        int | None, typer.Option(help="Stop after this many violations [1].")
     ] = None,
     minimize: Minimize = None,
     steps: Annotated[
-        int | None, typer.Option(help="End each run after so many events [the target's].")
+        int | None, typer.Option(help="End each run after this many events [the target's].")
     ] = None,
     min_events: Annotated[
         int | None, typer.Option(help="Ignore violations in runs with fewer events [0].")
@@ -69,39 +70,48 @@ def fuzz(
     expect: Annotated[
         str,
         typer.Option(
-            help="Look for this violation only, by its fingerprint [that of the bug, else any]."
+            help="Look only for the violation with this fingerprint [the bug's, else any]."
         ),
     ] = "",
     invariant: Only = None,
     ignore: Ignored = None,
     each: Annotated[
-        bool, typer.Option("--each", help="Make all runs; keep one violation of each fingerprint.")
+        bool,
+        typer.Option("--each", help="Make all runs, and keep one violation of each fingerprint."),
     ] = False,
     on: On = None,
     new_only: Annotated[
-        bool, typer.Option("--new-only", help="Pass over violations that earlier hunts have found.")
+        bool, typer.Option("--new-only", help="Skip violations that earlier searches have found.")
     ] = False,
     resume: Annotated[
         bool,
-        typer.Option(
-            "--resume", help="Go on where a hunt with these options was killed or interrupted."
-        ),
+        typer.Option("--resume", help="Continue the last interrupted search with these options."),
     ] = False,
     strict: Strict = None,
     ui: FullScreen = False,
 ) -> int:
-    """Run a target many times in random orders; save and minimize the first violation.
+    """Search random schedules for a violation, then save, minimize and show it.
 
-    The exit code is 1 when a violation was found and 0 when none was, which is not a proof.
-    Without --seed, what failed in earlier hunts is tried first.
-    Settings of the target can follow it as options.
+    The exit code is 1 if a violation was found and 0 if none was, which is not a proof.
+    Without --seed, the failures of earlier searches are tried first.
 
     \b
     Examples:
-      demi fuzz raft --bug 45 --seed 1
+      demi fuzz app.main:app
+      demi fuzz app.main:app --login ann:secret --skip 'DELETE|/admin'
+      demi fuzz 'node server.js' --with postgres --api openapi.json
       demi fuzz my_target.py -n 100000 --max-time 10m --strategy pct
-      demi fuzz sdn --app learning --topology line:3
+      demi fuzz raft --bug 45 --seed 1
 
+    A target's settings, which `demi targets TARGET` lists, can follow it as options.
+
+    \b
+    Options for a web application:
+      --login NAME:PASSWORD  Log in as this user instead of registering one.
+      --header 'NAME: TEXT'  Send this header with every request; repeatable.
+      --skip PATTERN         Do not send requests that match this expression.
+      --api FILE             Read the routes from this OpenAPI document.
+      --with SERVER          Start this database for it, such as postgres.
     """
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from demi.cli.options import Sets, Strict, TargetOption, TraceFile, own_options
-from demi.console.messages import rated
+from demi.console.messages import notice, rated
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
@@ -25,6 +25,7 @@ from demi.engine.drivers import driver_for
 from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import matches_expected
 from demi.engine.project import changed_settings, setting_options
+from demi.engine.settings import parse
 from demi.fuzzer.driver import RECHECK_MAX_STEPS, is_same_violation
 
 if TYPE_CHECKING:
@@ -92,6 +93,10 @@ def replay(
             help="Exit with code 0 if this violation appears, by its fingerprint, else with 1."
         ),
     ] = "",
+    max_time: Annotated[
+        str | None, typer.Option(help="With --orders: stop trying after 30s, 2m or 1h [no limit].")
+    ] = None,
+    inexact_times: Annotated[int, typer.Option(hidden=True, min=1)] = 1,  # for `demi again`
     set_: Sets = None,
     target: TargetOption = "",
     strict: Strict = None,
@@ -107,8 +112,6 @@ def replay(
       demi replay traces/raft/raft-45.min.jsonl --watch n1.role --until 20
       demi replay traces/raft/raft-45.min.jsonl --lenient --set variant=fixed
     """
-    from demi.console.messages import notice
-
     session: CommandSession = context.obj
     if trace is not None and str(trace).startswith(
         "--"
@@ -123,6 +126,8 @@ def replay(
     subject.check_expected(expect)
     job = ReplayJob(session, loaded, subject, run, sets)
     is_strict = session.settings(loaded.spec, {"strict": strict}).strict
+    seconds = parse("max_time", max_time, "--max-time") if max_time else 0.0
+    times = times if subject.world.capabilities.exact else max(times, inexact_times)
     stop = step_number(run, until)
     watching = Watching(run, watch, "--watch") if watch else None
     if watching and lenient:
@@ -131,17 +136,17 @@ def replay(
         raise UsageError("--orders needs a lenient replay", remedy="add --lenient")
     session.warn_of_other_version(run, subject)
     recorded, today = changed_settings(loaded.target, subject.config)
-    if recorded:
-        text = f"{recorded}; today's defaults: {' '.join(today)}"
+    if any(subject.config.get(name) != value for name, value in loaded.target.defaults.items()):
+        text = f"{recorded}; today's defaults: {' '.join(today)}" if recorded else "as recorded"
         session.writer.detail(notice("settings", text, recorded=recorded, today=today))
     if orders and driver_for(loaded.target).recheck_replaces_replay:
-        return int(concluded(job, *_recheck(job, len(run), orders), expect, is_strict))
+        return int(concluded(job, *_recheck(job, len(run), orders, seconds), expect, is_strict))
     code, seen = (
         _lenient(job, stop, times, expect) if lenient else _strict(job, stop, times, watching)
     )
     whole = subject.target.profile(subject.config).again is not None  # only such runs can be judged
     if orders and (whole or seen is None):
-        code, seen = _recheck(job, stop, orders)
+        code, seen = _recheck(job, stop, orders, seconds)
     subject.world.close()
     return int(concluded(job, code, seen, expect, is_strict))
 
@@ -269,7 +274,6 @@ def _lenient(
     job: ReplayJob, stop: int, times: int, expect: str
 ) -> tuple[ExitCode, Violation | None]:
     """The first run that showed what was expected decides, else the first violation."""
-    from demi.console.messages import notice
     from demi.scheduler.candidate import trace_to_candidate
     from demi.scheduler.execute import execute
     from demi.scheduler.lenient import FollowRecorded
@@ -297,6 +301,7 @@ def _lenient(
     data = {
         "lenient": True, "times": times, "used": len(strategy.used), "absent": absent,
         "alike": [plan[at].name for at in strategy.alike], "left": left, "steps": outcome.steps,
+        "fingerprint": found[0].fingerprint if found else None,
     }  # fmt: skip
     job.session.writer.emit(Message("replay", data, tuple(lines)))
     _rate(job, hits, times)
@@ -308,31 +313,39 @@ def _lenient(
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 
-def _recheck(job: ReplayJob, stop: int, orders: int) -> tuple[ExitCode, Violation | None]:
+def _recheck(
+    job: ReplayJob, stop: int, orders: int, seconds: float
+) -> tuple[ExitCode, Violation | None]:
     """Run the inputs of the first `stop` steps in other orders, and report what appeared."""
-    from demi.console.messages import notice
-
     driver = driver_for(job.loaded.target)
-    result = driver.recheck(
-        job.subject, replace(job.trace, entries=job.trace.entries[:stop]), orders
-    )
+    timed_out = False
+    with job.session.progress() as progress:
+
+        def keep_going(attempts: int) -> bool:
+            nonlocal timed_out
+            progress.update(
+                f"replay  {attempts} of {orders} other orders  {progress.elapsed:.0f} s"
+            )
+            timed_out = attempts < orders and 0 < seconds <= progress.elapsed
+            return not timed_out
+
+        trace = replace(job.trace, entries=job.trace.entries[:stop])
+        result = driver.recheck(job.subject, trace, orders, keep_going)
     seen, tried = result.violation, result.attempts
-    others = f"{plural(tried, 'other order')} of its inputs"
-    if seen is not None and driver.recheck_replaces_replay:
-        text = f"{seen.fingerprint} in the {tried}. order of its requests"
-    elif seen is not None:
-        text = f"{seen.fingerprint} in another order of its inputs, the {tried}. of {orders}"
+    kind = "order" if driver.recheck_replaces_replay else "other order"
+    others = (
+        f"{plural(tried, kind)} of its {'requests' if driver.recheck_replaces_replay else 'inputs'}"
+    )
+    if seen is not None:
+        text = f"{seen.fingerprint} appears in another order of its inputs (attempt {tried})"
     elif result.rejected:
         text = f"{result.rejected}, so {others} can show nothing"
-    elif driver.recheck_replaces_replay:
-        text = f"no violation in {plural(tried, 'order')} of its requests"
     else:
         text = f"no violation in {others}"
-        if result.hit_step_limit:
-            text += f": {count(RECHECK_MAX_STEPS)} events are the limit"
-    job.session.writer.emit(
-        notice("orders", text, tried=tried, found=seen is not None, refused=result.rejected)
-    )
+        text += f"; the limit is {count(RECHECK_MAX_STEPS)} events" * result.hit_step_limit
+        text += "; the time ran out" * timed_out
+    data = {"tried": tried, "found": seen is not None, "refused": result.rejected}
+    job.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 

@@ -77,16 +77,16 @@ def shell(
         session.writer.note(
             Message("visit", about, (Line("after", title(run, visit.step), wrap=False),))
         )
-        if ask:
-            _ask(session, stopped, node, ask)
+        is_answered = not ask or _ask(session, stopped, node, ask)
         if core is not None:
             _write_cores(session, stopped, visit, core)
         if do or not (ask or core):
             _open_shell(session, stopped, visit, do or ())
-    return ExitCode.OK
+    return ExitCode.OK if is_answered else ExitCode.NOTHING
 
 
-def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: str) -> None:
+def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: str) -> bool:
+    """Ask the stopped system, print its output, and return whether it has answered."""
     lines: list[str] = []
 
     def told(line: str) -> None:
@@ -105,8 +105,16 @@ def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: s
         row = Line("crashed", f"{one.node} has ended with {one.error}: {one.message}", "bad")
         session.writer.emit(Message("crashed", {"node": one.node, "error": one.error}, (row,)))
     later = f"{how}, {plural(done.events, 'event')} later; the recorded run is untouched"
-    data = {"code": done.code, "events": done.events, "lines": lines}
-    session.writer.emit(Message("asked", data, (Line("ended", later),)))
+    data = {"code": done.code, "events": done.events, "lines": lines, "released": done.released}
+    rows = [Line("ended", later)]
+    if done.released and done.code is not None:
+        text = (
+            f"the answer had to wait for {plural(done.released, 'event')} of the rest of the system,"
+            " so it may describe a later state"
+        )
+        rows.append(Line("note", text, "warn"))
+    session.writer.emit(Message("asked", data, tuple(rows)))
+    return done.code is not None
 
 
 def _write_cores(

@@ -103,7 +103,7 @@ def view(
             session.writer.emit(message)
         return int(ExitCode.OK)
     if calls:
-        for message in call_tree(session.read(trace), trace, columns, ascii_only):
+        for message in call_tree(session.read_masked(trace), trace, columns, ascii_only):
             session.writer.emit(message)
         return int(ExitCode.OK)
     printed = plain or not (width is None and first is None and last is None)
@@ -206,7 +206,9 @@ def picture(
 ) -> list[Message]:
     """The rows of a trace as messages; with a filter, of the steps that pass."""
     from demi.render.lanes import rows
+    from demi.trace.masking import mask_trace
 
+    run = mask_trace(run)
     begin = first or 1 if filter_ else first  # a filter chooses among all steps, not the outline
     shown = rows(run, columns, ascii=ascii_only, first=begin, last=last)
     if filter_:

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 SECONDS = 60.0
+MIN_SAMPLES = 20
+"""Continuations per step that a conclusion needs: if all of 20 fail, the rate is above 83 %."""
 
 
 def why(
@@ -58,7 +60,7 @@ def why(
     for message in _rates(run, found, {one.step for one in turns}):
         tell(message)
     if not found.complete:
-        session.writer.emit(notice("limit", f"{limit:g} s were not enough; --max-time gives more"))
+        session.writer.emit(notice("limit", f"{limit:g} s were not enough; raise --max-time"))
     for one in turns:
         text = f"step {one.step} of {len(run)}, {one.event}: {one.before.text} failed before it,"
         text += f" {one.after.text} after it"
@@ -72,7 +74,8 @@ def why(
         told = f"in {trace}; the random orders had no new faults and at most {found.longest} steps"
         session.writer.note(notice("marked", told))
     else:
-        session.writer.emit(notice("decided", _undecided(found)))
+        text, is_inconclusive = describe_undecided(found)
+        session.writer.emit(notice("decided", text, inconclusive=is_inconclusive))
     session.writer.emit(
         summary("done", ExitCode.OK, (), [command("view", *session.trace_arguments(loaded, run))])
     )
@@ -93,14 +96,17 @@ def _rates(run: Trace, found: Futures, turns: set[int]) -> list[Message]:
     return told
 
 
-def _undecided(found: Futures) -> str:
-    first = found.rates.get(0)
-    if first is not None and first.hits == first.tries:
-        return (
-            f"by no step: {first.text} random orders of these inputs fail; a plain test may show it"
-        )
-    if not found.turns:
-        return f"by no single step that {plural(found.runs, 'random order')} can tell"
-    return (
-        f"by the last steps only, as the trace itself shows ({plural(found.runs, 'random order')})"
-    )
+def describe_undecided(found: Futures) -> tuple[str, bool]:
+    """Say what it means that no step was found to decide, and whether that is inconclusive."""
+    start = found.rates.get(0)
+    if start is not None and start.hits == start.tries >= MIN_SAMPLES:
+        text = f"by no step: {start.text} random orders of these inputs fail, so the order does not matter"
+        return text, False
+    if found.turns:
+        runs = plural(found.runs, "random order")
+        return f"by the last steps only, as the trace itself shows ({runs})", False
+    fewest = min((rate.tries for rate in found.rates.values()), default=0)
+    if fewest < MIN_SAMPLES or not found.complete:
+        text = f"inconclusive: {plural(found.runs, 'random order')} are too few to tell which step matters"
+        return text, True
+    return f"by no single step, as far as {plural(found.runs, 'random order')} can tell", False

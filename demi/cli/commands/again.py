@@ -1,0 +1,144 @@
+"""`demi again`: check which findings still occur with the code as it is now."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from demi.cli.commands.findings import NO_FINDINGS, Numbers, outcome_word
+from demi.cli.options import Strict
+from demi.console.messages import command, notice, summary
+from demi.console.session import CommandSession
+from demi.console.writer import Line, Message
+from demi.core.errors import ExitCode, StoreError
+from demi.core.invariant import Severity
+from demi.engine.hunt_store import current_commit, timestamp
+from demi.engine.recheck import DEFAULT_SECONDS, Reproduction, recheck_finding
+from demi.engine.references import TRACE_LOST, finding_target_options, open_findings
+from demi.engine.settings import parse
+from demi.store import findings as table
+from demi.store.findings import GONE, STILL, UNCLEAR, Finding
+
+
+def again(
+    context: typer.Context,
+    numbers: Numbers = None,
+    max_time: Annotated[
+        str,
+        typer.Option(help="The time for other orders of each finding's inputs; 0 for no limit."),
+    ] = f"{DEFAULT_SECONDS:g}s",
+    strict: Strict = None,
+) -> int:
+    """Check which findings still occur with the code as it is now.
+
+    Each finding's minimized trace is replayed first. If it no longer fails, demi says so at once, and
+    then tries other orders of the same inputs. The exit code is 1 if a finding still occurs that is
+    not marked as known, and 5 if no finding could be checked.
+
+    \b
+    Examples:
+      demi again
+      demi again 3 5 --max-time 5m
+    """
+    session: CommandSession = context.obj
+    seconds = parse("max_time", max_time, "--max-time")
+    is_strict = session.settings("", {"strict": strict}).strict
+    commit = current_commit()
+    results: list[tuple[Finding, Reproduction]] = []
+    store_error: StoreError | None = None
+    with open_findings(session.project.store_folder()) as store:
+        root = store.folder.parent.resolve()
+        chosen = [table.finding(store, number) for number in numbers or ()]
+        for finding in chosen or table.findings(store):
+            result = _check(session, finding, root, seconds)
+            try:
+                table.judge(store, finding.id, result.verdict, result.reason, commit, timestamp())
+            except StoreError as error:
+                store_error = error
+            results.append((finding, result))
+            session.writer.emit(_result_message(finding, result))
+    if store_error is not None:
+        session.writer.emit(notice("note", f"these results are not stored: {store_error}", "warn"))
+    counts = Counter(result.verdict for _, result in results)
+    failing = [
+        finding
+        for finding, result in results
+        if result.verdict == STILL and result.severity.fails(is_strict) and not finding.known
+    ]
+    code = ExitCode.VIOLATION if failing else ExitCode.OK
+    if results and counts[UNCLEAR] == len(results):
+        code = ExitCode.NOTHING
+    commands = (
+        [f"demi findings show {failing[0].id}"] if failing else ["demi findings"] * bool(results)
+    )
+    commands += [
+        command("replay", finding.id, "--lenient", *result.today)
+        for finding, result in results
+        if result.today
+    ][:1]
+    names = {STILL: "still there", GONE: "gone", UNCLEAR: "unclear"}
+    text = ", ".join(
+        f"{counts[verdict]} {name}" for verdict, name in names.items() if counts[verdict]
+    )
+    totals = {outcome_word(verdict): counts[verdict] for verdict in names}
+    session.writer.emit(
+        summary("checked", code, [Line("result", text or NO_FINDINGS)], commands, **totals)
+    )
+    return int(code)
+
+
+def _check(session: CommandSession, finding: Finding, root: Path, seconds: float) -> Reproduction:
+    """Check one finding with a progress line, and report its first replay as soon as that passes."""
+    if not finding.trace.is_file():
+        return Reproduction(UNCLEAR, TRACE_LOST)
+    with ExitStack() as display:
+        progress = display.enter_context(session.progress())
+        activity, limit = "replaying", ""
+
+        def on_replay(result: Reproduction) -> None:
+            nonlocal progress, activity, limit
+            display.close()
+            text = f"finding {finding.id}: {result.reason}; trying other orders"
+            session.writer.note(notice("replayed", text, id=finding.id))
+            progress = display.enter_context(session.progress())
+            activity, limit = "trying other orders", f" of {seconds:g}" if seconds else ""
+
+        return recheck_finding(
+            finding.trace.resolve(),
+            finding.fingerprint,
+            finding_target_options(finding, root, root),
+            root,
+            os.environ,
+            seconds=seconds,
+            on_replay=on_replay,
+            on_tick=lambda: progress.update(
+                f"again  finding {finding.id}  {activity}  {progress.elapsed:.0f}{limit} s"
+            ),
+        )
+
+
+def _result_message(finding: Finding, result: Reproduction) -> Message:
+    word = outcome_word(result.verdict)
+    style = {"gone": "good", "still": "bad", "unclear": "warn"}[word]
+    text = f"finding {finding.id}, {finding.fingerprint} in {finding.target}: {result.reason}"
+    if result.severity is not Severity.FAILURE:
+        text, style = f"{text} (severity: {result.severity.value})", "warn"
+    data = {
+        "id": finding.id,
+        "verdict": word,
+        "outcome": word,
+        "reason": result.reason,
+        "known": finding.known,
+        "settings": result.recorded,
+        "severity": result.severity.value,
+    }
+    lines = [Line(word, text, style)]
+    if result.recorded:
+        advice = f"it was recorded with {result.recorded}; {' '.join(result.today)} tries today's default"
+        lines.append(Line("settings", advice, "warn"))
+    return Message("again", data, tuple(lines))

@@ -1,0 +1,209 @@
+"""Mask passwords, tokens and cookies in everything that demi shows or exports.
+
+A secret is recognized by its position, such as the value of an Authorization header, or by its
+value, once that is known from `--login`, `--header` or such a position. Trace files are never masked,
+because a replay needs the real values.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, TypeVar
+from urllib.parse import quote, quote_plus
+
+MASK = "***"
+SECRET_SETTINGS = ("login", "header")
+MIN_DISTINCT_LENGTH = 8
+"""A shorter secret may be an ordinary word, so it is masked only where it stands alone or in quotes."""
+
+SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie", "set-cookie", "x-api-key")
+TOKEN_FIELDS = ("access_token", "refresh_token", "id_token")
+_USER_SEPARATOR = re.compile(r"\s+(?=[^\s:]+:)")
+_AUTH_SCHEME = re.compile(r"(?:Basic|Bearer|Digest|Token|JWT) +", re.I)
+_COOKIE = re.compile(r"((?:^|[;\n] *)([^=;\s]+)=)([^;\n]+)")
+_COOKIE_ATTRIBUTES = ("path", "domain", "expires", "max-age", "samesite")
+
+Value = TypeVar("Value")
+
+_is_enabled = True
+
+
+def set_masking(enabled: bool) -> None:
+    """Switch masking on or off for this process, as `--show-secrets` does."""
+    global _is_enabled  # noqa: PLW0603 - exporters and viewers have no access to the options
+    _is_enabled = enabled
+
+
+def mask_setting(name: str, value: Value) -> Value | str:
+    """Mask the passwords of the setting `login`, or the values of the setting `header`."""
+    if not _is_enabled or name not in SECRET_SETTINGS or not isinstance(value, str):
+        return value
+    separator, joint = (" ", ":") if name == "login" else ("\n", ": ")
+    return separator.join(f"{key}{joint}{MASK}" for key, _ in _pairs(name, value)) or value
+
+
+def is_masked(name: str, value: object) -> bool:
+    """Tell whether a setting was copied from demi's output without putting its secret back."""
+    return isinstance(value, str) and any(secret == MASK for _, secret in _pairs(name, value))
+
+
+def mask_arguments(arguments: Sequence[str]) -> list[str]:
+    """Mask the secret settings on a command line, in any of their spellings."""
+    masked = list(arguments)
+    for index, prefix, name, value in secret_arguments(arguments):
+        masked[index] = prefix + mask_setting(name, value)
+    return masked
+
+
+def secret_arguments(arguments: Sequence[str]) -> Iterator[tuple[int, str, str, str]]:
+    """Yield the index, the text before the value, the setting and the value of each secret option."""
+    for index, argument in enumerate(arguments):
+        previous = arguments[index - 1] if index else ""
+        for name in SECRET_SETTINGS:
+            prefixes = [f"--{name}=", f"--set={name}=", *([f"{name}="] * (previous == "--set"))]
+            prefixes += [""] * (previous == f"--{name}")
+            for prefix in [prefix for prefix in prefixes if argument.startswith(prefix)][:1]:
+                yield index, prefix, name, argument.removeprefix(prefix)
+
+
+def _pairs(name: str, value: str) -> list[tuple[str, str]]:
+    """Split a secret setting into user names and passwords, or header names and values."""
+    if name not in SECRET_SETTINGS or ":" not in value:
+        return []
+    parts = _USER_SEPARATOR.split(value.strip()) if name == "login" else value.splitlines()
+    split = [part.partition(":") for part in parts if part.strip()]
+    return [
+        (key.strip(), secret if name == "login" else secret.strip()) for key, _, secret in split
+    ]
+
+
+def _spellings(secret: str) -> set[str]:
+    """Return the forms that a secret takes in JSON, URLs, Python reprs and SQL."""
+    forms = {secret, repr(secret)[1:-1], secret.replace("'", "''")}
+    forms |= {encode(secret, safe="", errors="replace") for encode in (quote, quote_plus)}
+    for _ in range(2):  # a JSON body may itself be a string inside JSON
+        for ascii_only in (True, False):
+            forms |= {json.dumps(form, ensure_ascii=ascii_only)[1:-1] for form in forms}
+    return forms
+
+
+class Masker:
+    """Masks secrets in text and in JSON data.
+
+    Args:
+        config: The configuration of a target, whose `login` and `header` settings are secret.
+    """
+
+    def __init__(self, config: Mapping[str, Any] | None = None) -> None:
+        self._secrets: set[str] = set()
+        self._short_passwords: set[str] = set()
+        self._headers = set(SECRET_HEADERS)
+        self._fields = set(TOKEN_FIELDS)
+        self._rules: list[tuple[re.Pattern[str], str]] = []
+        self.learn_config(config or {})
+
+    @property
+    def has_secrets(self) -> bool:
+        """Whether any secret value or any header of the user's is known."""
+        return bool(self._secrets or self._short_passwords or self._headers - set(SECRET_HEADERS))
+
+    def learn_config(self, config: Mapping[str, Any]) -> None:
+        """Remember the secrets of a target's configuration."""
+        for name in SECRET_SETTINGS:
+            value = config.get(name)
+            for key, secret in _pairs(name, value) if isinstance(value, str) else ():
+                if name == "header":
+                    self._headers.add(key.lower())
+                    self._learn_header(key.lower(), secret)
+                elif secret and secret != MASK:
+                    self._fields.add("password")
+                    self._short_passwords.add(secret)
+                    basic = base64.b64encode(f"{key}:{secret}".encode(errors="replace")).decode()
+                    self._learn([secret, basic])
+                self._rules = []
+
+    def learn_data(self, data: object) -> None:
+        """Remember the tokens and cookies in JSON data, so that they are masked elsewhere, too."""
+        if isinstance(data, list | tuple):
+            for item in data:
+                self.learn_data(item)
+        elif isinstance(data, dict):
+            headers = data.get("headers")
+            for name, value in headers.items() if isinstance(headers, dict) else ():
+                if isinstance(value, str) and str(name).lower() in self._headers:
+                    self._learn_header(str(name).lower(), value)
+            self._learn(data.get(field) for field in TOKEN_FIELDS)
+            self.learn_data(list(data.values()))
+
+    def _learn_header(self, name: str, value: str) -> None:
+        if name.endswith("cookie"):
+            cookies = _COOKIE.finditer(value)
+            self._learn(match[3] for match in cookies if match[2].lower() not in _COOKIE_ATTRIBUTES)
+        else:
+            self._learn([_AUTH_SCHEME.sub("", value, count=1)])
+
+    def _learn(self, values: Iterable[object]) -> None:
+        for value in values:
+            is_distinct = isinstance(value, str) and len(value) >= MIN_DISTINCT_LENGTH
+            if is_distinct and value not in self._secrets:
+                self._secrets.add(str(value))
+                self._rules = []
+
+    def text(self, text: str) -> str:
+        """Return a text without its secrets."""
+        if not _is_enabled:
+            return text
+        self._rules = self._rules or self._compile()
+        for pattern, replacement in self._rules:
+            text = pattern.sub(replacement, text)
+        return text
+
+    def data(self, data: Value) -> Value:
+        """Return JSON data without its secrets. Keys stay as they are."""
+        masked: Value = self._mask(data, "") if _is_enabled else data
+        return masked
+
+    def _mask(self, data: Any, key: str) -> Any:
+        if isinstance(data, str):
+            return MASK if key in self._fields or data in self._short_passwords else self.text(data)
+        if type(data) in (list, tuple):
+            return type(data)(self._mask(item, "") for item in data)
+        if not isinstance(data, dict):
+            return data
+        masked = {name: self._mask(value, str(name)) for name, value in data.items()}
+        for name, value in data.items():
+            if key == "headers" and isinstance(value, str) and str(name).lower() in self._headers:
+                scheme = _AUTH_SCHEME.match(value)
+                masked[name] = (scheme[0] if scheme else "") + MASK
+            elif key in ("config", "settings") and name in SECRET_SETTINGS:
+                masked[name] = mask_setting(name, value)
+        return masked
+
+    def _compile(self) -> list[tuple[re.Pattern[str], str]]:
+        """Build the replacements: first for known values, then for positions in raw text."""
+
+        def any_of(texts: Iterable[str]) -> str:
+            return "|".join(map(re.escape, sorted(texts, key=lambda text: (-len(text), text))))
+
+        rules = []
+        if self._secrets:
+            forms = {form for secret in self._secrets for form in _spellings(secret)}
+            rules.append((any_of(forms), MASK))
+        for secret in sorted(self._secrets):  # binary messages are stored in hexadecimal
+            encoded = secret.encode(errors="replace")
+            rules.append((encoded.hex(), b"*".hex() * len(encoded)))
+        if self._short_passwords:
+            forms = {form for secret in self._short_passwords for form in _spellings(secret)}
+            rules.append((rf"""(?<=["'=])(?:{any_of(forms)})(?=\\*["']|&|$)""", MASK))
+        headers, fields = any_of(self._headers), any_of(self._fields)
+        scheme = rf"(?:{_AUTH_SCHEME.pattern})?"
+        rules += [
+            # A header line of a raw request, or an argument of curl.
+            (rf"""(?i)((?:\n|\\n|-H ["'])(?:{headers}): *{scheme})[^\r\n\\"']+""", rf"\1{MASK}"),
+            # A field of a JSON text, which may have been cut off within the value.
+            (rf'("(?:{fields})": *")(?:[^"\\]|\\.)*', rf"\1{MASK}"),
+        ]
+        return [(re.compile(pattern), replacement) for pattern, replacement in rules]

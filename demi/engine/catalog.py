@@ -1,0 +1,73 @@
+"""List the installed and configured targets with a description, without importing any of them."""
+
+from __future__ import annotations
+
+import re
+import sys
+from dataclasses import dataclass
+from importlib.machinery import PathFinder
+from importlib.util import find_spec
+from pathlib import Path
+
+from demi.engine.importing import missing_packages
+from demi.engine.loader import known_targets
+from demi.engine.settings import Configuration
+
+_HEAD_BYTES = 4096
+_DOCSTRING = re.compile(r'\A(?:\s*#.*\n)*\s*r?"""\s*((?s:.*?))(?:\n\s*\n|""")')
+_NAME_PREFIX = re.compile(r"^The target `[^`]+`: ")
+
+
+@dataclass(frozen=True, slots=True)
+class CatalogEntry:
+    """A target that can be named on the command line."""
+
+    name: str
+    source: str
+    """Its `module:attribute` or its path."""
+    description: str
+    """The first paragraph of its module's docstring, or "" if there is none."""
+    missing_packages: list[str]
+
+
+def list_targets(configuration: Configuration) -> list[CatalogEntry]:
+    """Return all known targets, sorted by name."""
+    return [
+        CatalogEntry(
+            name,
+            source,
+            _read_description(source, Path(configuration.folder)),
+            missing_packages(name),
+        )
+        for name, source in known_targets(configuration).items()
+    ]
+
+
+def _read_description(source: str, folder: Path) -> str:
+    module = source.partition(":")[0]
+    file = folder / module if module.endswith(".py") else _find_module(module, folder)
+    if file is None:
+        return ""
+    try:
+        with file.open("rb") as opened:
+            match = _DOCSTRING.match(opened.read(_HEAD_BYTES).decode("utf-8-sig", "replace"))
+    except OSError:
+        return ""
+    text = _NAME_PREFIX.sub("", " ".join(match[1].split())) if match else ""
+    return text.replace("`", "")
+
+
+def _find_module(name: str, folder: Path) -> Path | None:
+    """Locate a module's file. Unlike `find_spec`, this does not import the packages around it."""
+    parts = name.split(".")
+    if not all(part.isidentifier() for part in parts):
+        return None
+    # demi's own targets may be mapped to another directory, which only the import system knows.
+    start = 2 if parts[:2] == ["demi", "targets"] else 1
+    top = ".".join(parts[:start])
+    spec = find_spec(top) if start > 1 else PathFinder.find_spec(top, [*sys.path, str(folder)])
+    for part in parts[start:]:
+        if spec is None or spec.submodule_search_locations is None:
+            return None
+        spec = PathFinder.find_spec(part, list(spec.submodule_search_locations))
+    return Path(spec.origin) if spec is not None and spec.origin else None

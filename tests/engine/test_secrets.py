@@ -1,0 +1,131 @@
+"""Passwords, tokens and cookies appear in trace files, and in nothing that demi shows or exports."""
+
+from __future__ import annotations
+
+import base64
+import json
+from pathlib import Path
+from urllib.parse import quote_plus
+
+import pytest
+
+from demi.core.secrets import Masker, mask_arguments, set_masking
+from demi.export.registry import FORMATS
+from demi.testing import HuntRequest, PytestOptions, hunt_for
+from demi.viewer.comparison import opened
+
+from .front_ends import run_json, run_text
+
+PASSWORD = 'open "sesame" & it\'s long enough to be cut off in a narrow column'
+SECRETS = ("sesame", "open \\", "5ecret", "c0ffee", "k3y")
+SETTINGS = {"login": f"ann:{PASSWORD}", "header": "X-Key: k3y"}
+TARGET = """
+import json
+from demi import Detail, External, Kind, Node, Profile, StateInvariant, Target
+from demi.interpose.actors.world import ActorWorld
+
+TOKEN, COOKIE = "token-5ecret-5678", "cookie-c0ffee-1234"
+
+class Client(Node):
+    def __init__(self, config):
+        self.config, self.seen = config, ""
+
+    def on_message(self, ctx, sender, msg):
+        body = {"username": "ann", "password": self.config["login"].partition(":")[2]}
+        if msg == "go":
+            key = self.config["header"].partition(": ")[2]
+            headers = {"authorization": f"Bearer {TOKEN}", "cookie": f"id={COOKIE}", "x-key": key}
+            ctx.send("c", {"body": body, "headers": headers})
+        else:
+            self.seen = f"{json.dumps(body)} {TOKEN} {COOKIE}"
+
+def check(view):
+    seen = view["c"].seen
+    return Detail(("c",), f"saw {seen}", rows=(("first", seen, seen),)) if seen else None
+
+TARGET = Target(
+    "secret", "",
+    lambda config: ActorWorld(
+        {"c": lambda: Client(config)}, observe=lambda node: {"seen": node.seen},
+        inputs={"go": lambda args: "go"},
+    ),
+    lambda config: [StateInvariant("Quiet", "nothing is seen", check)],
+    lambda config: Profile(prefix=(External(Kind.INJECT, ("c",), "go", {}),)),
+    defaults={"login": "", "header": ""},
+)
+"""
+FUZZ = ("fuzz", "secret.py", "--login", SETTINGS["login"], "--header", SETTINGS["header"], "-j", 1)
+
+
+def leaked(text: str) -> list[str]:
+    return [secret for secret in SECRETS if secret in text]
+
+
+@pytest.fixture(autouse=True)
+def secret_target(project_folder: Path):
+    (project_folder / "secret.py").write_text(TARGET, "utf-8")
+    yield
+    set_masking(True)
+
+
+def test_no_command_and_no_format_shows_a_secret() -> None:
+    found = run_text(*FUZZ)
+    assert found.code == 1 and "***" in found.text and not leaked(found.text)
+    (trace,) = Path("traces").glob("*.min.jsonl")
+    assert leaked(trace.read_text("utf-8")) == list(SECRETS)
+    commands = [
+        *(("export", "--to", name) for name in FORMATS),
+        *[("report",), ("report", "--brief"), ("view", "--plain"), ("diff", 1, trace)],
+        *[("replay",), ("minimize", "--explain"), ("watch", "c.seen"), ("findings", "show")],
+        ("run", *FUZZ[1:-2]),
+    ]
+    for command in commands:
+        for done in (run_text(*command), run_json(*command)):
+            assert done.code in (0, 1) and done.text, (command, done.text)
+            assert not leaked(done.text), command
+    assert leaked(run_json("view", "--show-secrets").text) == list(SECRETS)
+
+
+def test_the_viewer_and_a_failing_test_show_no_secret(project_folder: Path) -> None:
+    failed = hunt_for(HuntRequest("secret.py", set=SETTINGS), PytestOptions(project_folder))
+    assert not leaked(failed.message + failed.picture)
+    (trace,) = Path("traces").glob("*.min.jsonl")
+    source = opened(trace).source
+    shown = [source.header, source.footer, *map(source.entry, range(len(source)))]
+    assert not leaked(repr(shown)) and leaked(repr(source.unmasked_entry(1)))
+    source.close()
+
+
+def test_a_suggested_command_is_masked_and_asks_for_the_secret_when_pasted() -> None:
+    done = run_json(*FUZZ, "--steps", 1, "-n", 2, "--expect", "crash")
+    assert done.summary["next"] and not leaked(done.text)
+    assert run_json("fuzz", "secret.py", "--set", "login=ann:***").code == 2
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [["--login", "a:pw b:pw"], ["--login=a:pw"], ["--set", "header=X: pw"], ["--set=login=a:pw"]],
+)
+def test_every_spelling_of_an_option_is_masked(arguments: list[str]) -> None:
+    assert "pw" not in " ".join(mask_arguments(arguments))
+
+
+def test_encoded_passwords_and_raw_headers_are_masked() -> None:
+    masker = Masker(SETTINGS)
+    basic = base64.b64encode(SETTINGS["login"].encode()).decode()
+    for form in (quote_plus(PASSWORD), json.dumps(json.dumps(PASSWORD))[3:-3], basic):
+        assert masker.text(f"<{form}>") == "<***>"
+    raw = "GET / HTTP/1.1\r\nCookie: a=b\r\nAuthorization: Bearer xyz\r\nHost: h\r\n"
+    assert masker.text(raw) == raw.replace("a=b", "***").replace("xyz", "***")
+
+
+def test_a_short_password_does_not_mask_ordinary_words() -> None:
+    masker = Masker({"login": "root:admin"})
+    assert masker.text("GET /admin/users") == "GET /admin/users"
+    assert masker.text("WHERE pw = 'admin'") == "WHERE pw = '***'"
+    assert masker.text("user=root&pw=admin") == "user=root&pw=***"
+
+
+def test_data_without_secrets_is_unchanged() -> None:
+    flow = {"cookie": 7, "match": {"cookie": "0x1"}, "password": "of a test"}
+    assert Masker().data(flow) == flow
