@@ -17,6 +17,7 @@ import contextvars
 import functools
 import itertools
 import math
+import sys
 import threading
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Sequence
@@ -206,6 +207,8 @@ class HostThreads:
         self.stops: dict[int, list[int]] = {}
         """For each host, the numbers of further calls after which a thread is preempted."""
         self.calls: Counter[int] = Counter()
+        self.call_sites: list[tuple[str, int, int]] | None = None
+        """While it is a list: the file, line and instruction of each call that has ended."""
         """For each host, the number of calls so far after which a thread could be preempted."""
         self._threads: list[HostThread] = []
         self._pools: dict[tuple[int, Hashable], WorkerPool] = {}
@@ -327,6 +330,8 @@ class HostThreads:
     def count_call(self, host: Host) -> bool:
         """Count a finished call, and return whether its thread is preempted here."""
         self.calls[host.index] += 1
+        if self.call_sites is not None:
+            self.call_sites.append(_call_site())
         stops = self.stops.get(host.index)
         if not stops:
             return False
@@ -435,6 +440,14 @@ def wake(waiting: list[HostThread], reason: str) -> None:
         thread.woken = True
         if not thread.dead:
             thread.make_runnable(reason)
+
+
+def _call_site() -> tuple[str, int, int]:
+    """Return where the program has made the call that has just ended."""
+    frame = sys._getframe(1)
+    while frame.f_back is not None and frame.f_globals.get("__package__") == __package__:
+        frame = frame.f_back
+    return frame.f_code.co_filename, frame.f_lineno, frame.f_lasti
 
 
 def call_ended(result: Any) -> Any:

@@ -60,6 +60,32 @@ def accessed_names(
     return frozenset(reads - {""}), frozenset(writes - {""})
 
 
+def lines_before_conflicts(module: ast.Module) -> frozenset[int]:
+    """Return the lines of the statements that use what some function writes, or that precede one."""
+    variables = module_variables(module)
+    blocks = [
+        block
+        for function in ast.walk(module)
+        if isinstance(function, ast.FunctionDef) and function.name != "__init__"
+        for node in ast.walk(function)
+        for field in ("body", "orelse", "finalbody")
+        if isinstance(block := getattr(node, field, None), list)
+    ]
+    names = {
+        statement: accessed_names(statement, variables) for block in blocks for statement in block
+    }
+    written = frozenset[str]().union(*(writes for _, writes in names.values()))
+    lines = set[int]()
+    for block in blocks:
+        for index, statement in enumerate(block):
+            if any(
+                written & accessed for near in block[index : index + 2] for accessed in names[near]
+            ):
+                lines.add(statement.lineno)
+                lines.update(getattr(node, "lineno", 0) for node in _own_nodes(statement))
+    return frozenset(lines)
+
+
 def _own_nodes(statement: ast.stmt) -> Iterator[ast.AST]:
     """Yield the nodes of a statement, except those in its nested blocks."""
     for field, value in ast.iter_fields(statement):

@@ -20,17 +20,18 @@ from demi.webapp.exceptions import collect_exceptions
 from demi.webapp.inprocess.clients import positions_of, sequential_outcome
 from demi.webapp.inprocess.discovery import run_until_quiescent
 from demi.webapp.inprocess.effects import select_variant
+from demi.webapp.inprocess.preemption_points import CallSite
 from demi.webapp.probing import Observation
 
 
 class InProcessBackend:
     """Makes serial runs, in a world of its own that each process makes when it first needs it.
 
-    calls: program -> how many calls one of its requests at once made at most, behind which threads may stop.
+    calls: program -> the calls of its longest concurrent request, after which threads may be preempted.
     """
 
     def __init__(self, make: Callable[[Callable[[], float]], Any]) -> None:
-        self.calls: dict[str, int] = {}
+        self.calls: dict[str, list[CallSite]] = {}
         self._later = 0.0
         self._make = make
         self._world: Any = None
@@ -66,17 +67,19 @@ class InProcessBackend:
         positions = positions_of(program.at_once)
         asked += [(AT_ONCE, positions[at], dict(program.at_once[at])) for at in order]
         select_variant(world.hosts[1], how)
-        calls = []
+        calls: list[list[CallSite]] = []
         if how == BACK_TO_BACK:
             self._input("hurry", {"requests": [list(one) for one in asked]})
         else:
             for part, at, request in asked:
-                before = world.loop.threads.calls[0]
+                calls.append([])
+                world.loop.threads.call_sites = calls[-1]
                 self._statements_before = len(world.loop.threads.databases.statements)
                 self._exceptions.clear()
                 self._input("ask", {"part": part, "at": at, "request": request})
-                calls.append(world.loop.threads.calls[0] - before)
-        self.calls.setdefault(program_key(program), max(calls[len(program.first) :], default=0))
+                world.loop.threads.call_sites = None
+        longest = max(calls[len(program.first) :], key=len, default=[])
+        self.calls.setdefault(program_key(program), longest)
         self._input("read", {"requests": [dict(one) for one in program.then]})
         return sequential_outcome(world.hosts[0], program)
 

@@ -5,10 +5,22 @@ The function `overtake` is an input: its name and parameter are part of stored t
 
 from __future__ import annotations
 
+import ast
+from collections import Counter
+from collections.abc import Sequence
+from functools import cache
+from pathlib import Path
 from random import Random
 
 from demi.interpose.asyncio.host import Host
+from demi.interpose.python.shared_names import lines_before_conflicts
 from demi.webapp.ordering import SEED_PERIOD
+
+CallSite = tuple[str, int, int]
+"""The file, line and instruction of a call."""
+
+BASELINE_INTERVAL = 4
+"""One in so many runs of a scenario preempts no thread at a call."""
 
 
 def overtake(host: Host, calls: int) -> None:
@@ -16,19 +28,42 @@ def overtake(host: Host, calls: int) -> None:
     host.loop.threads.stops.setdefault(host.index, []).append(calls)
 
 
-PLAIN_EVERY = 4  # of so many runs of the same requests, one stops no thread at a call
+def choose_preemption_points(attempt: int, calls: Sequence[CallSite], seed: int) -> list[int]:
+    """Return the call counts after which a handler thread is preempted.
 
+    Most races need one preemption, so every single call is tried before random pairs.
 
-def choose_preemption_points(nth: int, most: int, seed: int) -> list[int]:
-    """Behind which calls threads stop in the n-th run of the same requests, which make `most` alone.
-
-    One stop is enough for most races, so each call has its turn before two stops are drawn.
+    Args:
+        attempt: How often this scenario has been run already.
+        calls: The calls that the longest of its requests makes when it runs alone.
+        seed: The seed of this run.
     """
-    single, plain = divmod(nth, PLAIN_EVERY)
-    single = nth - single - 1
-    if not most or not plain:
+    if not calls or attempt % BASELINE_INTERVAL == 0:
         return []
-    if single < most:
-        return Random(seed // SEED_PERIOD).sample(range(1, most + 1), most)[single:][:1]
+    index = attempt - (attempt // BASELINE_INTERVAL + 1)
+    if index < len(calls):
+        # All seeds of one period share this order, so no call is tried twice.
+        return [_order_by_place(calls, Random(seed // SEED_PERIOD))[index]]
     random = Random(seed)
-    return [random.randrange(1, most + 1) for _ in range(2)]
+    return random.choices(_order_by_place(calls, random)[: len(set(calls))], k=2)
+
+
+def _order_by_place(calls: Sequence[CallSite], random: Random) -> list[int]:
+    """Return all call counts, with one for each place in the code before a second for any.
+
+    Among the places, those next to a use of shared state come first.
+    """
+    turns, ranks = Counter[CallSite](), {}
+    for count in random.sample(range(1, len(calls) + 1), len(calls)):
+        site = path, line, _ = calls[count - 1]
+        ranks[count] = turns[site], line not in _conflicting_lines(path)
+        turns[site] += 1
+    return sorted(ranks, key=ranks.__getitem__)
+
+
+@cache
+def _conflicting_lines(path: str) -> frozenset[int]:
+    try:
+        return lines_before_conflicts(ast.parse(Path(path).read_bytes()))
+    except (OSError, SyntaxError, ValueError):  # The order is only a preference.
+        return frozenset()

@@ -42,7 +42,7 @@ from demi.webapp.inprocess.clients import (
 )
 from demi.webapp.inprocess.discovery import AppInfo, inspect_app, prepare_process
 from demi.webapp.inprocess.forked_backend import ForkedBackend
-from demi.webapp.inprocess.preemption_points import choose_preemption_points, overtake
+from demi.webapp.inprocess.preemption_points import CallSite, choose_preemption_points, overtake
 from demi.webapp.inprocess.programs import as_program, asked_again
 from demi.webapp.inprocess.search import ApplicationScope
 from demi.webapp.inprocess.startup import Prepare, build_services, check_start
@@ -106,16 +106,16 @@ class ApplicationBuilder(TargetBuilder):
     def _key(self, config: Config) -> str:
         return json.dumps([config.get(name) for name in (*self._settings, *REQUEST_SETTINGS)])
 
-    def _calls(self, config: Config, plan: Scenario) -> int:
-        """How many calls a request makes at most, behind which its thread may stop."""
+    def _calls(self, config: Config, plan: Scenario) -> list[CallSite]:
+        """Return the calls of the longest request, after each of which its thread may be preempted."""
         judge: Any = self._serial(config).judge
         first = tuple({"at": at, **one} for at, one in enumerate(plan.first))
         program = replace(plan, first=first)  # as the run is judged, so that this one is made once
         judge.serial(program, tuple(range(len(plan.at_once))), PLAIN)
         if not self._worlds:
             self._close()
-        most: int = judge.run.calls[program_key(program)]
-        return most
+        calls: list[CallSite] = judge.run.calls[program_key(program)]
+        return calls
 
     def _backend(self, config: Config) -> InProcessBackend:
         def world(when: Callable[[], float]) -> Any:
