@@ -30,6 +30,7 @@ from demi.engine.hunt import (
 )
 from demi.engine.prepare import PreparedHunt
 from demi.engine.search import HuntFinished
+from demi.fuzzer.bounds import describe_bounds, missing_settings
 from demi.fuzzer.diagnostics import Inconclusive
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
@@ -116,7 +117,7 @@ def verdict_lines(
         if not result.timed_out:
             return [Line("nothing", "ran, because the budget allows no run", "bad")]
         text = "finished, because the time ran out during the first run"
-        text += f", and {result.activity.unanswered}" if result.activity.words else ""
+        text += f", and {result.activity.unanswered}" if result.activity.last_log_lines else ""
         return [Line("nothing", text, "bad")]
     sought = plan.wanted or ("a failure" if result.advisories else "")
     text = f"{sought} not found in {runs}".lstrip()
@@ -208,6 +209,7 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     rows = {
         "tried": driver.describe_coverage(prepared.config, plan, result, finished.job.runs),
         "given": _untested_races(prepared.subject.world.capabilities, plan.profile.interruptions),
+        "bounds": describe_bounds(prepared.subject, plan) if driver.seeds_select_runs else "",
     }
     if was_cut_off(result):
         rows["limit"] = (
@@ -253,6 +255,7 @@ def _suggests_strategy(prepared: PreparedHunt, finished: HuntFinished) -> bool:
     """Tell whether nothing stood in the way of the runs, so that only other schedules can help."""
     result = finished.result
     was_hindered = result.refused or _ignore_options(result) or finished.too_many_known
+    was_hindered = was_hindered or bool(_missing_options(prepared, finished))
     return not was_hindered and driver_for(prepared.loaded.target).seeds_select_runs
 
 
@@ -295,9 +298,15 @@ def _follow_ups(
 def _wider_searches(
     prepared: PreparedHunt, finished: HuntFinished, base: Sequence[str], same: Sequence[str]
 ) -> Iterator[list[object]]:
-    """Yield searches that lift a limit of this one: its timers, its steps or its number of runs."""
+    """Yield searches that lift a limit of this one: its timers, its steps or its number of runs.
+
+    Where a setting is what is missing, more runs or more steps cannot help and are not suggested.
+    """
     can, runs = prepared.subject.world.capabilities, prepared.settings.runs
     plan, result = finished.job.plan, finished.result
+    if missing := _missing_options(prepared, finished):
+        yield from ([*base, *same, "--set", option, "-n", runs] for option in missing)
+        return
     if can.timers != FREE_TIMERS and can.how not in _SHARED_CLOCK and _is_open(prepared, "timers"):
         yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", runs]
     if was_cut_off(result):
@@ -305,6 +314,14 @@ def _wider_searches(
         steps = STEPS_FACTOR * plan.steps
         yield [*base[:index], "--steps", steps, *base[index + 2 :], *same, "-n", runs]
     yield [*base, *same, "-n", 10 * runs, "--seed", plan.seed + result.runs]
+
+
+def _missing_options(prepared: PreparedHunt, finished: HuntFinished) -> list[str]:
+    """Return the values for `--set` that would let a search reach what this one could not."""
+    if not driver_for(prepared.loaded.target).seeds_select_runs:
+        return []
+    settings = missing_settings(prepared.subject, finished.job.plan, finished.result.activity)
+    return [f"{name}={value}" for name, value in settings.items() if _is_open(prepared, name)]
 
 
 def _inspection(prepared: PreparedHunt, plan: FuzzPlan) -> list[object]:

@@ -208,6 +208,10 @@ class RunDiagnostics:
     """A sentence for each port that another node dialled although it is bound to loopback."""
     replies: Sequence[Reply] = ()
     """The responses of programs that read operations from their standard input."""
+    matched_patterns: Mapping[str, bool] = field(default_factory=dict)
+    """For each pattern of `Server.shows`, as `node.field`: whether a line has matched it."""
+    uninstrumented_modules: Sequence[str] = ()
+    """The modules to name in `switches`, if no program has any."""
 
 
 # ---- optional protocols

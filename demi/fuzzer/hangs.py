@@ -71,9 +71,14 @@ def needs_hang_limit(subject: Subject, violation: Violation | None) -> bool:
     if violation is None or HANG_LIMIT in subject.config or not violation.detail.key.endswith(HANG):
         return False
     return any(
-        isinstance(check, HangCheck) and not (check.limit_seconds or check.limit_events)
-        for check in subject.invariants
-        if check.name == violation.invariant
+        has_no_limit(check) for check in subject.invariants if check.name == violation.invariant
+    )
+
+
+def has_no_limit(invariant: Invariant) -> bool:
+    """Return whether an invariant is an obligation that states no limit."""
+    return isinstance(invariant, HangCheck) and not (
+        invariant.limit_seconds or invariant.limit_events
     )
 
 

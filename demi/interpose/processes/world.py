@@ -189,6 +189,11 @@ class ProcessWorld(ProcessLifecycle):
             last_log_lines=self._last_log_lines(),
             loopback_only_listeners=[*self.net.out_of_reach],
             replies=[reply for output in self.speech for reply in output.replies],
+            matched_patterns={
+                f"{node}.{name}": value is not None
+                for node, output in zip(self.names, self.speech, strict=True)
+                for name, value in output.fields.items()
+            },
         )
 
     def _last_log_lines(self) -> dict[str, str]:

@@ -178,6 +178,16 @@ class Image:
         """The globals of the module that has the main function."""
         return vars(self.modules[self._module])
 
+    def own_packages(self) -> set[str]:
+        """Return the program's own packages, and the third-party ones that its main module imports."""
+        origins = (
+            value.__name__ if isinstance(value, types.ModuleType) else value.__module__
+            for value in self.names().values()
+            if isinstance(value, types.ModuleType | types.FunctionType | type)
+        )
+        imported = {str(origin).partition(".")[0] for origin in origins}
+        return {*self.roots} | (imported & self.modules.keys()) - sys.stdlib_module_names - {"demi"}
+
     def takes_name(self) -> bool:
         """Does the main function take an argument?"""
         code = getattr(getattr(self.modules[self._module], self._function), "__code__", None)

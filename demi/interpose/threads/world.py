@@ -13,7 +13,7 @@ from typing import Any
 from demi.core.errors import TargetError
 from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
 from demi.core.invariant import Violation
-from demi.core.world import STATEMENTS, Capabilities, PlaceVisit, Step, node_names
+from demi.core.world import STATEMENTS, Capabilities, PlaceVisit, RunDiagnostics, Step, node_names
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import shown
 from demi.interpose.network.connection_faults import ConnectionFaults
@@ -89,9 +89,13 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self.names: Sequence[str] = node_names(programs)
         self.index = {name: i for i, name in enumerate(self.names)}
         self.capabilities = Capabilities(
-            MODEL, timers, clocks=timers == "free", given="threads switch where they wait",
-            turns=STATEMENTS, machine=self.rules.machine,
-        )  # fmt: skip
+            MODEL,
+            timers,
+            clocks=timers == "free",
+            given="threads switch where they wait",
+            turns=STATEMENTS,
+            machine=self.rules.machine,
+        )
         self.seed = 0
         self._policy = parse_policy(timers)
         self._free = self._policy.word == "free"
@@ -304,6 +308,13 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             if event[1] != node:
                 step.involved = sorted({*step.involved, event[1]})
             self._wake(event)
+
+    def diagnostics(self) -> RunDiagnostics:
+        """Describe the run so far; see `SupportsDiagnostics`."""
+        if any(image.program.switches for image in self._images):
+            return super().diagnostics()
+        modules = sorted({name for image in self._images for name in image.own_packages()})
+        return replace(super().diagnostics(), uninstrumented_modules=modules)
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
         """See `SupportsPlaces`."""

@@ -1,0 +1,68 @@
+"""Name the bounds under which a search ran, and the settings that would lift them."""
+
+from __future__ import annotations
+
+from demi.core.formatting import plural
+from demi.core.target import HANG_LIMIT
+from demi.core.world import CALLS, LOOP, STATEMENTS, diagnostics_of
+from demi.fuzzer.diagnostics import TIMER, RunStats
+from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
+from demi.fuzzer.plan import FuzzPlan
+from demi.interpose.network.model import parse_policy
+from demi.scheduler.execute import Subject
+from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS
+
+SUGGESTED_HORIZON_SECONDS = 60
+
+
+def describe_bounds(subject: Subject, plan: FuzzPlan) -> str:
+    """Return what no run of a search has exceeded, apart from its step limit."""
+    bounds = [_preemption_bound(subject, plan), _timer_bound(subject, plan)]
+    if HANG_LIMIT not in subject.config and any(map(has_no_limit, subject.invariants)):
+        bounds.append(f"a hang is {DEFAULT_HANG_SECONDS:g} virtual seconds without progress")
+    return "; ".join(filter(None, bounds))
+
+
+def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
+    turns, most = subject.world.capabilities.turns, plan.profile.interruptions
+    if not turns or not most:
+        return ""
+    if turns == LOOP:
+        return f"at most {plural(most, 'interruption')} of an event loop in a run"
+    bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
+    if turns == STATEMENTS and diagnostics_of(subject.world).uninstrumented_modules:
+        return f"{bound}, and only where they wait or use a lock"
+    return bound
+
+
+def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
+    capabilities = subject.world.capabilities
+    if not capabilities.exact or capabilities.timers == "free":
+        return ""
+    seconds = (
+        MAX_DELAY_SECONDS if _races_timers(plan) else parse_policy(capabilities.timers).horizon
+    )
+    if not seconds:
+        return "no timer fires before a message"
+    return f"timers overtake a message by at most {seconds:g} s"
+
+
+def _races_timers(plan: FuzzPlan) -> bool:
+    return plan.profile.race_timers and plan.profile.interruptions > 0
+
+
+def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[str, str]:
+    """Return the settings without which more runs or longer ones cannot reach a part of the program."""
+    capabilities, settings = subject.world.capabilities, {}
+    modules = diagnostics_of(subject.world).uninstrumented_modules
+    if modules:
+        settings["switches"] = ",".join(modules)
+    if capabilities.timers == "free" or not capabilities.exact or _races_timers(plan):
+        return settings
+    if capabilities.turns == CALLS:
+        # All timers of a process have one name, so it is not known which of them never fired.
+        if capabilities.timers == "ordered" and any(kind == TIMER for kind, _ in stats.possible):
+            settings["timers"] = f"bounded({SUGGESTED_HORIZON_SECONDS})"
+    elif any(event.startswith(f"{TIMER} ") for event in stats.never):
+        settings["timers"] = "free"
+    return settings
