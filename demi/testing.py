@@ -217,7 +217,7 @@ def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
     if result.refused:
         raise result.refused[0].error
     # If the scheduler never had a choice, a single run may be all that the test wants.
-    if result.blind is not None and result.activity.chose:
+    if result.blind is not None and result.activity.runs_with_choice:
         raise UsageError(f"tests nothing: {result.blind.why}", remedy=result.blind.remedy)
     notes = [activity_in_one_line(result)]
     paths = {found.violation.fingerprint: found.path for found in finished.advisories}

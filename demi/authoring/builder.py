@@ -156,9 +156,10 @@ class TargetBuilder:
             bind(function, (), "the function of external events", 1)
             label, place = name_of(function), place_of(function)
             self._choose(
-                label, share,
+                label,
+                share,
                 lambda draw: self._possible(_externals(function(draw), label, place), place),
-            )  # fmt: skip
+            )
             return function
 
         return declare if function is None else declare(function)
@@ -216,9 +217,14 @@ class TargetBuilder:
         self, /, *, name: str = "", local: bool = False, premise: Premise | None = None
     ) -> Callable[[F], F]: ...
     def invariant(
-        self, function: Any = None, /, *, name: str = "", local: bool = False,
+        self,
+        function: Any = None,
+        /,
+        *,
+        name: str = "",
+        local: bool = False,
         premise: Premise | None = None,
-    ) -> Any:  # fmt: skip
+    ) -> Any:
         """The decorated function of the view holds in every state; its docstring says so in a sentence.
 
         It returns None while the property holds, and otherwise a text, or a `Detail`, that says what is

@@ -49,7 +49,7 @@ def activity_lines(result: HuntResult) -> list[Line]:
     lines = [Line("runs", "; ".join([_describe_inputs(result), *endings]), style)]
     if stats.states:
         lines.append(Line("states", _describe_states(stats, result.runs)))
-    for name, runs in sorted(stats.owed.items()):
+    for name, runs in sorted(stats.open_obligations.items()):
         sample = plural(stats.runs, "run" if stats.runs == result.runs else "sampled run")
         text = f"{name} was still unmet at the end of {count(runs)} of {sample}"
         lines.append(Line("open", text, "warn"))
@@ -104,7 +104,7 @@ def _describe_sample(result: HuntResult) -> str:
 
 def _describe_states(stats: RunStats, runs: int) -> str:
     """Say how many abstract states were seen, and whether more runs are likely to add any."""
-    sampled, with_new_state = stats.fresh(runs)
+    sampled, with_new_state = stats.recent_new_states(runs)
     sample = plural(sampled, "run" if sampled == runs else "sampled run")
     text = f"{plural(len(stats.states), 'distinct state')} in {sample}"
     if sampled <= RECENT:
@@ -116,7 +116,7 @@ def _describe_states(stats: RunStats, runs: int) -> str:
 def _untested_operations(stats: RunStats) -> list[str]:
     """List the operations that never succeeded, as in `POST /items: 58 x 500`."""
     statuses: dict[str, Counter[int]] = {}
-    for response, times in stats.answers.items():
+    for response, times in stats.response_counts.items():
         statuses.setdefault(response.partition(" ")[2], Counter())[status_of(response)] += times
     texts = [
         f"{operation} never succeeded: "
@@ -124,10 +124,12 @@ def _untested_operations(stats: RunStats) -> list[str]:
         for operation, seen in sorted(statuses.items())
         if operation and min(seen) >= BAD_STATUS
     ]
-    answered = {response.partition(" ")[2] for response in stats.answers if status_of(response)}
+    answered = {
+        response.partition(" ")[2] for response in stats.response_counts if status_of(response)
+    }
     texts += [
         f"{response.removeprefix(UNKNOWN)} never succeeded: {times} x an error or no response"
-        for response, times in sorted(stats.answers.items())
+        for response, times in sorted(stats.response_counts.items())
         if response.startswith(UNKNOWN) and response.removeprefix(UNKNOWN) not in answered
     ]
     texts += [

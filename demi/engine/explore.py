@@ -299,7 +299,7 @@ def check_default_run(job: ExplorationJob) -> tuple[list[str], str]:
     first = [choice for choice in job.prefix if isinstance(choice, External)]
     stats = ordinary(job.subject, Program((*first, *job.program.items)), job.seed)
     raised = [line for line in stats.logged if line.startswith(INPUT_RAISED_PREFIX)]
-    return raised, stats.mistaken or stats.unanswered
+    return raised, stats.always_rejected or stats.unanswered
 
 
 def load_checkpoint(path: Path | None) -> dict[str, Any] | None:

@@ -19,7 +19,10 @@ def to_data(result: HuntResult) -> dict[str, Any]:
     """A settled result for a JSON file."""
     activity = result.activity
     return {
-        "runs": result.runs, "steps": result.steps, "others": result.others, "ends": result.ends,
+        "runs": result.runs,
+        "steps": result.steps,
+        "others": result.others,
+        "ends": result.ends,
         "notices": list(result.notices),
         "found": [_found_to_data(found) for found in result.found],
         "advisories": [
@@ -28,24 +31,37 @@ def to_data(result: HuntResult) -> dict[str, Any]:
         ],
         "refused": [
             {
-                "kind": type(one.error).__name__, "what": one.error.what, "where": one.error.where,
-                "remedy": one.error.remedy, "count": one.count, "number": one.number,
+                "kind": type(one.error).__name__,
+                "what": one.error.what,
+                "where": one.error.where,
+                "remedy": one.error.remedy,
+                "count": one.count,
+                "number": one.number,
             }
             for one in result.refused
         ],
         "activity": {
-            "runs": activity.runs, "logged": activity.logged, "vacuous": activity.vacuous,
-            "silent": activity.silent, "owed": activity.owed,
+            "runs": activity.runs,
+            "logged": activity.logged,
+            "vacuous": activity.vacuous,
+            "silent": activity.unobserved_nodes,
+            "owed": activity.open_obligations,
             "possible": [[*what, count] for what, count in activity.possible.items()],
             "happened": [[*what, count] for what, count in activity.happened.items()],
             "states": [[*one] for one in activity.states.items()],
-            "ways": [[*one] for one in activity.ways.items()], "answers": activity.answers,
-            "restless": activity.restless, "chose": activity.chose, "failed": activity.failed,
-            "empty": activity.empty, "words": activity.words, "waited": activity.waited,
+            "ways": [[*one] for one in activity.run_digests.items()],
+            "answers": activity.response_counts,
+            "restless": activity.never_quiescent_runs,
+            "chose": activity.runs_with_choice,
+            "failed": activity.failed_inputs,
+            "empty": activity.inconclusive_reasons,
+            "words": activity.last_log_lines,
+            "waited": activity.startup_wait_seconds,
             "replies": [[*one, count] for one, count in activity.replies.items()],
-            "out_of_reach": activity.out_of_reach, "funnel": activity.funnel,
+            "out_of_reach": activity.loopback_only_listeners,
+            "funnel": activity.funnel,
         },
-    }  # fmt: skip
+    }
 
 
 def from_data(data: Mapping[str, Any]) -> HuntResult:
@@ -53,9 +69,13 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
     try:
         activity = data["activity"]
         return HuntResult(
-            int(data["runs"]), int(data["steps"]), tuple(map(_found, data["found"])),
-            dict(data["others"]), refused=tuple(map(_refused, data["refused"])),
-            notices=tuple(data["notices"]), ends=dict(data["ends"]),
+            int(data["runs"]),
+            int(data["steps"]),
+            tuple(map(_found, data["found"])),
+            dict(data["others"]),
+            refused=tuple(map(_refused, data["refused"])),
+            notices=tuple(data["notices"]),
+            ends=dict(data["ends"]),
             advisories=tuple(
                 Advisory(_found(entry), int(entry["count"])) for entry in data.get("advisories", ())
             ),
@@ -63,18 +83,24 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
                 int(activity["runs"]),
                 {(kind, name): int(count) for kind, name, count in activity["possible"]},
                 {(kind, name): int(count) for kind, name, count in activity["happened"]},
-                dict(activity["logged"]), dict(activity["vacuous"]),
+                dict(activity["logged"]),
+                dict(activity["vacuous"]),
                 {int(state): int(first) for state, first in activity["states"]},
-                dict(activity.get("silent", {})), dict(activity.get("owed", {})),
-                int(activity.get("restless", 0)), int(activity.get("chose", 1)),
+                dict(activity.get("silent", {})),
+                dict(activity.get("owed", {})),
+                int(activity.get("restless", 0)),
+                int(activity.get("chose", 1)),
                 {int(way): int(count) for way, count in activity.get("ways", ())},
-                dict(activity.get("answers", {})), int(activity.get("failed", 0)),
-                dict(activity.get("empty", {})), dict(activity.get("words", {})),
+                dict(activity.get("answers", {})),
+                int(activity.get("failed", 0)),
+                dict(activity.get("empty", {})),
+                dict(activity.get("words", {})),
                 {Reply(*one): int(count) for *one, count in activity.get("replies", ())},
-                dict(activity.get("out_of_reach", {})), float(activity.get("waited", 0)),
+                dict(activity.get("out_of_reach", {})),
+                float(activity.get("waited", 0)),
                 funnel=dict(activity.get("funnel", {})),
             ),
-        )  # fmt: skip
+        )
     except (KeyError, TypeError, ValueError) as error:
         raise UsageError(
             f"what was kept of the hunt is damaged: {type(error).__name__}", remedy="start it anew"

@@ -1,12 +1,8 @@
-"""What happened in the runs of a hunt, and what never did; and how many different runs there were.
+"""Record what happened in the runs of a search, and what never did.
 
-"Not found" is worth what the runs did, so a sample of them is observed closely.  It is
-chosen by the numbers of the runs, so it is the same for any number of workers, and it thins out: the first 16
-runs, then 8 runs of each doubling.
-
-Coverage counts classes of runs and states of nodes: each step touches one node, so the sequence of events
-at each node tells a run from every run that is not equivalent to it (Mazurkiewicz 1977).  Its hashes are
-Python's, equal within one hunt, and decide nothing.
+"Not found" is only worth what the runs did, so a sample of them is observed closely. The sample is
+chosen by run number, which makes it the same for any number of workers. It holds the first 16 runs,
+and then 8 runs of each doubling.
 """
 
 from __future__ import annotations
@@ -15,7 +11,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
 from demi.core.calls import status_of
@@ -46,32 +42,34 @@ from demi.core.world import (
 from demi.fuzzer.coverage import AbstractStates
 from demi.history.invariants import history_of
 from demi.history.operations import FAIL, INFO, OK, ClientEvent, pair
-from demi.interpose.network.faults import PAUSES
 from demi.interpose.network.model import is_continuation
 from demi.scheduler.candidate import unnumbered
 from demi.scheduler.execute import Subject
+from demi.scheduler.run_log import fault_labels
 
-DENSE_BITS = 4  # runs 0..15 are all in the sample
+DENSE_BITS = 4  # Runs 0 to 15 are all in the sample.
 
-SPARSE_BITS = 2  # of these the kinds of states are counted: runs 0..3, then 2 of each doubling
+SPARSE_BITS = 2  # Abstract states are counted in runs 0 to 3, then in 2 runs of each doubling.
 
-RECENT = 5  # the last runs in which kinds are counted: behind 100 runs, they are the last 80 %
+RECENT = 5  # The last sampled runs, which span the last 80 % of a search of over 100 runs.
 
-LINES_MAX = 1000  # different log lines that are counted
+LINES_MAX = 1000
 
-BLIND_RUNS = 8  # before these, nothing is said of what runs cannot show
+MIN_RUNS_FOR_VERDICT = 8  # Fewer runs are not called inconclusive for being alike.
 
-REFUSALS_MIN = 8  # of an operation that may succeed another time; fewer may be chance
+MIN_REJECTIONS = 8  # Fewer rejections of an operation that depends on the state may be chance.
 
-START_SECONDS = 30  # are proposed for a server that needs time
+START_SECONDS = 30  # The wait that is suggested for a server that is slow to start.
 
-ANSWERS_MAX = 20  # different ones that are counted in a run
+MAX_RESPONSE_KINDS = 20
 
-SAID_MAX = 200  # characters of a line that a server said
+SAID_MAX = 200
 
 BAD_STATUS = 400
 
 INPUT, FAULT, MESSAGE, TIMER = "input", "fault", "message", "timer"
+PATTERN = "output for"
+"""The kind of a pattern of `Server.shows`, which happens when a line matches it."""
 
 _BITS = 0xFFFFFFFF
 
@@ -79,16 +77,16 @@ _NUMBER = re.compile(r"0x[0-9a-f]+|\d+|#")
 
 What = tuple[str, str]
 
-"""(input, fault, message or timer; its name)"""
+"""The kind of an event (input, fault, message or timer) and its name."""
 
 
 def in_sample(number: int, bits: int = DENSE_BITS) -> bool:
-    """Is run `number` looked at closely?"""
+    """Return whether a run belongs to the sample that is observed closely."""
     return number % (1 << max(0, number.bit_length() - bits)) == 0
 
 
 class Inconclusive(NamedTuple):
-    """Why runs can show nothing, and what to do about it."""
+    """The reason why runs can show nothing, and what to do about it."""
 
     why: str
     remedy: str
@@ -100,109 +98,143 @@ HINT_INSPECT_RUN = "look at one run, and mend the inputs or the services first"
 
 HINT_QUERY_SERVER = "ask the server by hand, started as in the target"
 
-WAIT = (
+HINT_WAIT = (
     f"if it needs time first, a target in Python takes prefix=[demi.Wait(seconds={START_SECONDS})]"
 )
 
-LISTEN = "let it listen at 0.0.0.0"
+HINT_LISTEN = "let it listen at 0.0.0.0"
 
 HINT_FIX_INPUT = "mend this input, or give it the data that it needs"
 
-LOG_IN = "--login NAME:PASSWORD, of a user that may do this"
+HINT_LOG_IN = "--login NAME:PASSWORD, of a user that may do this"
 
 REFUSED = "no request succeeded"
 
 NONDETERMINISTIC_RESPONSES = "the same requests in the same order get other answers"
 
 
+_FORMER_NAMES = {
+    "restless": "never_quiescent_runs",
+    "owed": "open_obligations",
+    "ways": "run_digests",
+    "words": "last_log_lines",
+    "chose": "runs_with_choice",
+    "silent": "unobserved_nodes",
+    "empty": "inconclusive_reasons",
+    "answers": "response_counts",
+    "out_of_reach": "loopback_only_listeners",
+    "blind": "inconclusive",
+    "mistaken": "always_rejected",
+    "fresh": "recent_new_states",
+    "failed": "failed_inputs",
+    "waited": "startup_wait_seconds",
+}
+
+
 @dataclass(slots=True)
 class RunStats:
-    """What happened in `runs` runs.
-
-    possible: how often something was offered (inputs, faults), sent (messages) or armed (timers).
-    happened: how often it then happened.  logged: lines of the program with how often they came, those that
-    differ in numbers only counted as one; see `Said`.  vacuous: invariants that say when they apply -> in
-    how many runs that was never so.  states: kinds of states -> the first run that showed one, see `Kinds`.
-    silent: services that had no state to show -> in how many runs.
-    owed: obligations that were open when a run ended without a violation -> in how many.
-    restless: runs in which all properties are about a system at rest, which it never was.
-    chose: runs in which two events were possible at once.  ways: digests of the others -> how many; two of
-    them are enough.  answers: what clients from outside got, `404 GET /items`, "" for nothing -> how often.
-    words: what was said last where no request was carried out -> in how many runs.
-    failed: inputs that raised.  empty: why a run that tried all orders of its requests says nothing -> how
-    many did.  replies: what programs answered to operations -> how often.  out_of_reach: who was asked where
-    it listens for its own node alone -> in how many runs.  waited: seconds of the prefix, in runs with
-    `words`.
-    """
+    """What happened in some runs. `Hunt.activity` is one of these."""
 
     runs: int = 0
     possible: dict[What, int] = field(default_factory=dict)
+    """How often an input or fault was offered, a message sent, or a timer armed."""
     happened: dict[What, int] = field(default_factory=dict)
+    """How often each of those then happened."""
     logged: dict[str, int] = field(default_factory=dict)
+    """How often each line was logged. Lines that differ only in numbers count as one."""
     vacuous: dict[str, int] = field(default_factory=dict)
+    """For each invariant with a premise: the runs in which that premise was never true."""
     states: dict[int, int] = field(default_factory=dict)
-    silent: dict[str, int] = field(default_factory=dict)
-    owed: dict[str, int] = field(default_factory=dict)
-    restless: int = 0
-    chose: int = 0
-    ways: dict[int, int] = field(default_factory=dict)
-    answers: dict[str, int] = field(default_factory=dict)
-    failed: int = 0
-    empty: dict[str, int] = field(default_factory=dict)
-    words: dict[str, int] = field(default_factory=dict)
+    """For each abstract state: the number of the first run that reached it."""
+    unobserved_nodes: dict[str, int] = field(default_factory=dict)
+    """For each service: the runs in which it had no state to show."""
+    open_obligations: dict[str, int] = field(default_factory=dict)
+    """For each obligation: the runs that ended without a violation while it was unmet."""
+    never_quiescent_runs: int = 0
+    """Runs that checked nothing: every invariant needs quiescence, which never came."""
+    runs_with_choice: int = 0
+    """Runs in which more than one event was enabled at some step."""
+    run_digests: dict[int, int] = field(default_factory=dict)
+    """Run count by digest, for runs without a choice. At most two digests are kept, which suffices
+    to tell whether all runs were identical."""
+    response_counts: dict[str, int] = field(default_factory=dict)
+    """How often external clients got each response, such as `404 GET /items`; "" stands for none."""
+    failed_inputs: int = 0
+    """How many inputs raised an exception."""
+    inconclusive_reasons: dict[str, int] = field(default_factory=dict)
+    """For each reason: the runs that tried all orders of their requests and still showed nothing."""
+    last_log_lines: dict[str, int] = field(default_factory=dict)
+    """What the servers logged last in runs without a successful request, and in how many."""
     replies: dict[Reply, int] = field(default_factory=dict)
-    out_of_reach: dict[str, int] = field(default_factory=dict)
-    waited: float = 0
+    """How often programs gave each reply to an operation."""
+    loopback_only_listeners: dict[str, int] = field(default_factory=dict)
+    """For each port that listens only on loopback: the runs in which another node dialled it."""
+    startup_wait_seconds: float = 0
+    """How long the prefix waited, in runs that have `last_log_lines`."""
     funnel: dict[str, int] = field(default_factory=dict)
     """How far the operations of a web application came; see `demi/webapp/funnel.py` for the keys."""
 
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            """Resolve the names that members had in earlier releases."""
+            return object.__getattribute__(self, _FORMER_NAMES.get(name, name))
+
     @property
-    def blind(self) -> Inconclusive | None:
-        """Why more runs like these would show nothing; None where they may."""
-        if self.empty and sum(self.empty.values()) == self.runs:
-            if NONDETERMINISTIC_RESPONSES in self.empty:
+    def inconclusive(self) -> Inconclusive | None:
+        """Why more runs like these would show nothing, or None if they may."""
+        if self.inconclusive_reasons and sum(self.inconclusive_reasons.values()) == self.runs:
+            if NONDETERMINISTIC_RESPONSES in self.inconclusive_reasons:
                 return Inconclusive(
                     NONDETERMINISTIC_RESPONSES,
                     "let answers depend on the requests alone, not on chance or time",
                 )
-            unknown = all(status_of(one) in (401, 403) for one in self.answers)
-            return Inconclusive(self.unanswered, LOG_IN if unknown else HINT_INSPECT_RUN)
-        if self.mistaken:
-            return Inconclusive(self.mistaken, HINT_FIX_INPUT)
-        if self.out_of_reach and self.unanswered:
-            return Inconclusive(self.unanswered, LISTEN)
-        if self.out_of_reach and self._all_failed():
-            return Inconclusive(f"{_most(self.out_of_reach)}, and every input failed", LISTEN)
-        if self.words and self.unanswered:
-            tried = f"a wait of {self.waited:g} s at the beginning did not help"
-            remedy = f"{HINT_QUERY_SERVER}; {WAIT if self.waited < START_SECONDS else tried}"
+            unknown = all(status_of(one) in (401, 403) for one in self.response_counts)
+            return Inconclusive(self.unanswered, HINT_LOG_IN if unknown else HINT_INSPECT_RUN)
+        if self.always_rejected:
+            return Inconclusive(self.always_rejected, HINT_FIX_INPUT)
+        if self.loopback_only_listeners and self.unanswered:
+            return Inconclusive(self.unanswered, HINT_LISTEN)
+        if self.loopback_only_listeners and self._all_failed():
+            return Inconclusive(
+                f"{_commonest(self.loopback_only_listeners)}, and every input failed", HINT_LISTEN
+            )
+        if self.last_log_lines and self.unanswered:
+            tried = f"a wait of {self.startup_wait_seconds:g} s at the beginning did not help"
+            has_waited = self.startup_wait_seconds >= START_SECONDS
+            remedy = f"{HINT_QUERY_SERVER}; {tried if has_waited else HINT_WAIT}"
             return Inconclusive(self.unanswered, remedy, server_may_be_slow=True)
-        if self.runs < BLIND_RUNS:
+        if self.runs < MIN_RUNS_FOR_VERDICT:
             return None
-        if not self.chose and len(self.ways) == 1:
+        if not self.runs_with_choice and len(self.run_digests) == 1:
             why = "there is only one run: nothing in it is ever a choice, and nothing is drawn"
             return Inconclusive(
                 why, "give the target inputs (@target.input), faults=[...] or more nodes"
             )
-        if self.restless == self.runs:
-            why = f"nothing was judged, as the system never comes to rest{self._ticks()}"
+        if self.never_quiescent_runs == self.runs:
+            why = f"nothing was judged, as the system never comes to rest{self._describe_busiest_timer()}"
             remedy = "check after every step instead (@target.invariant); more steps do not help"
             return Inconclusive(why, remedy)
         if self.unanswered:
             return Inconclusive(self.unanswered, HINT_INSPECT_RUN)
         if self._all_failed():
             return Inconclusive(
-                f"every input failed: {_most(self.logged, INPUT_RAISED_PREFIX)}", HINT_INSPECT_RUN
+                f"every input failed: {_commonest(self.logged, INPUT_RAISED_PREFIX)}",
+                HINT_INSPECT_RUN,
             )
         return None
 
     def _all_failed(self) -> bool:
-        """Did every input raise?"""
-        return bool(self.failed) and not self.answers and self.failed >= self.requests()
+        """Return whether every input raised an exception."""
+        return (
+            bool(self.failed_inputs)
+            and not self.response_counts
+            and self.failed_inputs >= self.requests()
+        )
 
     @property
     def refusals(self) -> dict[str, tuple[int, Reply]]:
-        """Operations that never ended well -> (how often they were refused, the refusal that says most)."""
+        """For each operation that never succeeded: its number of rejections, and the most telling one."""
         well = {one.operation for one in self.replies if one.well}
         found: dict[str, tuple[int, Reply]] = {}
         for one in sorted(self.replies, key=lambda r: (r.cause == BY_INPUT, self.replies[r], r)):
@@ -212,35 +244,34 @@ class RunStats:
         return dict(sorted(found.items()))
 
     @property
-    def mistaken(self) -> str:
-        """An operation that is meant to succeed and never did, and not by chance; with what it was told."""
+    def always_rejected(self) -> str:
+        """A sentence about an operation that should succeed but was always rejected, or an empty one."""
         found = [
             (one.cause != BY_INPUT, f"{name} never ended well, so it was not tested: {one.why}")
             for name, (often, one) in self.refusals.items()
-            if one.cause == BY_INPUT or (one.cause == BY_STATE and often >= REFUSALS_MIN)
+            if one.cause == BY_INPUT or (one.cause == BY_STATE and often >= MIN_REJECTIONS)
         ]
         return min(found)[1] if found else ""
 
     @property
     def unanswered(self) -> str:
-        """What clients from outside got, where not one request was carried out."""
-        asked, bad = sum(self.answers.values()), [one for one in self.answers if not _is_well(one)]
-        if not bad or len(bad) < len(self.answers):
+        """A sentence about the responses that clients got if no request succeeded, or an empty one."""
+        asked, bad = (
+            sum(self.response_counts.values()),
+            [one for one in self.response_counts if not _is_success(one)],
+        )
+        if not bad or len(bad) < len(self.response_counts):
             return ""
-        most = max(bad, key=lambda one: (self.answers[one], one))
-        often = f"{self.answers[most]} of {asked} got {most or 'no answer at all'}"
-        if self.out_of_reach:
-            return f"{_most(self.out_of_reach)}, and no request was answered well: {often}"
-        said = _most(self.words)
+        most = max(bad, key=lambda one: (self.response_counts[one], one))
+        often = f"{self.response_counts[most]} of {asked} got {most or 'no answer at all'}"
+        if self.loopback_only_listeners:
+            return f"{_commonest(self.loopback_only_listeners)}, and no request was answered well: {often}"
+        said = _commonest(self.last_log_lines)
         return f"no request was answered well: {often}{'; ' * bool(said)}{said}"
 
     def requests(self) -> int:
-        """How many inputs of the program happened."""
-        from demi.interpose.network.service_faults import SERVICE
-        from demi.machine.disk import CRASHES
-        from demi.machine.synced import DISK_FAULTS  # only where inputs fail
-
-        faults = {*CRASHES, *DISK_FAULTS, *SERVICE, *PAUSES, INTERRUPT, TIME_PASSES, "skew"}
+        """Return how many inputs of the program happened, not counting faults."""
+        faults = {*fault_labels(), INTERRUPT, TIME_PASSES}
         return sum(
             count
             for (kind, name), count in self.happened.items()
@@ -248,11 +279,11 @@ class RunStats:
         )
 
     def faults(self) -> int:
-        """How many faults, and what ends them; an interruption only decides an order."""
+        """Return how many faults and repairs happened. An interruption is no fault."""
         return self.inputs - self.requests() - self.happened.get((INPUT, INTERRUPT), 0)
 
-    def _ticks(self) -> str:
-        """Which timers keep a system awake."""
+    def _describe_busiest_timer(self) -> str:
+        """Name the timer that keeps the system from becoming quiescent."""
         fired = {name: count for (kind, name), count in self.happened.items() if kind == TIMER}
         most = max(fired, key=lambda name: (fired[name], name), default="")
         return f": {most} fires {fired[most] // self.runs} times in a run" if most else ""
@@ -262,8 +293,8 @@ class RunStats:
         """The last run that showed a kind of state for the first time; -1 for none."""
         return max(self.states.values(), default=-1)
 
-    def fresh(self, runs: int) -> tuple[int, int]:
-        """In how many of `runs` runs kinds of states were counted, and how many of the last had a new one.
+    def recent_new_states(self, runs: int) -> tuple[int, int]:
+        """Return in how many runs abstract states were counted, and how many recent ones had a new one.
 
         The last new one alone says nothing of the runs to come: few are counted, and far apart.
         """
@@ -299,25 +330,33 @@ class RunStats:
     @property
     def never_shown(self) -> tuple[str, ...]:
         """Services of which invariants saw nothing in any run."""
-        return tuple(sorted(name for name, runs in self.silent.items() if runs == self.runs))
+        return tuple(
+            sorted(name for name, runs in self.unobserved_nodes.items() if runs == self.runs)
+        )
 
     def add(self, other: RunStats) -> None:
-        """Put the runs of both together."""
+        """Add the runs of another instance to this one."""
         self.runs += other.runs
-        self.restless += other.restless
-        self.chose += other.chose
-        self.failed += other.failed
-        self.waited = max(self.waited, other.waited)
-        for way, count in other.ways.items():
-            if way in self.ways or len(self.ways) < 2:
-                self.ways[way] = self.ways.get(way, 0) + count
+        self.never_quiescent_runs += other.never_quiescent_runs
+        self.runs_with_choice += other.runs_with_choice
+        self.failed_inputs += other.failed_inputs
+        self.startup_wait_seconds = max(self.startup_wait_seconds, other.startup_wait_seconds)
+        for way, count in other.run_digests.items():
+            if way in self.run_digests or len(self.run_digests) < 2:
+                self.run_digests[way] = self.run_digests.get(way, 0) + count
         for mine, theirs in (
-            (self.possible, other.possible), (self.happened, other.happened),
-            (self.vacuous, other.vacuous), (self.silent, other.silent),
-            (self.owed, other.owed), (self.answers, other.answers), (self.empty, other.empty),
-            (self.words, other.words), (self.replies, other.replies),
-            (self.out_of_reach, other.out_of_reach), (self.funnel, other.funnel),
-        ):  # fmt: skip
+            (self.possible, other.possible),
+            (self.happened, other.happened),
+            (self.vacuous, other.vacuous),
+            (self.unobserved_nodes, other.unobserved_nodes),
+            (self.open_obligations, other.open_obligations),
+            (self.response_counts, other.response_counts),
+            (self.inconclusive_reasons, other.inconclusive_reasons),
+            (self.last_log_lines, other.last_log_lines),
+            (self.replies, other.replies),
+            (self.loopback_only_listeners, other.loopback_only_listeners),
+            (self.funnel, other.funnel),
+        ):
             _add(mine, theirs)
         for state, first in other.states.items():
             self.states[state] = min(first, self.states.get(state, first))
@@ -326,29 +365,35 @@ class RunStats:
             said.add(line, count)
 
     def as_data(self) -> dict[str, Any]:
-        """For NDJSON."""
+        """Return the form for `--json`, whose keys must stay as they are."""
 
         def named(counts: dict[What, int]) -> dict[str, int]:
             return {" ".join(what): counts[what] for what in sorted(counts)}
 
         return {
-            "runs": self.runs, "inputs": self.inputs, "possible": named(self.possible),
-            "happened": named(self.happened), "never": list(self.never),
+            "runs": self.runs,
+            "inputs": self.inputs,
+            "possible": named(self.possible),
+            "happened": named(self.happened),
+            "never": list(self.never),
             "never_applied": list(self.never_applied),
-            "never_shown": list(self.never_shown), "owed": self.owed, "logged": self.logged,
-            "states": len(self.states), "newest": self.newest,
-        }  # fmt: skip
+            "never_shown": list(self.never_shown),
+            "owed": self.open_obligations,
+            "logged": self.logged,
+            "states": len(self.states),
+            "newest": self.newest,
+        }
 
 
 class LogLineCounter:
-    """Counts lines of the program in `counts`; those that differ in numbers only as one, with # for these."""
+    """Counts log lines in `counts`. Lines that differ only in numbers are merged, with # for those."""
 
     def __init__(self, counts: dict[str, int]) -> None:
         self._counts = counts
         self._known = {_NUMBER.sub("0", line): line for line in counts}
 
     def add(self, line: str, count: int = 1) -> None:
-        """It came so many times more."""
+        """Count further occurrences of a line."""
         same = self._known.get(kind := _NUMBER.sub("0", line))
         if same is None:
             if len(self._counts) >= LINES_MAX:
@@ -362,13 +407,13 @@ class LogLineCounter:
         self._counts[same] = self._counts.get(same, 0) + count
 
 
-def _is_well(answer: str) -> bool:
-    """Is it an answer to a request that was carried out?"""
+def _is_success(answer: str) -> bool:
+    """Return whether a response reports success."""
     return 0 < status_of(answer) < BAD_STATUS
 
 
-def _most(logged: Mapping[str, int], beginning: str = "") -> str:
-    """The commonest line that begins so."""
+def _commonest(logged: Mapping[str, int], beginning: str = "") -> str:
+    """Return the most frequent line with a prefix."""
     lines = [line for line in logged if line.startswith(beginning)]
     return max(lines, key=lambda line: (logged[line], line), default=beginning.strip())
 
@@ -379,7 +424,7 @@ def _add(mine: dict[Any, int], theirs: dict[Any, int]) -> None:
 
 
 def combined(runs: Iterable[RunStats]) -> RunStats:
-    """The sum of several runs."""
+    """Return the sum of the statistics of several runs."""
     whole = RunStats()
     for one in runs:
         whole.add(one)
@@ -387,7 +432,7 @@ def combined(runs: Iterable[RunStats]) -> RunStats:
 
 
 class ActivityWatch:
-    """An Observer of one run; `activity` is what happened in it.  number: of the run."""
+    """Observes the run with a given number, and collects its statistics in `activity`."""
 
     def __init__(self, subject: Subject, program: Program, number: int = 0) -> None:
         self._world, self._label = subject.world, subject.world.label
@@ -395,9 +440,9 @@ class ActivityWatch:
         self._abstract = subject.target.abstract
         self._kinds: AbstractStates | None = None
         self.activity = RunStats(runs=1)
-        self._said = LogLineCounter(self.activity.logged)
+        self._log_lines = LogLineCounter(self.activity.logged)
         for external in program.externals():
-            _add(self.activity.possible, {_what(external): 1})
+            _add(self.activity.possible, {_describe_external(external): 1})
         self._premises = {
             invariant.name: premise
             for invariant in subject.invariants
@@ -429,11 +474,11 @@ class ActivityWatch:
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         self._order = hash((self._order, event))
         if len(enabled) > 1:
-            self.activity.chose = 1
+            self.activity.runs_with_choice = 1
         if event[0] >= FIRST_EXTERNAL:
             external = self._world.external(event)
             self._order = crc32(repr((external.id, external.args)).encode(), self._order & _BITS)
-            _add(self.activity.happened, {_what(external): 1})
+            _add(self.activity.happened, {_describe_external(external): 1})
             return
         counts = self._fired if event[0] else self._arrived
         label = self._pending.pop(event, None) or self._label(event)
@@ -449,8 +494,8 @@ class ActivityWatch:
                 self._armed[label] = self._armed.get(label, 0) + 1
         for line in step.log:
             if not line.startswith(THREAD_STOPPED_PREFIX):
-                self._said.add(line)
-            self.activity.failed += line.startswith(INPUT_RAISED_PREFIX)
+                self._log_lines.add(line)
+            self.activity.failed_inputs += line.startswith(INPUT_RAISED_PREFIX)
         if self._kinds is not None:
             self._kinds.look()
         for name, (obligation, memory) in self._owed.items():
@@ -460,71 +505,81 @@ class ActivityWatch:
                 del self._premises[name]
 
     def ended(self) -> RunStats:
-        """The run is over."""
+        """Return the statistics of the run, which has just ended."""
         seen = self.activity
         for whole, kind, counts in (
-            (seen.possible, MESSAGE, self._sent), (seen.possible, TIMER, self._armed),
-            (seen.happened, MESSAGE, self._arrived), (seen.happened, TIMER, self._fired),
-        ):  # fmt: skip
+            (seen.possible, MESSAGE, self._sent),
+            (seen.possible, TIMER, self._armed),
+            (seen.happened, MESSAGE, self._arrived),
+            (seen.happened, TIMER, self._fired),
+        ):
             _add(whole, {(kind, label): count for label, count in counts.items()})
         diagnostics = diagnostics_of(self._world)
+        for name, has_matched in diagnostics.matched_patterns.items():
+            seen.possible[PATTERN, name] = 1
+            if has_matched:
+                seen.happened[PATTERN, name] = 1
         for line in diagnostics.unseen_errors:
-            self._said.add(line)
+            self._log_lines.add(line)
         seen.vacuous = dict.fromkeys(self._premises, 1)
-        seen.restless = int(self._only_rest and len(self._premises) == self._judges)
-        _note_answers(seen, self._world, diagnostics)
-        if seen.words:
-            seen.waited = _waited(self._subject.target.profile(self._subject.config).prefix)
-        if not seen.chose:
-            seen.ways = {crc32(self._world.digest(), self._order & _BITS): 1}
-        seen.silent = dict.fromkeys(diagnostics.unobserved_nodes, 1)
-        seen.owed = {name: 1 for name, (_, memory) in self._owed.items() if memory is not None}
+        seen.never_quiescent_runs = int(self._only_rest and len(self._premises) == self._judges)
+        _note_responses(seen, self._world, diagnostics)
+        if seen.last_log_lines:
+            seen.startup_wait_seconds = _startup_wait(
+                self._subject.target.profile(self._subject.config).prefix
+            )
+        if not seen.runs_with_choice:
+            seen.run_digests = {crc32(self._world.digest(), self._order & _BITS): 1}
+        seen.unobserved_nodes = dict.fromkeys(diagnostics.unobserved_nodes, 1)
+        seen.open_obligations = {
+            name: 1 for name, (_, memory) in self._owed.items() if memory is not None
+        }
         if self._kinds is not None:
             seen.states = dict.fromkeys(self._kinds.seen, self._number)
         return seen
 
 
-def _waited(prefix: Sequence[Item]) -> float:
-    """The seconds that runs wait at their beginning."""
+def _startup_wait(prefix: Sequence[Item]) -> float:
+    """Return the seconds that a prefix waits."""
     return sum(one.seconds for one in prefix if isinstance(one, Wait))
 
 
-def _note_answers(seen: RunStats, world: World, diagnostics: RunDiagnostics) -> None:
-    """Note what the requests of a run that is over came to, and what may say why."""
-    seen.answers = _answers(world) or _operations(world.observe())
+def _note_responses(seen: RunStats, world: World, diagnostics: RunDiagnostics) -> None:
+    """Note the responses of a finished run, and the log lines that may explain failures."""
+    seen.response_counts = _http_responses(world) or _operation_results(world.observe())
     seen.replies = dict(
         Counter(one._replace(why=one.why[:SAID_MAX]) for one in diagnostics.replies)
     )
-    seen.out_of_reach = dict.fromkeys(diagnostics.loopback_only_listeners, 1)
-    if any(map(_is_well, seen.answers)):
+    seen.loopback_only_listeners = dict.fromkeys(diagnostics.loopback_only_listeners, 1)
+    if any(map(_is_success, seen.response_counts)):
         return
     said = [
         f"{name} said {f'last: {line.strip()[:SAID_MAX]}' if line else 'nothing'}"
         for name, line in diagnostics.last_log_lines.items()
     ]
-    seen.words = {"; ".join(said): 1} if seen.answers and said else {}
+    seen.last_log_lines = {"; ".join(said): 1} if seen.response_counts and said else {}
 
 
 def unanswered_in(world: World, prefix: Sequence[Item]) -> Inconclusive | None:
-    """Why the run that is over in this world can show nothing, by what its requests came to."""
-    seen = RunStats(1, waited=_waited(prefix))
-    _note_answers(seen, world, diagnostics_of(world))
-    return seen.blind
+    """Return why a finished run shows nothing, judging by the responses to its requests."""
+    seen = RunStats(1, startup_wait_seconds=_startup_wait(prefix))
+    _note_responses(seen, world, diagnostics_of(world))
+    return seen.inconclusive
 
 
-def _answers(world: World) -> dict[str, int]:
-    """What the requests of clients from outside came to, in a world that knows calls."""
+def _http_responses(world: World) -> dict[str, int]:
+    """Count the responses that external clients got, in a world that recognizes calls."""
     calls = calls_of(world)
     found: dict[str, int] = {}
     for call in calls.now().at_the_edge() if calls is not None else ():
         label = f"{call.status} {call.label}" if call.status else ""
-        if label in found or len(found) < ANSWERS_MAX:
+        if label in found or len(found) < MAX_RESPONSE_KINDS:
             found[label] = found.get(label, 0) + 1
     return found
 
 
-def _operations(view: View) -> dict[str, int]:
-    """The same of clients that keep a history: `200 add` for what was done."""
+def _operation_results(view: View) -> dict[str, int]:
+    """Count the results of clients that keep a history, such as `200 add` for a success."""
     found: dict[str, int] = {}
     for node in range(len(view.names)):
         events = history_of(view.state(node))
@@ -541,7 +596,7 @@ UNKNOWN = "an error or no answer to "
 _ENDS = {OK: "200 ", FAIL: "a refusal of ", INFO: UNKNOWN}
 
 
-def _what(external: External) -> What:
+def _describe_external(external: External) -> What:
     if external.kind == Kind.INJECT:
         return INPUT, external.label
     return FAULT, external.kind.name.lower()

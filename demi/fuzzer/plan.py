@@ -15,12 +15,13 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from demi.core.events import External, Item, Kind, Program, Wait, number
+from demi.core.events import INTERRUPT, TIME_PASSES, External, Item, Program, Wait, number
 from demi.core.invariant import Violation
 from demi.core.target import Choice, Config, Profile, Target, offer, varied
 from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
+from demi.scheduler.run_log import is_fault
 from demi.scheduler.strategies.base import Draws, make_strategy
 from demi.scheduler.strategies.shape import RunShape
 
@@ -28,9 +29,12 @@ PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules u
 
 
 def generate(
-    profile: Profile, names: Sequence[str], seed: int, follow: bool = False,
+    profile: Profile,
+    names: Sequence[str],
+    seed: int,
+    follow: bool = False,
     links: Callable[[], Collection[Link]] = tuple,
-) -> Program:  # fmt: skip
+) -> Program:
     """What the outside does in the run of a seed.
 
     follow: faults of messages go where messages are; else they have a link from the beginning.
@@ -104,9 +108,14 @@ class FuzzPlan:
 
 
 def make_plan(
-    target: Target, config: Config, chosen: Iterable[str], strategy: str, depth: int, steps: int,
+    target: Target,
+    config: Config,
+    chosen: Iterable[str],
+    strategy: str,
+    depth: int,
+    steps: int,
     **more: Any,
-) -> FuzzPlan:  # fmt: skip
+) -> FuzzPlan:
     """The plan of a hunt that varies no `chosen` setting; "" and 0 stand for what the target says."""
     profile = target.profile(config)
     profile = replace(profile, steps=steps or profile.steps)
@@ -150,11 +159,8 @@ def links_of(subject: Subject) -> frozenset[Link]:
 
 
 def is_request(external: External) -> bool:
-    """An input of the program, and no fault."""
-    from demi.interpose.asyncio.faults import RESERVED
-    from demi.machine.synced import DISK_FAULTS
-
-    return external.kind is Kind.INJECT and external.label not in (*RESERVED, *DISK_FAULTS)
+    """Return whether an external event is an input of the program, rather than a fault."""
+    return not is_fault(external) and external.label not in (INTERRUPT, TIME_PASSES)
 
 
 def with_request(subject: Subject, profile: Profile, seed: int) -> Program:

@@ -168,9 +168,13 @@ class BlockTally:
     """
 
     def __init__(
-        self, runs: int, keep: int, each: bool = False, before: HuntResult = NOTHING,
+        self,
+        runs: int,
+        keep: int,
+        each: bool = False,
+        before: HuntResult = NOTHING,
         look: bool = False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.runs = runs
         self._look = look and not before.runs
         self._blind = False
@@ -198,7 +202,7 @@ class BlockTally:
         self._states.update(block.states)
         if self._look and self._end() >= LOOK_RUNS:
             self._look = False
-            self._blind = self._activity(LOOK_RUNS).blind is not None
+            self._blind = self._activity(LOOK_RUNS).inconclusive is not None
             self._limit = min(self._limit, LOOK_RUNS) if self._blind else self._limit
         if block.found or block.error is not None or block.refused:
             found = self._found()
@@ -271,11 +275,20 @@ class BlockTally:
             if number < limit or (number == block.done and block.error)
         }
         later = HuntResult(
-            limit, steps, tuple(kept[: self.keep]), others, interrupted, timed_out,
-            grouped([one for one in self._refused() if one[0] < limit]), 0 < self._row == limit,
-            notices=tuple(sorted(told)), ends=dict(sorted(ends.items())),
-            activity=activity, blind=activity.blind, advisories=self._advisories(limit),
-        )  # fmt: skip
+            limit,
+            steps,
+            tuple(kept[: self.keep]),
+            others,
+            interrupted,
+            timed_out,
+            grouped([one for one in self._refused() if one[0] < limit]),
+            0 < self._row == limit,
+            notices=tuple(sorted(told)),
+            ends=dict(sorted(ends.items())),
+            activity=activity,
+            blind=activity.inconclusive,
+            advisories=self._advisories(limit),
+        )
         return joined(self._before, later) if self._before.runs else later
 
     def _advisories(self, limit: int) -> tuple[Advisory, ...]:
@@ -334,7 +347,7 @@ def joined(before: HuntResult, later: HuntResult) -> HuntResult:
     activity = combined([before.activity, later.activity])
     return replace(
         later,
-        blind=activity.blind,
+        blind=activity.inconclusive,
         steps=before.steps + later.steps,
         others=added(before.others, later.others),
         refused=tuple(refused.values()),

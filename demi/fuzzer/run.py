@@ -239,9 +239,14 @@ def blocks(
 
 
 def fill_block(
-    subject: Subject, plan: FuzzPlan, block: Block, keep: int, coverage: Coverage | None,
-    seconds: float, longest: float = math.inf,
-) -> None:  # fmt: skip
+    subject: Subject,
+    plan: FuzzPlan,
+    block: Block,
+    keep: int,
+    coverage: Coverage | None,
+    seconds: float,
+    longest: float = math.inf,
+) -> None:
     """Run a block; stops early when `keep` violations were found or it takes so many seconds.
 
     longest: seconds behind which the run that is under way ends, too.
@@ -293,9 +298,13 @@ class _Deadline:
 
 
 def _one(
-    subject: Subject, plan: FuzzPlan, block: Block, number: int, coverage: Coverage | None,
+    subject: Subject,
+    plan: FuzzPlan,
+    block: Block,
+    number: int,
+    coverage: Coverage | None,
     deadline: Observer | None,
-) -> bool:  # fmt: skip
+) -> bool:
     """Run one and note what became of it; False: the program made it impossible."""
     program = program_of(subject, plan, number)
     shape_of(subject, plan, deadline)  # Its runs must respect the deadline, too.
@@ -314,7 +323,7 @@ def _one(
         if watch is not None:
             block.activity.append((number, watch.ended()))
     if watch is not None and outcome.violation is not None:
-        watch.activity.owed.clear()
+        watch.activity.open_obligations.clear()
     if coverage is not None:
         coverage.ended()
     note(block, plan, number, outcome)
@@ -332,9 +341,12 @@ def _both(one: Observer | None, other: Observer | None) -> Observer | None:
 
 
 def one_run(
-    subject: Subject, plan: FuzzPlan, number: int, observer: Observer | None = None,
+    subject: Subject,
+    plan: FuzzPlan,
+    number: int,
+    observer: Observer | None = None,
     program: Program | None = None,
-) -> Outcome:  # fmt: skip
+) -> Outcome:
     """Run `number` of a hunt.  program: that of the run, where it has been drawn already."""
     seed = plan.seed + number
     program = program or program_of(subject, plan, number)

@@ -96,7 +96,7 @@ def test_a_time_that_is_up_within_the_first_run_is_no_budget_for_none() -> None:
 
 def test_an_input_that_never_ended_well_is_named() -> None:
     answers = {"an error or no answer to add": 3, "200 read": 1, "an error or no answer to read": 2}
-    lines = activity_lines(replace(NOTHING, activity=RunStats(1, answers=answers)))
+    lines = activity_lines(replace(NOTHING, activity=RunStats(1, response_counts=answers)))
     asked = [line.text for line in lines if line.head == "untested"]
     assert asked == ["add never succeeded: 3 x an error or no response"]
 
@@ -118,9 +118,9 @@ def test_an_operation_that_was_always_refused(
     seen = RunStats(1, replies=replies | ({Reply("close", True): well} if well else {}))
     result = from_data(to_data(replace(NOTHING, runs=1, activity=seen)))
     assert result.activity == seen
-    lines = verdict_lines(FuzzPlan(Profile(), "random"), result, seen.blind)
+    lines = verdict_lines(FuzzPlan(Profile(), "random"), result, seen.inconclusive)
     asked = [line.text for line in lines if line.head == "untested"]
-    assert classify_result(result, seen.blind is not None).exit_code == code
+    assert classify_result(result, seen.inconclusive is not None).exit_code == code
     assert asked == ([] if well else [f"close never succeeded: {refused} x refused: no"])
 
 

@@ -271,7 +271,9 @@ def test_what_is_still_owed_at_the_end_of_runs_is_said() -> None:
 
     hunt = demi.fuzz(asking, runs=10, seed=1)
     assert not hunt
-    assert hunt.activity.owed["answered"] == 10
-    assert hunt.activity.owed.get("asked", 0) < 5
-    whole = replace(NOTHING, activity=RunStats(owed={"answered": 2}))
-    assert from_data(to_data(whole)).activity.owed == {"answered": 2}  # of a hunt that is resumed
+    assert hunt.activity.open_obligations["answered"] == 10
+    assert hunt.activity.open_obligations.get("asked", 0) < 5
+    whole = replace(NOTHING, activity=RunStats(open_obligations={"answered": 2}))
+    assert from_data(to_data(whole)).activity.open_obligations == {
+        "answered": 2
+    }  # of a hunt that is resumed

@@ -103,7 +103,7 @@ def test_the_sample_begins_with_all_runs_and_thins_out() -> None:
     for runs in (1, 5, 6, 97, 1000):
         counted = [number for number in range(runs) if in_sample(number, SPARSE_BITS)]
         late = RunStats(states={1: counted[-1], 2: 0})  # the last one alone has a new kind
-        assert late.fresh(runs) == (len(counted), 1 + (1 < len(counted) <= 5))
+        assert late.recent_new_states(runs) == (len(counted), 1 + (1 < len(counted) <= 5))
     for low in (16, 64, 512, 65536):
         assert sum(map(in_sample, range(low, 2 * low))) == 8
 

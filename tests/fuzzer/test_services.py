@@ -53,7 +53,7 @@ def test_a_lost_update_is_found_and_a_right_form_is_not(
 ) -> None:
     target, result = hunted(form, tmp_path, 4)
     assert len(result.found) == found
-    assert result.activity.answers["200 POST /items/{name}/buy"] > 1
+    assert result.activity.response_counts["200 POST /items/{name}/buy"] > 1
     for one in result.found:
         assert one.violation.fingerprint.startswith("Serial/answers: POST /items/{name}/buy")
         assert one.trace is not None

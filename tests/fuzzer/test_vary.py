@@ -115,7 +115,7 @@ def test_states_of_one_kind_are_counted_once() -> None:
     by_count.abstract(lambda view: view["a"].count)
     many = demi.fuzz(by_count, runs=200, seed=1).activity
     assert len(many.states) > 10
-    assert hunt.activity.fresh(200) == (16, 0), "more runs show nothing new"
+    assert hunt.activity.recent_new_states(200) == (16, 0), "more runs show nothing new"
     assert many.fresh(200) == (16, 2)
 
 

@@ -176,11 +176,11 @@ class ServiceHunt:
 
         False, and nothing is noted, where all is refused and this is not the last try with other values.
         """
-        before, seen = self._system.steps, RunStats(runs=1, chose=1)
+        before, seen = self._system.steps, RunStats(runs=1, runs_with_choice=1)
         found, switch, left = None, Switch(), 0
         for switch, left, run in self._orders(program):  # noqa: B007 - the last one is needed
             answers = Counter(f"{one.status} {one.operation}" for one in run.at_once if one)
-            seen.answers = dict(Counter(seen.answers) + answers)
+            seen.response_counts = dict(Counter(seen.response_counts) + answers)
             found = self._judged(program, run)
             if found is not None and self._settled.get(found.key, found) is None:
                 found = None
@@ -189,14 +189,14 @@ class ServiceHunt:
             if all(one is not None and one.status >= BAD_STATUS for one in run.at_once):
                 if not last:
                     return False
-                seen.empty = {REFUSED: 1}
+                seen.inconclusive_reasons = {REFUSED: 1}
                 break  # nothing was done, and no order changes that
         if self._judge.is_unsteady(program):
-            seen.empty = {NONDETERMINISTIC_RESPONSES: 1}
+            seen.inconclusive_reasons = {NONDETERMINISTIC_RESPONSES: 1}
             names = " + ".join(one["operation"] for one in program.at_once)
             self._system.world.notices.add(f"{names}: not judged, as {NONDETERMINISTIC_RESPONSES}")
         what = INPUT, "ask"
-        seen.possible = seen.happened = {what: sum(seen.answers.values())}
+        seen.possible = seen.happened = {what: sum(seen.response_counts.values())}
         block.activity.append((number, seen))
         known = None if found is None else self._settled.get(found.key)
         trace = None if found is None or known is not None else self._confirmed(found, switch, left)

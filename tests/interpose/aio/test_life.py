@@ -89,7 +89,7 @@ def test_an_answer_that_would_have_come_is_none_that_never_does(
 ) -> None:
     found = hunt(keeps_alive or library, answers=True)
     assert not found
-    owed = found.activity.owed.get("served", 0)
+    owed = found.activity.open_obligations.get("served", 0)
     assert (owed > 0) == ticks, "time passes, so some runs end while somebody waits"
 
 

@@ -118,7 +118,9 @@ def test_one_run_in_which_nothing_was_answered_says_so_with_the_servers_last_wor
     hunt = demi.fuzz(target, runs=1, workers=1)
     assert hunt.blind.startswith("no request was answered well")
     assert hunt.blind.endswith("n1 said last: no licence")
-    assert hunt.activity.blind is not None and hunt.activity.blind.remedy.endswith(remedy)
+    assert hunt.activity.inconclusive is not None and hunt.activity.inconclusive.remedy.endswith(
+        remedy
+    )
 
 
 def test_an_operation_that_is_meant_to_succeed_and_never_does_was_not_tested() -> None:
@@ -148,7 +150,7 @@ def test_a_server_at_127_0_0_1_is_the_first_thing_that_is_said() -> None:
     def ask() -> list[str]:
         return ["bash", "-c", "exec 3<>/dev/tcp/{n1}/700"]
 
-    blind = demi.fuzz(target, runs=1, workers=1).activity.blind
+    blind = demi.fuzz(target, runs=1, workers=1).activity.inconclusive
     assert blind is not None and blind.remedy == "let it listen at 0.0.0.0"
     assert blind.why.startswith("n1 listens at 127.0.0.1:700, which no other node reaches, and no")
 
