@@ -26,7 +26,7 @@ _REFER = 1 << 13
 _TRUNCATE = 1 << 14
 _SCOPE_SIGNALS = 1 << 1
 _QUERY_VERSION = 1
-RULE_PATH_BENEATH = 1
+_RULE_PATH_BENEATH = 1
 
 DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")
 """Devices that store nothing, so that every confined process may write to them."""
@@ -64,10 +64,6 @@ class Ruleset:
         """Allow plain files in `/dev/shm`, without which `multiprocessing.Lock()` fails."""
         self._add(SHARED_MEMORY, _WRITE_FILE | _MAKE_FILE | _REMOVE_FILE | _TRUNCATE)
 
-    def folder_rule(self, descriptor: int) -> bytes:
-        """Return the argument of `landlock_add_rule` that allows all changes below an open folder."""
-        return struct.pack("=Qi", self._handled & ~_MAKE_DEVICE, descriptor)
-
     def _add(self, path: str, rights: int) -> None:
         try:
             descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
@@ -77,7 +73,7 @@ class Ruleset:
             if not stat.S_ISDIR(os.fstat(descriptor).st_mode):
                 rights &= _WRITE_FILE | _TRUNCATE
             rule = struct.pack("=Qi", rights & self._handled, descriptor)
-            syscall("landlock_add_rule", self.descriptor, RULE_PATH_BENEATH, rule, 0)
+            syscall("landlock_add_rule", self.descriptor, _RULE_PATH_BENEATH, rule, 0)
         finally:
             os.close(descriptor)
 

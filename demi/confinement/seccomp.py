@@ -13,13 +13,14 @@ import os
 import re
 import socket
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from demi.confinement import landlock
 from demi.confinement.syscalls import AUDIT_ARCHITECTURE, IS_SUPPORTED, NUMBERS, syscall
 
 _ALLOW = 0x7FFF0000
+TRACE = 0x7FF00000
 _NOTIFY = 0x7FC00000
 _ERRNO = 0x00050000
 _SET_MODE_FILTER, _GET_ACTION_AVAILABLE = 1, 2
@@ -214,6 +215,14 @@ def _compile_rule(rule: Rule) -> list[bytes]:
             _instruction(_JUMP_EQUAL, condition.value, if_false=len(lines)),
         ]
     return lines
+
+
+def compile_uniform(numbers: Iterable[int], action: int) -> bytes:
+    """Return a BPF program that takes one action for the calls with these numbers, and allows others."""
+    program = [_instruction(_LOAD, _NUMBER_OFFSET)]
+    for number in sorted(numbers):
+        program += [_instruction(_JUMP_EQUAL, number, if_false=1), _instruction(_RETURN, action)]
+    return b"".join([*program, _instruction(_RETURN, _ALLOW)])
 
 
 def install(rules: Sequence[Rule], *, supervised: bool) -> int:

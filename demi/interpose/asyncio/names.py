@@ -13,6 +13,7 @@ from demi.core.errors import ContractError
 from demi.interpose.asyncio.host import HOST, address_of, index_of
 from demi.interpose.asyncio.outside import outside_address
 from demi.interpose.python.call_sites import call_site
+from demi.interpose.python.sandbox import note_dial
 from demi.machine.addresses import EVERYWHERE, is_local, local_address
 from demi.machine.tcp import ANYWHERE
 
@@ -70,6 +71,7 @@ def getaddrinfo(name: Any, port: Any, *args: Any, **options: Any) -> list[Any]:
     number = (
         int(port) if port and str(port).isdigit() else {"http": 80, "https": 443}.get(str(port), 0)
     )
+    note_dial(name, number)
     flags = options.get("flags") or (args[3] if len(args) > 3 else 0)
     address = (numeric(name, ANYWHERE if int(flags) & _PASSIVE else "127.0.0.1"), number)
     return [(socket.AF_INET, _KINDS.get(kind) or socket.SocketKind(kind), proto, "", address)]

@@ -27,6 +27,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from demi.confinement import landlock
 from demi.core.errors import TargetError
 from demi.interpose.processes import ptrace as native
 from demi.interpose.processes.clock import PAGE_FD
@@ -66,6 +67,10 @@ class Command:
     layers: bool = False
     space: int = -1
     user: str = ""
+    writable: str = ""
+    """If given, the only folder in which Landlock lets it write, where the kernel has Landlock."""
+    second_filter: bytes = b""
+    """A seccomp program that stops it for more calls than usual."""
 
 
 def ids_of(user: str) -> tuple[list[int], int, int] | None:
@@ -150,6 +155,7 @@ class _Kept:
 
     def __init__(self) -> None:
         self._buffers: list[Any] = []
+        self.ruleset: landlock.Ruleset | None = None
         self.nothing, self.ends = os.open("/dev/null", os.O_RDWR), os.pipe()
 
     def put(self, data: bytes) -> int:
@@ -159,6 +165,8 @@ class _Kept:
 
     def close(self) -> None:
         """It is one, or gone."""
+        if self.ruleset is not None:
+            self.ruleset.close()
         for descriptor in (self.nothing, *self.ends):
             os.close(descriptor)
 
@@ -183,8 +191,12 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
             if joins
             else own_mounts(place, command.seen_as, command.layers, put)
         )
-    default, program = put(bytes(32)), filter_program()
-    seccomp = put(struct.pack("HxxxxxxQ", len(program) // 8, put(program)))
+    default = put(bytes(32))
+    filters = [
+        put(struct.pack("HxxxxxxQ", len(program) // 8, put(program)))
+        for program in (filter_program(), command.second_filter)
+        if program
+    ]
     argv = [put(os.fsencode(part)) for part in command.argv]
     environment = [put(os.fsencode(f"{k}={v}")) for k, v in sorted(command.environment.items())]
     lists = [put(struct.pack(f"{len(one) + 1}Q", *one, 0)) for one in (argv, environment)]
@@ -218,9 +230,10 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
         (_PRCTL, _PR_SET_PDEATHSIG, signal.SIGKILL),  # which another user would take away
         *([(_PERSONALITY, _NO_RANDOMIZE)] if can_fix_addresses() else []),
         (_PRCTL, _PR_SET_NO_NEW_PRIVS, 1),
+        *_restrict_writes(command.writable, kept),
         (native.SYS_PTRACE, native.TRACEME),
         (_KILL, native.OWN, signal.SIGSTOP),
-        (_PRCTL, _PR_SET_SECCOMP, _FILTER, seccomp),
+        *[(_PRCTL, _PR_SET_SECCOMP, _FILTER, address) for address in filters],
         (_PRCTL, _PR_SET_TSC, _TSC_FAULTS),  # from here on no clock can be read in this process
         (_EXECVE, argv[0], *lists),
     ]
@@ -242,6 +255,19 @@ def can_fix_addresses() -> bool:
         return False
     personality(current)
     return True
+
+
+def _restrict_writes(folder: str, kept: _Kept) -> list[tuple[int, ...]]:
+    """Return the call that keeps a new process from writing outside a folder, if Landlock can."""
+    abi = landlock.abi_version() if folder else 0
+    if (
+        abi < landlock.ABI_REFER
+    ):  # The first version forbids moving a file to another folder at all.
+        return []
+    # The tracer delivers the signals between a node's processes, which are in different domains.
+    kept.ruleset = landlock.Ruleset(abi, scope_signals=False)
+    kept.ruleset.allow([folder, *landlock.DEVICES])
+    return [(native.NUMBERS["landlock_restrict_self"], kept.ruleset.descriptor, 0)]
 
 
 def _inherited() -> list[int]:

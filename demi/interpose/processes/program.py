@@ -34,6 +34,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
+from demi.confinement.shadow import Shadow
 from demi.core.errors import TargetError
 from demi.core.world import Reply
 from demi.history.operations import FAIL, INFO, OK, Journal
@@ -81,6 +82,8 @@ class Server:
     environ: Mapping[str, str] | None = field(default=None, repr=False)
     isolation_arguments: Sequence[str] = ()
     """Arguments, appended to the command, that keep the server's sockets and locks inside its folder."""
+    private_files: bool = False
+    """Whether its changes to files outside its folder go to private copies, which end with the run."""
 
     def __post_init__(self) -> None:
         if self.environ is not None:
@@ -433,6 +436,7 @@ class Workspace:
     def __init__(self) -> None:
         self.spaces, self.layered = Spaces(), tuple[str, ...]()
         self.listed: dict[str, str] = {}
+        self._shadows: dict[str, Shadow] = {}
         base = Path(tempfile.gettempdir()) / f"demi-{os.getuid()}"
         base.mkdir(mode=0o700, exist_ok=True)
         if base.stat().st_uid != os.getuid():
@@ -462,6 +466,7 @@ class Workspace:
     def empty(self) -> None:
         """Begin anew.  The folder itself stays, which the mounts of nodes have."""
         self.spaces.forget_used()
+        self._shadows.clear()
         with os.scandir(self.path) as entries:
             found = [one for one in entries if one.name != LAYERS]
         for one in found:
@@ -469,6 +474,13 @@ class Workspace:
                 shutil.rmtree(one.path)
             else:
                 os.unlink(one.path)
+
+    def shadow(self, name: str) -> Shadow:
+        """Return the copy-on-write view of this name, which lasts until the folder is emptied."""
+        if name not in self._shadows:
+            run, alias = os.path.realpath(self.path), os.path.realpath(self.seen_as)
+            self._shadows[name] = Shadow(f"{run}/.outside-{name}", run, alias)
+        return self._shadows[name]
 
     def begins(self, node: str, pid: int) -> None:
         """The first process of a node is there."""

@@ -372,7 +372,8 @@ def note_dial(host: object = "", port: object = 0) -> None:
     if scope.can_restart():
         name = os.fsdecode(host) if isinstance(host, str | bytes) else ""
         number = int(str(port)) if str(port).isdigit() else 0
-        scope.restart_if_database(BlockedConnection(name, number).asked_from(sys._getframe(1)))
+        dialed = BlockedConnection(path=name) if "/" in name else BlockedConnection(name, number)
+        scope.restart_if_database(dialed.asked_from(sys._getframe(1)))
 
 
 def refuse_unprotected_clients(loading: str = "") -> None:

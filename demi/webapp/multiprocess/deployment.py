@@ -113,9 +113,14 @@ class Deployment:
         first = {
             name: self.servers[name] for name in self.databases
         }  # they listen when others start
-        nodes: dict[str, Server] = {**first, **self.servers, **dict.fromkeys(clients, client)}
+        own = {
+            name: replace(server, private_files=True)
+            for name, server in self.servers.items()
+            if name not in first
+        }
+        nodes: dict[str, Server] = {**first, **own, **dict.fromkeys(clients, client)}
         if looked_into is self.databases and self.place:  # only a hunt asks for them
-            served = self.servers[self.service]
+            served = nodes[self.service]
             nodes[ROUTES] = replace(served, command="")
         for name in looked_into:
             stored = self.databases[name]

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from demi.confinement.shadow import Access, Shadow
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import NUMBERS, libc
@@ -110,6 +111,7 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
     """The file that a process finds, which may have other mounts, as a descriptor of this one."""
     if not path.startswith("/"):
         path = f"{os.readlink(f'/proc/{process.pid}/cwd')}/{path}"
+    path = _physical(process, path, Access.READ, follow=not flags & os.O_NOFOLLOW)
     flags |= os.O_PATH | os.O_CLOEXEC
     root = os.open(f"/proc/{process.pid}/root", os.O_PATH | os.O_CLOEXEC)
     try:
@@ -129,10 +131,21 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
         os.close(file)
 
 
+def _physical(process: Process, path: str, access: Access, *, follow: bool) -> str:
+    """Return the path that stands for another in the node's copy-on-write view, if it has one."""
+    node: Any = process.host
+    shadow: Shadow | None = node.shadow
+    if shadow is None or (access is Access.READ and shadow.is_empty):
+        return path
+    absolute = os.path.join(os.readlink(f"/proc/{process.pid}/cwd"), path)
+    return shadow.redirect(absolute, access, follow=follow, pid=process.pid) or path
+
+
 def make(thread: Thread, path: str) -> SocketFile | int:
     """The file of a socket that is bound to a path, or an error."""
     process = thread.process
-    with thread.holding(os.fsencode(path) + b"\0") as at:
+    physical = _physical(process, path, Access.CREATE, follow=False)
+    with thread.holding(os.fsencode(physical) + b"\0") as at:
         result = thread.machine.make("mknodat", _HERE, at, stat.S_IFSOCK | 0o777, 0)
     if result < 0:
         return -errno.EADDRINUSE if result == -errno.EEXIST else result

@@ -1,0 +1,239 @@
+"""Keep a copy-on-write view of the whole file system in a folder, without mounts or privileges.
+
+A program names a *virtual* path, such as `/srv/uploads/a.png`. Until it changes something there, the
+*physical* path is the same. Afterwards it is the same path below the shadow's root. Whoever intercepts
+the program's system calls asks here which physical path to use.
+
+The first change in a folder *merges* it: the shadow gets a folder with an empty placeholder for each real
+entry, so that it can be listed. A placeholder still leads to the real entry, and is replaced by a copy
+only when that entry is changed. So a folder of large uploads costs almost nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import stat
+from enum import Enum, auto
+from itertools import islice
+
+from demi.confinement.policy import is_inside
+from demi.core.errors import EnvironmentFailure
+
+ENTRIES_MAX = 20_000
+"""A larger folder is not merged, so its listing does not show the program's changes."""
+COPY_BYTES_MAX = 1 << 30
+_LINKS_MAX = 40
+_SHARED_FOLDERS = ("/tmp", "/var/tmp", "/dev/shm")
+"""Never merged: their entries belong to other programs and differ from run to run."""
+
+
+class Access(Enum):
+    """What a system call does to the file that a path names."""
+
+    READ = auto()
+    CREATE = auto()
+    """It fails if the file exists."""
+    REPLACE = auto()
+    """It removes or truncates the file, whose content is therefore not needed."""
+    CHANGE = auto()
+    MOVE = auto()
+    """It needs everything below a folder, too."""
+
+
+class Shadow:
+    """The changes that programs have made outside their run.
+
+    Args:
+        root: Where the changes are stored. It lies inside `run` and is made when needed.
+        run: The real path of the folder that the programs may really change.
+        alias: Another path by which the programs see that folder.
+    """
+
+    def __init__(self, root: str, run: str, alias: str = "") -> None:
+        self._root = root
+        self._run = run
+        self._alias = alias
+        self._merged: set[str] = set()
+        self._placeholders: set[str] = set()
+        self._single_entries: set[str] = set()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing has been changed, so that every path leads to its real file."""
+        return not (self._merged or self._single_entries)
+
+    def is_real_file(self, physical: str) -> bool:
+        """Return whether the path of an open file is that of a real file outside the run."""
+        return physical.startswith("/") and not self._is_exempt(physical)
+
+    def redirect(self, path: str, access: Access, *, follow: bool, pid: int) -> str | None:
+        """Return the physical path for a call, or None if the call may go ahead as it is.
+
+        Args:
+            path: An absolute path, virtual or physical.
+            access: What the call does. For a change, the file is copied first.
+            follow: Whether the call follows a symbolic link at the end of the path.
+            pid: The real id of the calling process, for paths through `/proc/self`.
+
+        Raises:
+            EnvironmentFailure: If the copy cannot be made.
+        """
+        ending = "/" if path.endswith("/") else ""
+        virtual, passed_shadow = self._resolve(path, follow=follow, pid=pid)
+        if access is not Access.READ and not self._is_exempt(virtual):
+            try:
+                self._prepare(virtual, access)
+            except OSError as error:
+                action = f"make a private copy of {virtual}, which the application changes"
+                raise EnvironmentFailure.from_os_error(action, error, self._root) from error
+        physical = self._physical(virtual)
+        is_redirected = physical != virtual and not self._is_exempt(virtual)
+        return physical + ending if passed_shadow or is_redirected else None
+
+    def _is_exempt(self, path: str) -> bool:
+        """Return whether a path belongs to the run, or to the kernel's own file systems."""
+        if is_inside(path, self._run) or (self._alias and is_inside(path, self._alias)):
+            return True
+        return path.startswith(("/proc/", "/sys/", "/dev/")) and not is_inside(path, "/dev/shm")
+
+    def _physical(self, virtual: str) -> str:
+        if self._alias and is_inside(virtual, self._alias):
+            return self._run + virtual.removeprefix(self._alias)
+        is_shadowed = not self._is_exempt(virtual) and self._is_shadowed(virtual)
+        return self._root + virtual if is_shadowed else virtual
+
+    def _is_shadowed(self, path: str) -> bool:
+        if path in self._merged:
+            return True
+        while path != "/" and path not in self._placeholders:
+            if path in self._single_entries:
+                return True
+            path = path.rpartition("/")[0] or "/"
+            if path in self._merged:
+                return True
+        return False
+
+    def _resolve(self, path: str, *, follow: bool, pid: int) -> tuple[str, bool]:
+        """Return the virtual path without links, and whether the kernel would have gone astray."""
+        pending, current, links, passed_shadow = path.split("/")[::-1], "", 0, False
+        while pending:
+            name = pending.pop()
+            if name in ("", "."):
+                continue
+            if name == "..":
+                current = current.rpartition("/")[0]
+                continue
+            candidate = f"{current}/{name}"
+            if candidate in ("/proc/self", "/proc/thread-self"):
+                candidate = f"/proc/{pid}"
+            physical = self._physical(candidate)
+            if physical == self._root:  # The program has learned a physical path, as from `getcwd`.
+                current, passed_shadow = "", True
+                continue
+            target = _read_link(physical) if (follow or any(pending)) and links < _LINKS_MAX else ""
+            if not target or (candidate.startswith("/proc/") and not target.startswith("/")):
+                current = candidate
+                continue
+            links += 1
+            passed_shadow |= physical.startswith(self._root + "/")
+            pending += target.split("/")[::-1]
+            current = "" if target.startswith("/") else current
+        return current or "/", passed_shadow
+
+    def _prepare(self, path: str, access: Access) -> None:
+        """Give the shadow its own version of a file that is about to be changed."""
+        if not self._is_shadowed(path):
+            parent, exists = os.path.dirname(path), os.path.lexists(path)
+            if not os.path.isdir(parent) or (exists and access is Access.CREATE):
+                return  # The call fails without changing anything.
+            if not (os.access(parent, os.W_OK) or (exists and _is_changeable(path))):
+                return  # So does this one, as it would without demi.
+            self._merge(parent)
+            if parent not in self._merged:
+                self._single_entries.add(path)
+                if exists:
+                    self._make_placeholder(path)
+            if path in self._placeholders:
+                self._copy_up(path, with_content=access is not Access.REPLACE)
+        elif path in self._merged and access in (Access.REPLACE, Access.MOVE):
+            self._adopt_folder(path)
+        if access is Access.MOVE:
+            self._copy_tree(path)
+
+    def _adopt_folder(self, path: str) -> None:
+        """Let the listing of a merged folder's parent follow when the folder is removed or moved."""
+        if path != "/" and os.path.isdir(os.path.dirname(path)):
+            self._merge(os.path.dirname(path))
+
+    def _merge(self, folder: str, *, always: bool = False) -> None:
+        if folder in self._merged or (self._is_shadowed(folder) and not always):
+            return
+        os.makedirs(self._root + folder, exist_ok=True)
+        if folder in _SHARED_FOLDERS or folder == os.path.dirname(os.path.dirname(self._run)):
+            return
+        names: list[str] = []
+        with contextlib.suppress(PermissionError), os.scandir(folder) as entries:
+            names = [entry.path for entry in islice(entries, None if always else ENTRIES_MAX + 1)]
+        if len(names) > ENTRIES_MAX and not always:
+            return
+        for path in names:
+            if path not in self._merged and path not in self._single_entries:
+                self._make_placeholder(path)
+        os.chmod(self._root + folder, stat.S_IMODE(os.stat(folder).st_mode) | stat.S_IRWXU)
+        self._placeholders.discard(folder)
+        self._merged.add(folder)
+
+    def _make_placeholder(self, path: str) -> None:
+        """Make an empty entry of the same type, which is all that a listing shows."""
+        placeholder = self._root + path
+        if os.path.islink(path):
+            os.symlink(os.readlink(path), placeholder)
+        elif os.path.isdir(path):
+            os.makedirs(placeholder, exist_ok=True)
+        else:
+            os.close(os.open(placeholder, os.O_CREAT | os.O_WRONLY, 0o600))
+        self._placeholders.add(path)
+
+    def _copy_up(self, path: str, *, with_content: bool) -> None:
+        """Replace a placeholder by a copy of the real entry."""
+        status, copy = os.lstat(path), self._root + path
+        if stat.S_ISDIR(status.st_mode):
+            self._merge(path, always=True)
+            return
+        if stat.S_ISREG(status.st_mode):
+            if with_content and status.st_size > COPY_BYTES_MAX:
+                raise EnvironmentFailure(
+                    f"the application changes a file of {status.st_size >> 20:,} MB outside its"
+                    f" folder; demi copies at most {COPY_BYTES_MAX >> 20:,} MB for a run",
+                    where=path,
+                    remedy="configure the application with a smaller file",
+                )
+            if with_content and os.access(path, os.R_OK):
+                shutil.copyfile(path, copy)
+            os.chmod(copy, stat.S_IMODE(status.st_mode))
+            os.utime(copy, ns=(status.st_atime_ns, status.st_mtime_ns))
+        self._placeholders.discard(path)
+
+    def _copy_tree(self, folder: str) -> None:
+        """Copy all that is still real below a folder, since placeholders cannot move with it."""
+        below = folder + "/"
+        if is_inside(self._run, folder):
+            return
+        while paths := sorted(path for path in self._placeholders if path.startswith(below)):
+            for path in paths:
+                self._copy_up(path, with_content=True)
+                self._placeholders.discard(path)
+
+
+def _read_link(path: str) -> str:
+    try:
+        return os.readlink(path)
+    except OSError:
+        return ""
+
+
+def _is_changeable(path: str) -> bool:
+    """Return whether this user may write to a file, or owns it and so may change its permissions."""
+    return os.lstat(path).st_uid == os.geteuid() or os.access(path, os.W_OK)

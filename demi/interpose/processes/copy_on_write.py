@@ -1,0 +1,204 @@
+"""Give the programs of an application a copy-on-write view of all files outside their run.
+
+Each system call that names a file is looked up in the node's `Shadow`, and gets another path if that
+file has been changed or is about to be. Landlock backs this up where the kernel has it: a write that is
+not redirected fails.
+
+Most of these calls stop for the tracer anyway. The others are stopped by a second filter and passed on
+without being counted, so that threads take the same turns with and without a shadow.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import NamedTuple
+
+from demi.confinement import seccomp
+from demi.confinement.shadow import Access, Shadow
+from demi.interpose.processes.launch import Command
+from demi.interpose.processes.process import Process, Thread
+from demi.interpose.processes.ptrace import KERNEL, NAMES, NR, NUMBERS, R8, R9, R10, RDI, RDX, RSI
+from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number
+
+_REGISTERS = (RDI, RSI, RDX, R10, R8, R9)
+_AT_FDCWD = -100
+_AT_SYMLINK_NOFOLLOW, _AT_SYMLINK_FOLLOW = 0x100, 0x400
+
+
+class _Path(NamedTuple):
+    """A path among the arguments of a call."""
+
+    argument: int | None
+    """Its position; None if the call has only a descriptor."""
+    access: Access
+    folder: int | None = None
+    """The position of the descriptor from which a relative path starts."""
+    follows: bool = True
+    """Whether a symbolic link at its end is followed, unless the flags say otherwise."""
+    flags: int | None = None
+    """The position of flags that may contain `AT_SYMLINK_NOFOLLOW` or `AT_SYMLINK_FOLLOW`."""
+
+
+_READ, _CREATE, _REPLACE, _CHANGE, _MOVE = Access
+
+
+def _calls(names: str, *paths: _Path) -> dict[str, Sequence[_Path]]:
+    return dict.fromkeys(names.split(), paths)
+
+
+_PATHS: dict[str, Sequence[_Path]] = {
+    **_calls("open stat access chdir execve statfs getxattr listxattr", _Path(0, _READ)),
+    **_calls("lstat readlink lgetxattr llistxattr", _Path(0, _READ, follows=False)),
+    **_calls("inotify_add_watch", _Path(1, _READ)),
+    **_calls("openat faccessat", _Path(1, _READ, 0)),
+    **_calls("newfstatat faccessat2", _Path(1, _READ, 0, flags=3)),
+    **_calls("statx", _Path(1, _READ, 0, flags=2)),
+    **_calls("readlinkat", _Path(1, _READ, 0, follows=False)),
+    **_calls("creat", _Path(0, _REPLACE)),
+    **_calls("mkdir mknod", _Path(0, _CREATE, follows=False)),
+    **_calls("mkdirat mknodat", _Path(1, _CREATE, 0, follows=False)),
+    **_calls("symlink", _Path(1, _CREATE, follows=False)),
+    **_calls("symlinkat", _Path(2, _CREATE, 1, follows=False)),
+    **_calls("unlink rmdir", _Path(0, _REPLACE, follows=False)),
+    **_calls("unlinkat", _Path(1, _REPLACE, 0, follows=False)),
+    **_calls("truncate chmod chown utime utimes setxattr removexattr", _Path(0, _CHANGE)),
+    **_calls("lchown lsetxattr lremovexattr", _Path(0, _CHANGE, follows=False)),
+    **_calls("fchmodat futimesat", _Path(1, _CHANGE, 0)),
+    **_calls("fchownat", _Path(1, _CHANGE, 0, flags=4)),
+    **_calls("utimensat", _Path(1, _CHANGE, 0, flags=3)),
+    **_calls("fchmod fchown fsetxattr fremovexattr", _Path(None, _CHANGE, 0)),
+    **_calls("link", _Path(0, _CHANGE, follows=False), _Path(1, _CREATE, follows=False)),
+    **_calls("linkat", _Path(1, _CHANGE, 0, False, flags=4), _Path(3, _CREATE, 2, False)),
+    # A rename may fail, or exchange the two files, so its destination keeps its content too.
+    **_calls("rename", _Path(0, _MOVE, follows=False), _Path(1, _MOVE, follows=False)),
+    **_calls("renameat renameat2", _Path(1, _MOVE, 0, False), _Path(3, _MOVE, 2, False)),
+}
+UNCOUNTED = frozenset(NUMBERS[name] for name in _PATHS if name in KERNEL)
+"""The calls that stop only in nodes with a shadow."""
+
+
+def confined(command: Command, run_folder: str) -> Command:
+    """Return a command whose program stops for the `UNCOUNTED` calls and writes only inside its run."""
+    stops = seccomp.compile_uniform(UNCOUNTED, seccomp.TRACE)
+    return replace(command, writable=run_folder, second_filter=stops)
+
+
+def with_copy_on_write(name: str, answer: Answer) -> Answer:
+    """Return an answer to a call that uses the physical paths of the node's shadow, if it has one."""
+    if name not in _PATHS:
+        return answer
+
+    def redirected(thread: Thread, *arguments: int) -> int | None:
+        shadow = node_of(thread).shadow
+        if shadow is None:
+            return answer(thread, *arguments)
+        return _answer_redirected(thread, shadow, name, answer, arguments)
+
+    return redirected
+
+
+def pass_uncounted(thread: Thread) -> int:
+    """Make one of the `UNCOUNTED` calls, and return the status of the thread's next stop."""
+    machine, shadow = thread.machine, node_of(thread).shadow
+    assert shadow is not None
+    arguments = [machine.regs[register] for register in _REGISTERS]
+    result = _answer_redirected(thread, shadow, NAMES[machine.regs[NR]], _pass, arguments)
+    assert result is not None
+    return machine.go_on() if result == PASS else machine.answer(result)
+
+
+def _pass(thread: Thread, *_: int) -> int:
+    return PASS
+
+
+def _answer_redirected(
+    thread: Thread, shadow: Shadow, name: str, answer: Answer, arguments: Sequence[int]
+) -> int | None:
+    process, physical = thread.process, dict[int, str]()
+    for path in _paths_of(name, arguments):
+        if path.access is _READ and shadow.is_empty:
+            continue
+        try:
+            has_text = path.argument is not None and arguments[path.argument]
+            text = process.text(arguments[path.argument or 0]) if has_text else ""
+            folder = _AT_FDCWD if path.folder is None else number(arguments[path.folder])
+            start = "" if text.startswith("/") else _path_of_descriptor(process, folder)
+        except OSError:  # a bad address or descriptor, for which the call gets its usual error
+            continue
+        if not text:
+            if path.access is _CHANGE and path.folder is not None and shadow.is_real_file(start):
+                return 0  # A real file that is open for reading keeps its permissions and times.
+            continue
+        found = shadow.redirect(
+            f"{start}/{text}", path.access, follow=path.follows, pid=process.pid
+        )
+        if found is not None and path.argument is not None:
+            physical[path.argument] = found
+    if not physical:
+        return answer(thread, *arguments)
+    node_of(thread).changed = True
+    if name == "execve":
+        return _execute(thread, physical[0], answer, arguments)
+    with _replaced(thread, arguments, physical) as changed:
+        result = answer(thread, *changed)
+        return thread.machine.perform() if result == PASS else result
+
+
+def _paths_of(name: str, arguments: Sequence[int]) -> Iterator[_Path]:
+    """Yield the paths of a call, with what its flags say about them."""
+    for path in _PATHS[name]:
+        if name in ("open", "openat"):
+            flags = arguments[1 if name == "open" else 2]
+            access = _access_of_open(flags)
+            yield path._replace(
+                access=access, follows=not flags & os.O_NOFOLLOW and access is not _CREATE
+            )
+        elif path.flags is not None:
+            reverses = _AT_SYMLINK_NOFOLLOW if path.follows else _AT_SYMLINK_FOLLOW
+            yield path._replace(follows=path.follows != bool(arguments[path.flags] & reverses))
+        else:
+            yield path
+
+
+def _access_of_open(flags: int) -> Access:
+    if flags & os.O_CREAT and flags & os.O_EXCL:
+        return _CREATE
+    if flags & os.O_TRUNC:
+        return _REPLACE
+    return _CHANGE if flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT) else _READ
+
+
+def _path_of_descriptor(process: Process, descriptor: int) -> str:
+    name = "cwd" if descriptor == _AT_FDCWD else f"fd/{descriptor}"
+    return os.readlink(f"/proc/{process.pid}/{name}")
+
+
+@contextmanager
+def _replaced(
+    thread: Thread, arguments: Sequence[int], physical: dict[int, str]
+) -> Iterator[list[int]]:
+    """Point arguments of the trapped call to other paths, and yield all its arguments."""
+    texts = [os.fsencode(path) + b"\0" for path in physical.values()]
+    registers, changed = thread.machine.regs, [*arguments]
+    with thread.holding(b"".join(texts)) as address:
+        for index, position in enumerate(physical):
+            changed[position] = address + sum(map(len, texts[:index]))
+            registers[_REGISTERS[position]] = changed[position]
+        try:
+            yield changed
+        finally:
+            for position in physical:
+                registers[_REGISTERS[position]] = arguments[position]
+
+
+def _execute(thread: Thread, program: str, answer: Answer, arguments: Sequence[int]) -> int | None:
+    """Start a program from its physical path. The call does not return, so nothing is restored."""
+    text = os.fsencode(program) + b"\0"
+    with thread.holding(text) as address:
+        thread.machine.regs[RDI] = address
+    thread.process.write(address, text)
+    thread.machine.put()
+    return answer(thread, address, *arguments[1:])
