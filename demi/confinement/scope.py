@@ -114,6 +114,7 @@ class _Process:
     has_application: bool = False
     missing: Enforcement | None = None
     can_restart: bool = False
+    restart_cause: BlockedConnection | None = None
     warnings: list[tuple[str, type[Warning], str, int]] = field(default_factory=list)
 
 
@@ -234,6 +235,7 @@ def run_application(
     """
     had_application = _process.has_application
     is_new_child, wish = _confine_application(())
+    _process.restart_cause = wish.blocked if wish else None
     if wish is not None:
         return restart(wish)
     _process.can_restart = is_new_child and restart_on_dial and "socket" not in _process.allowed
@@ -250,6 +252,14 @@ def request_restart(wish: Restart) -> None:
     """Go back to `run_application` in the parent. Where that is not possible, just return."""
     if _process.can_restart:
         _end_child(wish)
+
+
+def describe_restart() -> str:
+    """Return a note on the connection for which the last application was restarted, or ""."""
+    cause = _process.restart_cause
+    if cause is None:
+        return ""
+    return f"{cause.describe()}; starting again beside demi's own {cause.server_kind} server"
 
 
 def can_restart() -> bool:

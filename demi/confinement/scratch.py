@@ -7,6 +7,7 @@ is gone, the shell removes the folder.
 from __future__ import annotations
 
 import atexit
+import contextlib
 import os
 import shutil
 import tempfile
@@ -55,8 +56,22 @@ class ScratchFolder:
         if self._owner == os.getpid():
             self._owner = 0
             atexit.unregister(self.close)
-            shutil.rmtree(self.path, ignore_errors=True)
+            remove_tree(self.path)
             os.close(self._lifeline)
+
+
+def remove_tree(folder: str | Path) -> None:
+    """Remove as much of a folder as possible, even if it holds copies of read-only folders."""
+    shutil.rmtree(folder, ignore_errors=True)
+    if os.path.isdir(folder) and not os.path.islink(folder):
+        with contextlib.suppress(OSError):
+            os.chmod(folder, 0o700)
+        for parent, names, _ in os.walk(folder):
+            for path in (os.path.join(parent, name) for name in names):
+                if not os.path.islink(path):
+                    with contextlib.suppress(OSError):
+                        os.chmod(path, 0o700)
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 def _start_watcher(folder: Path) -> int:

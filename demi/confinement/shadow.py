@@ -123,6 +123,8 @@ class Shadow:
             if name in ("", "."):
                 continue
             if name == "..":
+                if not os.path.isdir(self._physical(current or "/")):
+                    return f"{current}/below", passed_shadow  # which fails with the same error
                 current = current.rpartition("/")[0]
                 continue
             candidate = f"{current}/{name}"

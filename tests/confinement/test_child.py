@@ -24,14 +24,13 @@ import pytest
 from demi.confinement import decisions, landlock, seccomp
 from demi.confinement.blocked import BlockedConnection, collect_blocked
 from demi.confinement.channel import call_outside
-from demi.confinement.child import available_enforcement, current_enforcement, fork_confined
+from demi.confinement.child import current_enforcement, fork_confined
 from demi.confinement.policy import Policy
 from demi.confinement.syscalls import syscall
 
-OFFERED = available_enforcement()
-pytestmark = pytest.mark.skipif(
-    not (OFFERED.files and OFFERED.supervised), reason=OFFERED.reason or "no seccomp supervisor"
-)
+from .conftest import needs_confinement, snapshot
+
+pytestmark = needs_confinement
 
 
 def confined(function, **policy):
@@ -61,16 +60,6 @@ def fails(action, *arguments) -> bool:
 
 def was_reached(server: socket.socket) -> bool:
     return bool(select.select([server], [], [], 0)[0])
-
-
-def snapshot(folder: Path):
-    """Everything about a folder that a program could change."""
-    found = {}
-    for path in [folder, *sorted(folder.rglob("*"))]:
-        status = path.lstat()
-        content = path.read_bytes() if path.is_file() else None
-        found[path] = content, status.st_mode, status.st_uid, status.st_mtime_ns, status.st_ctime_ns
-    return found
 
 
 @pytest.fixture(params=["current", "abi 1", "abi 3", "unsupervised"])

@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import Any
 
 from demi.confinement import landlock
+from demi.confinement.seccomp import PROBE_CONNECTIONS, is_installed
 from demi.core.errors import TargetError
 from demi.interpose.processes import ptrace as native
 from demi.interpose.processes.clock import PAGE_FD
@@ -357,6 +358,11 @@ def _tried() -> tuple[str, str]:
 
 def require_support() -> None:
     """Raises TargetError where processes cannot be intercepted."""
+    if is_installed(PROBE_CONNECTIONS):  # That filter would take their connections from the tracer.
+        raise TargetError(
+            "processes cannot be intercepted by a command that has also run a Python target",
+            remedy="run the two targets with separate commands, or pass --allow-escape socket",
+        )
     what, remedy = missing()
     if what:
         raise TargetError(what, remedy=remedy)

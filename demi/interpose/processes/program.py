@@ -34,6 +34,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
+from demi.confinement.scratch import remove_tree
 from demi.confinement.shadow import Shadow
 from demi.core.errors import TargetError
 from demi.core.world import Reply
@@ -422,7 +423,7 @@ class NodeOutput:
 PLACES = 100
 
 
-_REMOVE = 'read -r x; for x in 1 2 3; do rm -rf -- "$0" && exit; sleep 1; done'
+_REMOVE = 'read -r x; for x in 1 2 3; do rm -rf -- "$0" && exit; chmod -R u+rwX "$0"; sleep 1; done'
 """What a shell does when the process that wrote to its input is gone, however that ended."""
 
 
@@ -455,7 +456,7 @@ class Workspace:
             self.path = base / f"{place:02}"
             self.seen_as = base / "run"
             self.seen_as.mkdir(exist_ok=True)
-            shutil.rmtree(self.path, ignore_errors=True)
+            remove_tree(self.path)
             self.path.mkdir(0o711)  # servers of other users pass; the folder above keeps others out
             (self.path / LAYERS).mkdir()
             self.born = self.path.stat().st_mtime_ns
@@ -471,7 +472,7 @@ class Workspace:
             found = [one for one in entries if one.name != LAYERS]
         for one in found:
             if one.is_dir(follow_symlinks=False):
-                shutil.rmtree(one.path)
+                remove_tree(one.path)
             else:
                 os.unlink(one.path)
 
@@ -507,7 +508,7 @@ class Workspace:
             self.spaces.forget()
             os.kill(self._watcher, signal.SIGKILL)
             os.waitpid(self._watcher, 0)
-            shutil.rmtree(self.path, ignore_errors=True)
+            remove_tree(self.path)
             os.close(self._alive)
             os.close(self._lock)
             self._lock = -1

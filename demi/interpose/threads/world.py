@@ -10,6 +10,7 @@ from functools import partial
 from math import inf
 from typing import Any
 
+from demi.confinement.scope import confine_connections
 from demi.core.errors import TargetError
 from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
 from demi.core.invariant import Violation
@@ -84,6 +85,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         taken = sorted(set(inputs or ()) & {*RESERVED})
         if taken:
             raise TargetError(f"an input may not be called {taken[0]!r}", remedy="it names a fault")
+        confine_connections()
         process_setup.open_for_runs()
         self._process = weakref.finalize(self, process_setup.close_for_runs)
         self.names: Sequence[str] = node_names(programs)

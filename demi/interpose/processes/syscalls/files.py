@@ -176,7 +176,7 @@ def _note_stray(thread: Thread, folder: int, path: str) -> None:
     if not path.startswith("/"):
         beside = _place(process, number(folder))
         path = os.path.normpath(f"{beside}/{path}") if beside else ""
-    if path.startswith("/") and not f"{path}/".startswith(node.own):
+    if node.shadow is None and path.startswith("/") and not f"{path}/".startswith(node.own):
         node.strays[path] = None
 
 
