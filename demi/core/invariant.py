@@ -1,15 +1,12 @@
-"""Invariants, violations and verdicts: what "wrong" means, checked at the start and after every step.
+"""Invariants, violations and verdicts, and the view of a system that invariants check.
 
-An invariant keeps what it remembers between steps in an immutable *memory* value that
-it returns, so that a search may restore any earlier point.  A violation is identified by its *fingerprint*,
-kind and role ("ElectionSafety"), never by node names or message text, so that minimizing neither changes to
-another bug nor refuses a symmetric one.
+An invariant keeps whatever it remembers between steps in an immutable *memory* value that it
+returns, so that a search can restore any earlier point. A violation is identified by its
+*fingerprint*, which consists of the invariant's name and a key but no node names or values. The
+minimizer therefore neither drifts to another bug nor rejects a symmetric instance of the same one.
 
-Worlds show a node as a mapping, an object, a dataclass or a named tuple, and an invariant should not depend
-on which; so a field is asked for as an attribute (`view["n1"].term`, `for node in view`), and a name that
-does not exist is an error with the nearest name instead of a value that is silently absent.
-
-Not here: what a node shows (`observe` of its world), linearizability of histories (`demi/history`).
+A node's observed state can be a mapping, an object, a dataclass or a named tuple. `NodeView` hides
+the difference, and reports a misspelled field as an error instead of treating it as absent.
 """
 
 from __future__ import annotations
@@ -53,16 +50,22 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Detail:
-    """Why an invariant does not hold.
+    """The explanation of why an invariant does not hold.
 
-    key: role part of the fingerprint (empty when the invariant has one way to fail); must not name
-    nodes or values.  nodes: the nodes involved.  text: one line for people.
-    loop: how many of the last steps a run can repeat for ever, 0 where that is not what is wrong.
-    read: what the property had read when it failed, `n1.term`, the last one last; empty where unknown.
-    rows: the same as the text, at length: (word, what was asked, what was answered).
-    severity: see `Severity`.  rank: orders violations of one severity; the highest is shown first.
-    condition: the assumption that the violation depends on, which makes a failure merely POSSIBLE.
-    advice: shown verbatim below the finding, such as a configuration entry to paste.
+    Attributes:
+        nodes: The nodes involved.
+        text: A one-line message.
+        key: Distinguishes the ways in which the invariant can fail, as part of the fingerprint. It
+            must not contain node names or values.
+        loop: For a livelock, how many of the last steps can repeat forever; otherwise 0.
+        read: The fields that the invariant read, such as `n1.term`, in order. Empty if unknown.
+        rows: A longer explanation as a table of (label, request, response).
+        severity: How the violation affects the search; see `Severity`.
+        rank: Orders violations of one severity. The highest is shown first.
+        condition: The assumption that the violation depends on, which makes a failure merely
+            possible.
+        advice: Text that is shown verbatim below the finding, such as a configuration entry to
+            paste.
     """
 
     nodes: tuple[str, ...]
@@ -79,7 +82,7 @@ class Detail:
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A broken invariant after step `step` (the index of the last event, from 0)."""
+    """A failure of an invariant. `step` is the index of the run's last event, counted from 0."""
 
     invariant: str
     detail: Detail
@@ -87,7 +90,7 @@ class Violation:
 
     @property
     def fingerprint(self) -> str:
-        """`ElectionSafety` or `crash/KeyError@on_message:5f21`: equal for the same bug elsewhere."""
+        """The identity of the bug, such as `ElectionSafety` or `crash/KeyError@on_message:5f21`."""
         return f"{self.invariant}/{self.detail.key}" if self.detail.key else self.invariant
 
     @property
@@ -107,20 +110,22 @@ def worst_first(violation: Violation) -> tuple[int, int]:
 
 
 def as_columns(rows: Sequence[tuple[str, str, str]], width: int = 0) -> list[str]:
-    """The rows of a `Detail` below each other, as lines of at most so many cells, 0 for any."""
-    left = max((len(asked) for _, asked, told in rows if told), default=0)
+    """Format the rows of a `Detail` as aligned lines of at most `width` cells, or unlimited for 0."""
+    left = max((len(request) for _, request, response in rows if response), default=0)
     label = max([WORD, *(len(word) + 2 for word, _, _ in rows)])
     if width:
-        most = max((len(told) for _, _, told in rows), default=0)
+        most = max((len(response) for _, _, response in rows), default=0)
         left = min(left, max(width - label - 2 - most, LEFT))
     lines = []
-    for word, asked, told in rows:
-        text = f"{_cut(asked, left) if told and width else asked:<{left}}  {told}".rstrip()
+    for word, request, response in rows:
+        text = (
+            f"{_cut(request, left) if response and width else request:<{left}}  {response}".rstrip()
+        )
         lines.append(_cut(f"{word:<{label}}{text}", width or len(text) + label))
     return lines
 
 
-WORD, LEFT = 10, 40  # cells of the first column, and of the second one at least
+WORD, LEFT = 10, 40  # the minimum widths of the label column and of the request column
 
 
 def _cut(text: str, width: int) -> str:
@@ -128,9 +133,9 @@ def _cut(text: str, width: int) -> str:
 
 
 def same_bug(recorded: str, seen: str) -> bool:
-    """Is a violation the one that a trace names?  recorded, seen: fingerprints.
+    """Return whether the fingerprint `seen` denotes the same bug as the one that a trace `recorded`.
 
-    Older traces name a crash without its line, which any line of that function then is.
+    Older traces identify a crash without its line, so they match any line of that function.
     """
     return recorded == seen or (
         recorded.startswith(CRASH + "/") and ":" not in recorded and seen.startswith(recorded + ":")
@@ -138,7 +143,7 @@ def same_bug(recorded: str, seen: str) -> bool:
 
 
 class Verdict(StrEnum):
-    """What a run or a search says; never just true or false.  Each is equal to its text."""
+    """The outcome of a run or a search. Each member compares equal to its text."""
 
     VIOLATED = "violated"
     NOT_FOUND = "not found within the budget"
@@ -147,12 +152,12 @@ class Verdict(StrEnum):
 
     @property
     def of_run(self) -> str:
-        """The same for a single run: one that breaks nothing is a passing run."""
+        """The wording for a single run, in which "not found" becomes "no violation"."""
         return "no violation" if self is Verdict.NOT_FOUND else self.value
 
 
 def violation_to_json(violation: Violation) -> dict[str, Any]:
-    """The footer form; see docs/trace-format.md."""
+    """Convert a violation to its form in a trace's footer; see docs/trace-format.md."""
     detail = violation.detail
     loop = {"loop": detail.loop} if detail.loop else {}
     read = {"read": list(detail.read)} if detail.read else {}
@@ -189,15 +194,18 @@ def violation_from_json(data: Mapping[str, Any]) -> Violation:
 
 
 Duty = tuple[int, int, int, str]
-"""What goes on in a system: messages of one type on one link, one timer, or one repair."""
+"""A unit of fairness: the messages of one type on one link, one timer, or the end of one fault."""
 
 
 class Moment(NamedTuple):
-    """A state of a world, and how it came about, for properties of runs that never end.
+    """A state of a world and the step that led to it, for detecting livelocks.
 
-    due: what may happen and, if it stays possible, sooner or later does: messages, timers, and the restart
-    or heal that belongs to a fault; other inputs and faults need not come.  taken: what the last step was.
-    state: a digest of all, b"" where it was not asked for; from equal states a run can go on alike.
+    Attributes:
+        due: The enabled events that fairness requires to happen eventually: messages, timers, and
+            the restart or heal that ends a fault.
+        taken: What the last step executed.
+        state: A digest of the whole state, or empty if it was not requested. Runs can continue in
+            the same ways from states with equal digests.
     """
 
     due: tuple[Duty, ...]
@@ -206,15 +214,15 @@ class Moment(NamedTuple):
 
 
 class NoField(TargetError, AttributeError):
-    """A node does not show a field; `hasattr(node, FIELD)` is false, and `getattr` returns its default."""
+    """Raised for a field that a node does not expose. `hasattr` and `getattr` treat it as missing."""
 
 
 class NodeView:
-    """What a node shows now.  It is false while the node is down or starts, and then has no fields.
+    """The observed state of one node. It is falsy, and has no fields, while the node is down or starting.
 
-    `node.name` is the node's name; `node.FIELD` and `node["FIELD"]` are what it shows, the second also for a
-    field that is called `name`, for a key that is no word, and for a position in a tuple.
-    Raises TargetError for a field that the node does not show, or while it is down.
+    `node.name` is the node's name, and `node.FIELD` reads a field. Use `node["FIELD"]` for a field
+    that is called `name` or is not an identifier, and for a position in a tuple. Reading a field
+    that does not exist raises TargetError.
     """
 
     __slots__ = ("_name", "_state")
@@ -231,18 +239,18 @@ class NodeView:
         return self._state is not None
 
     def __getattr__(self, field: str) -> Any:
-        if field.startswith("__"):  # asked by Python itself (copy, pickle), not by an invariant
+        if field.startswith("__"):  # probed by Python itself, as in copy and pickle
             raise AttributeError(field)
-        state = self._up(field)
+        state = self._require_state(field)
         if isinstance(state, Mapping):
             if field in state:
                 return state[field]
         elif hasattr(state, field):
             return getattr(state, field)
-        raise self._unknown(field, state)
+        raise self._unknown_field_error(field, state)
 
     def __getitem__(self, key: Any) -> Any:
-        state = self._up(key)
+        state = self._require_state(key)
         if isinstance(state, Mapping):
             if key in state:
                 return state[key]
@@ -251,28 +259,28 @@ class NodeView:
                 return getattr(state, key)
         elif isinstance(state, Sequence) and key in range(-len(state), len(state)):
             return state[key]
-        raise self._unknown(key, state)
+        raise self._unknown_field_error(key, state)
 
     def __repr__(self) -> str:
         return f"<{self._name} {self._state!r}>" if self else f"<{self._name} down>"
 
-    def _up(self, field: object) -> Any:
+    def _require_state(self, field: object) -> Any:
         if self._state is None:
             raise NoField(
                 f"{field!r} of {self._name} was read while {self._name} is not up",
                 where=user_line(),
-                remedy=f'test `if view["{self._name}"]` first; `for node in view` passes over nodes '
-                "that are down or still start",
+                remedy=f'test `if view["{self._name}"]` first; `for node in view` skips nodes '
+                "that are down or still starting",
             )
         return self._state
 
-    def _unknown(self, field: object, state: Any) -> NoField:
+    def _unknown_field_error(self, field: object, state: Any) -> NoField:
         known = _fields(state)
         remedy = (
-            f"{nearest(str(field), known)}; what a property or method computes, @target.observe can show"
+            f"{nearest(str(field), known)}; use @target.observe to expose a property or method"
             if known
-            else "a node shows the attributes of self, a service those of what it returns or of host.state:"
-            " set them before it first waits"
+            else "an actor exposes its attributes, and a service those of its result or of host.state;"
+            " set them before the node first waits"
         )
         yet = "" if known else " yet"
         return NoField(
@@ -317,10 +325,12 @@ class RunFacts(Protocol):
 
 
 class View:
-    """What invariants see of a world; one persistent object per run, valid until the next step.
+    """What invariants see of a system. A run has one view, whose contents are valid until the next step.
 
-    names: of the nodes, which other methods know by their index.  touched: indices of the nodes that the last
-    step may have changed; before the first step, of all.  Worlds inherit it.
+    Attributes:
+        names: The names of the nodes. Other methods identify a node by its index in this sequence.
+        touched: The indices of the nodes that the last step may have changed; initially, all of
+            them.
     """
 
     __slots__ = ("facts",)
@@ -357,11 +367,11 @@ class View:
         return self.run_facts().printed(self.names.index(self[name].name))
 
     def state(self, node: int) -> Any:
-        """What the target's `observe` says of a node now; None while it is down or not started."""
+        """Return the observed state of a node, or None while it is down or not started."""
         raise NotImplementedError
 
     def __getitem__(self, name: str) -> NodeView:
-        """A node by name: `view["n1"].term`.  Raises TargetError for a name that no node has."""
+        """Return a node by name, as in `view["n1"].term`. Raises TargetError if there is no such node."""
         names = self.names
         if name not in names:
             raise TargetError(
@@ -370,7 +380,7 @@ class View:
         return NodeView(name, self.state(names.index(name)))
 
     def __iter__(self) -> Iterator[NodeView]:
-        """The nodes that are up, in the order of `names`."""
+        """Yield the nodes that are up, in the order of `names`."""
         for node, name in enumerate(self.names):
             state = self.state(node)
             if state is not None:
@@ -388,9 +398,9 @@ class View:
         return self.names.index(self[name].name) in self.finished_nodes()
 
     def quiescent(self) -> bool:
-        """Can nothing happen now by itself: no message arrive, no timer fire?
+        """Return whether no message can arrive and no timer can fire.
 
-        Raises TargetError in a world that does not say.
+        Raises TargetError if this kind of world cannot tell.
         """
         raise TargetError(
             "this world does not say when nothing can happen any more",
@@ -399,7 +409,7 @@ class View:
 
     @property
     def calls(self) -> CallTree:
-        """The calls between services so far.  Raises TargetError in a world that knows of none."""
+        """The calls between services so far. Raises TargetError if this kind of world has no calls."""
         raise TargetError(
             "this world does not know which request causes which",
             where=user_line(),
@@ -407,25 +417,26 @@ class View:
         )
 
     def moment(self, whole: bool = True) -> Moment | None:
-        """This state as a `Moment`; None in a world that cannot say whether it was there before.
+        """Return the current `Moment`, or None if this kind of world cannot recognize repeated states.
 
-        whole: with the digest of the state, which takes as long as some steps.
+        With `whole`, it includes the digest of the state, which costs as much as several steps.
         """
         return None
 
     def asks_every_step(self) -> bool:
-        """Does somebody watch for quiescence, as far as is known?"""
+        """Return whether invariants must be checked even after steps that change no observed state."""
         return True
 
     def ask_every_step(self) -> None:
-        """From now on a step that changes nothing of what its node shows counts as touching it, too.
+        """From now on, check invariants even after steps that change no observed state.
 
-        What watches for quiescence needs that: the step that reaches it may change nothing else.
+        Invariants about quiescence need this, because the step that reaches it may change nothing
+        else.
         """
 
 
 class _ReadNode(NodeView):
-    """A `NodeView` that notes which fields are read."""
+    """A `NodeView` that records which fields are read."""
 
     __slots__ = ("_read",)
 
@@ -433,11 +444,11 @@ class _ReadNode(NodeView):
         super().__init__(name, state)
         self._read = read
 
-    def _up(self, field: object) -> Any:
+    def _require_state(self, field: object) -> Any:
         key = self._name, str(field)
-        self._read.pop(key, None)  # the last one last
+        self._read.pop(key, None)  # move it to the end
         self._read[key] = None
-        return super()._up(field)
+        return super()._require_state(field)
 
 
 class ViewWrapper(View):
@@ -468,7 +479,7 @@ class ViewWrapper(View):
 
 
 class ReadView(ViewWrapper):
-    """A view that notes what is read.  read: (node, field), in order."""
+    """A view that records in `read` the (node, field) pairs that an invariant reads, in order."""
 
     def __init__(self, view: View) -> None:
         super().__init__(view)
@@ -491,7 +502,7 @@ class RunningOnlyView(ViewWrapper):
 
 
 def is_quiescent(enabled: Sequence[Event]) -> bool:
-    """Is no message or timer among the enabled events?  What only the outside does does not count."""
+    """Return whether no message or timer is enabled. Inputs and faults do not count."""
     return not enabled or enabled[0][0] >= FIRST_EXTERNAL
 
 
@@ -509,9 +520,9 @@ Memory = Any
 
 
 class Invariant(Protocol):
-    """A property of every reachable state.
+    """A property that must hold in every reachable state.
 
-    name: CamelCase, the first part of the fingerprint.  doc: one line.
+    `name` is the first part of a violation's fingerprint, and `doc` is a one-line description.
     """
 
     @property
@@ -521,29 +532,29 @@ class Invariant(Protocol):
     def doc(self) -> str: ...
 
     def start(self) -> Memory:
-        """The memory of a run without steps; immutable."""
+        """Return the initial memory, which must be immutable."""
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        """Look at the touched nodes; return the new memory and, when broken, why.
+        """Return the new memory, and a `Detail` if the property is violated.
 
-        Called at the start, and after every step that touched a node.
+        This is called at the start of a run and after every step that touched a node.
         """
 
 
 @runtime_checkable
 class Symmetric(Protocol):
-    """An invariant that does not tell nodes apart and can say what it remembers of renamed ones."""
+    """An invariant that treats all nodes alike, which allows exploration to merge symmetric states."""
 
     def permuted(self, memory: Memory, where: Sequence[int]) -> Memory:
-        """The memory if node i were node `where[i]`."""
+        """Return the memory as it would be if node i were node `where[i]`."""
 
 
 @runtime_checkable
 class Local(Protocol):
-    """An invariant that says whether one order of independent steps shows all it can see.
+    """An invariant that declares whether its result is the same for all orders of independent steps.
 
-    local: it looks at one node at a time, or at what nodes ever were (two leaders of a term, ever),
-    never at what several nodes are at one moment.
+    `local` is true if it looks at one node at a time, or at what nodes have ever been (such as two
+    leaders of one term). It is false if it compares the states of several nodes at one moment.
     """
 
     local: bool
@@ -551,9 +562,9 @@ class Local(Protocol):
 
 @runtime_checkable
 class Conditional(Protocol):
-    """An invariant that says when it has something to judge, so that a hunt can tell that it never had.
+    """An invariant with a premise, so that a search can report that it never applied.
 
-    premise(view): is it so now?  None: always.
+    `premise(view)` returns whether there is something to check now. None means always.
     """
 
     @property
@@ -562,9 +573,15 @@ class Conditional(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class StateInvariant:
-    """An invariant without memory from a plain function `look(view) -> Detail | None`.
+    """An invariant without memory, defined by a function.
 
-    local: see `Local`.  premise: see `Conditional`.
+    Attributes:
+        name: The name of its violations.
+        doc: A one-line description.
+        look: Returns None if the invariant holds for a view, and otherwise a `Detail`.
+        local: Whether it looks at only one node at a time, which makes exploration cheaper.
+        premise: Returns whether there is something to check, so that a search can report if there
+            never was.
     """
 
     name: str
@@ -580,16 +597,20 @@ class StateInvariant:
         return memory, self.look(view)
 
     def permuted(self, memory: Memory, where: Sequence[int]) -> Memory:
-        """See `Symmetric`."""
+        """Return the memory unchanged; see `Symmetric`."""
         return memory
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A handler raised: the node is down from here on.
+    """An exception that escaped from a node's handler. The node is down from then on.
 
-    where: function and line, never a path.  function: where it was raised.  line: a short digest of the text
-    of the program's own line, "" where there is none; unlike its number it survives edits elsewhere.
+    Attributes:
+        error: The name of the exception's type.
+        where: The function and line number, without a path.
+        function: The function that raised it.
+        line: A short hash of the text of the program's own line, or empty. Unlike a line number, it
+            survives edits elsewhere in the file.
     """
 
     node: str
@@ -600,7 +621,7 @@ class Failure:
     line: str = ""
 
     def detail(self) -> Detail:
-        """As the violation of kind `crash`."""
+        """Describe this failure as a violation of the built-in invariant `crash`."""
         where = "" if self.where.startswith("?") else f" in {self.where}"
         text = f"{self.node} raised {self.error}{where}: {self.message}"
         place = f"{self.function}:{self.line}" if self.line else self.function
@@ -608,14 +629,14 @@ class Failure:
 
 
 def memories(invariants: Sequence[Invariant]) -> list[Memory]:
-    """The starting memories of several invariants."""
+    """Return the initial memory of each invariant."""
     return [invariant.start() for invariant in invariants]
 
 
 def check_start(
     invariants: Sequence[Invariant], view: View
 ) -> tuple[list[Memory], Violation | None]:
-    """Check the starting state: the memories from there on, and what is broken before any step."""
+    """Check the initial state, and return the invariants' memories and any violation."""
     memory = memories(invariants)
     return memory, check_all(invariants, view, memory, 0)
 
@@ -623,9 +644,9 @@ def check_start(
 def check_all(
     invariants: Sequence[Invariant], view: View, memory: list[Memory], step: int
 ) -> Violation | None:
-    """Check each invariant in order, updating `memory` in place; the first broken one wins.
+    """Check the invariants in order, updating `memory` in place, and return the first violation.
 
-    A step that touched no node shows an invariant nothing new, so nobody is asked.
+    Nothing is checked after a step that touched no node.
     """
     if not view.touched:
         return None

@@ -1,15 +1,15 @@
-"""Did an event happen again as it was recorded?
+"""Decide whether a replayed event matches the recorded one.
 
-A trace outlives the code that wrote it, so what today's code says *besides* is no
-difference: another observed field, another key in a message, a timer whose function has another name.  All
-that the trace names must be as it was.
+A trace outlives the code that wrote it, so additions are not differences: a new observed field, a
+new key in a message, or a timer whose function was renamed. Everything that the trace recorded must
+be unchanged.
 
-The digest of a state covers all that its world knows of a node, so it decides only where the node shows no
-field that the trace does not name, and where the machine that ran it is the recorded one.  Elsewhere the
-fields that the trace names are compared themselves.
+A state digest covers everything that the world knows about a node. It is therefore only compared if
+the node exposes no new fields and the version of the simulated machine is the recorded one.
+Otherwise the recorded fields are compared directly.
 
-Two records made by the same code are compared whole (`first_difference`): there, anything more is a choice
-that escaped us.  Not here: running a trace again (`demi/scheduler/replay.py`).
+Two traces from the same code are compared exactly (`first_difference`), because there any addition
+is a sign of nondeterminism.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ PARTS = {
     "lost": "the list of lost messages", "fell": "what reached nobody", "fail": "the exception",
     "en": "the number of enabled events", "st": "the state of the node",
 }  # fmt: skip
-"""The fields of an entry that are compared, as people read them."""
+"""The fields of an entry that are compared, with their descriptions for messages."""
 Difference = tuple[str, str, str]
-"""Which part differs, what was expected, what came."""
+"""The part that differs, its expected value and its actual value."""
 DOWN = {"up": False}
-NEW_MAX = 20  # things that are told of one replay
+NEW_MAX = 20  # the most additions to report for one replay
 
 
 def first_difference(want: Entry, got: Entry) -> Difference | None:
-    """What differs in two entries of one event that the same code wrote, or None."""
+    """Return the first difference between two entries that the same code recorded, or None."""
     if want == got or want == shorten_entry(got):
         return None
     if want.id != got.id:
@@ -42,14 +42,15 @@ def first_difference(want: Entry, got: Entry) -> Difference | None:
     for part in PARTS:
         expected, seen = getattr(want, part), getattr(got, part)
         if expected != seen and not (
-            (part == "st" and not expected) or (part == "fail" and _moved(expected, seen))
+            (part == "st" and not expected)
+            or (part == "fail" and _is_same_exception(expected, seen))
         ):
             return part, short(expected), short(seen)
     return None
 
 
 class ExactComparison:
-    """One replay of a trace that the same code has just written: any difference counts."""
+    """Compares a replay with a trace that the same code has just recorded. Any difference counts."""
 
     new: tuple[str, ...] = ()
 
@@ -70,32 +71,32 @@ class ExactComparison:
 
 
 class Comparison:
-    """One replay of a stored trace, event by event.
+    """Compares a replay with a stored trace, event by event, and tolerates additions.
 
-    entries: of the trace, which are read where something is new.  machine: which one runs it now; see
-    `RunHeader.machine`.
+    `entries` are those of the trace, and are only read if something looks new. `machine` is the
+    version of the simulated machine that runs the replay.
     """
 
     def __init__(self, header: RunHeader, entries: Iterable[Entry], machine: int = 1) -> None:
         self._boot = header.boot
         self._same_machine = header.machine == machine
         self._entries = entries
-        self._grown: set[str] = set()  # nodes that show more than the trace names
-        self._today: dict[str, str] = {}  # id of a timer in the trace -> its id now
+        self._extended_nodes: set[str] = set()  # the nodes that expose fields that the trace lacks
+        self._current_ids: dict[str, str] = {}  # the current id of each renamed timer
         self._new: dict[str, None] = {}
 
     @property
     def new(self) -> tuple[str, ...]:
-        """What today's code says and the trace does not, in words."""
+        """Descriptions of what the current code has added since the trace was recorded."""
         return tuple(self._new)
 
     def today(self, event_id: str) -> str:
-        """What an event of the trace is called now."""
-        return self._today.get(event_id, event_id)
+        """Return the current id of a recorded event."""
+        return self._current_ids.get(event_id, event_id)
 
     @cached_property
-    def _named(self) -> dict[str, set[str]]:
-        """node -> the fields that the trace names.  Most replays never ask."""
+    def _recorded_fields(self) -> dict[str, set[str]]:
+        """The fields that the trace records for each node. Most replays never need this."""
         found = {node: set(shown) for node, shown in self._boot.get("state", {}).items()}
         for entry in self._entries:
             for node, delta in _deltas(entry):
@@ -103,21 +104,23 @@ class Comparison:
         return found
 
     def start(self, boot: Mapping[str, Any]) -> Difference | None:
-        """What differs before the first event.  boot: as in a header."""
+        """Return the first difference in the initial state, which has the form of `RunHeader.boot`."""
         for part, got in boot.items():
             want = self._boot.get(part, got)
-            if not (want == got or self._starts(part, want, got)):
+            if not (want == got or self._initial_part_matches(part, want, got)):
                 return part, short(want), short(got)
         return None
 
-    def _starts(self, part: str, want: Any, got: Any) -> bool:
+    def _initial_part_matches(self, part: str, want: Any, got: Any) -> bool:
         if part == "armed":
-            return self._renamed(want, got)
+            return self._match_renamed_timers(want, got)
         same_nodes = part == "state" and want.keys() == got.keys()
-        return same_nodes and all(self._shows(node, want[node], now) for node, now in got.items())
+        return same_nodes and all(
+            self._fields_match(node, want[node], now) for node, now in got.items()
+        )
 
     def entry(self, want: Entry, got: Entry) -> Difference | None:
-        """What differs after an event, or None."""
+        """Return the first difference between a recorded and a replayed entry, or None."""
         if want == got:
             return None
         if self.today(want.id) != got.id:
@@ -128,81 +131,81 @@ class Comparison:
             got = shortened
         for part in PARTS:
             expected, seen = getattr(want, part), getattr(got, part)
-            if expected != seen and not self._alike(part, want, got):
+            if expected != seen and not self._part_matches(part, want, got):
                 return part, short(expected), short(seen)
         return None
 
-    def _alike(self, part: str, want: Entry, got: Entry) -> bool:
-        """Does a part that is not equal say the same, as far as the trace can tell?"""
+    def _part_matches(self, part: str, want: Entry, got: Entry) -> bool:
+        """Return whether a part that is not equal still matches, as far as the trace can tell."""
         if part == "msg":
-            return self._says(want.msg, got.msg, "messages have")
+            return self._contains(want.msg, got.msg, "messages have")
         if part == "armed":
-            return self._renamed(want.armed, got.armed)
+            return self._match_renamed_timers(want.armed, got.armed)
         if part == "fail":
-            return _moved(want.fail, got.fail)
+            return _is_same_exception(want.fail, got.fail)
         if part == "en":
             return not self._same_machine
         if part == "st":
             node = got.name.node
-            known = self._same_machine and node not in self._grown
-            return not want.st or (not known and self._shows(node, want.delta, got.delta))
+            known = self._same_machine and node not in self._extended_nodes
+            return not want.st or (not known and self._fields_match(node, want.delta, got.delta))
         return False
 
-    def _renamed(self, want: Sequence[str], got: Sequence[str]) -> bool:
-        """Are these the same timers?  The second name of a timer is who armed it, and which one that was."""
+    def _match_renamed_timers(self, want: Sequence[str], got: Sequence[str]) -> bool:
+        """Return whether these are the same timers under new names, and record the renaming."""
         gone = [name for name in want if name not in got]
         if not gone or len(want) != len(got):
             return False
         for old, now in zip(gone, [name for name in got if name not in want], strict=True):
-            self._today[old] = now
-            self._tell(f"the timer {old.rpartition('#')[0]} is {now.rpartition('#')[0]}")
+            self._current_ids[old] = now
+            self._report_addition(f"the timer {old.rpartition('#')[0]} is {now.rpartition('#')[0]}")
         return True
 
-    def _shows(self, node: str, want: Mapping[str, Any], got: Mapping[str, Any]) -> bool:
-        """Are the fields that the trace names as they were?"""
+    def _fields_match(self, node: str, want: Mapping[str, Any], got: Mapping[str, Any]) -> bool:
+        """Return whether the fields that the trace records have their recorded values."""
         if DOWN in (want, got):
             return want == got
         self._note_fields(node, got)
-        named = self._named.get(node, set())
+        named = self._recorded_fields.get(node, set())
         shown = {field: value for field, value in got.items() if field in named}
         if want == shown:
             return True
-        if want.keys() != shown.keys() or not self._says(want, shown, f"{node} shows"):
+        if want.keys() != shown.keys() or not self._contains(want, shown, f"{node} shows"):
             return False
-        self._grown.add(node)
+        self._extended_nodes.add(node)
         return True
 
     def _note_fields(self, node: str, delta: Mapping[str, Any]) -> None:
         if delta == DOWN:
             return
-        for field in sorted(delta.keys() - self._named.get(node, set())):
-            self._grown.add(node)
-            self._tell(f"{node} shows {field}")
+        for field in sorted(delta.keys() - self._recorded_fields.get(node, set())):
+            self._extended_nodes.add(node)
+            self._report_addition(f"{node} shows {field}")
 
-    def _says(self, want: Any, got: Any, what: str) -> bool:
-        """Is all that was said said again?  More keys of an object are more, not another message."""
+    def _contains(self, want: Any, got: Any, what: str) -> bool:
+        """Return whether `got` contains everything in `want`. Additional keys in objects are allowed."""
         if want == got:
             return True
         if isinstance(want, dict) and isinstance(got, dict):
-            if not all(key in got and self._says(want[key], got[key], what) for key in want):
+            if not all(key in got and self._contains(want[key], got[key], what) for key in want):
                 return False
             for key in sorted(got.keys() - want.keys()):
-                self._tell(f"{what} {key}")
+                self._report_addition(f"{what} {key}")
             return True
         lists = isinstance(want, list | tuple) and isinstance(got, list | tuple)
         return (
             lists
             and len(want) == len(got)
-            and all(self._says(old, now, what) for old, now in zip(want, got, strict=True))
+            and all(self._contains(old, now, what) for old, now in zip(want, got, strict=True))
         )
 
-    def _tell(self, text: str) -> None:
+    def _report_addition(self, text: str) -> None:
         if len(self._new) < NEW_MAX:
             self._new[text] = None
 
 
 def _deltas(entry: Entry) -> list[tuple[str, Mapping[str, Any]]]:
-    """(node, the fields of it that changed) for each node that an event has changed."""
+    """Return (node, changed fields) for each node that an event changed."""
     found: list[tuple[str, Mapping[str, Any]]] = []
     if entry.delta:
         found.append((entry.name.node, entry.delta))
@@ -211,8 +214,8 @@ def _deltas(entry: Entry) -> list[tuple[str, Mapping[str, Any]]]:
     return found
 
 
-def _moved(want: object, got: object) -> bool:
-    """Are these the same failure, on a line that has another number now?"""
+def _is_same_exception(want: object, got: object) -> bool:
+    """Return whether two exceptions are the same apart from their line numbers."""
     if not isinstance(want, dict) or not isinstance(got, dict):
         return False
     place, now = (str(fail.get("where", "")).rpartition(":")[0] for fail in (want, got))
@@ -220,6 +223,6 @@ def _moved(want: object, got: object) -> bool:
 
 
 def short(value: object) -> str:
-    """A value in a line of a message."""
+    """Format a value for a one-line message."""
     text = ", ".join(map(str, value)) if isinstance(value, tuple) else repr(value)
     return text[:300] or "nothing"
