@@ -59,8 +59,8 @@ def test_the_tree_of_a_run_can_be_asked(twice: Subject, runs: dict[str, Tried]) 
     assert not calls("shop POST /buy", order="o2") and not calls.answered(500)
     reserve, charge = calls("stock"), calls("payment")
     assert reserve.before(charge) is None
-    assert charge.before(reserve) == f"it comes too early: {reserve[0].way}"
-    assert reserve.never() == f"this never happens: {reserve[0].way}"
+    assert charge.before(reserve) == f"this call was sent too early: {reserve[0].way}"
+    assert reserve.never() == f"this call must never happen: {reserve[0].way}"
     assert calls.each(lambda call: call.status == 200) is None
 
 

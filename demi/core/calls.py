@@ -255,7 +255,7 @@ class Calls:
 
     def never(self) -> str | None:
         """Require that there is no such call. Returns None or a violation message."""
-        return f"this never happens: {self._calls[0].way}" if self._calls else None
+        return f"this call must never happen: {self._calls[0].way}" if self._calls else None
 
     def each(self, judge: Judge) -> str | None:
         """Require that `judge` returns True or None for every call. It may return a message instead."""
@@ -278,7 +278,7 @@ class Calls:
                     and root(earlier) == root(later)
                     for earlier in self._calls
                 )
-                or "it comes too early"
+                or "this call was sent too early"
             )
         )
 
@@ -301,7 +301,7 @@ def _parse_pattern(which: str) -> tuple[str, str, re.Pattern[str] | None]:
             server = word
         else:
             raise TargetError(
-                f"calls cannot be named by {which!r}", where=user_line(),
+                f"{which!r} is not a valid pattern for calls", where=user_line(),
                 remedy="write server, method and path, or some of them, as in 'shop POST /buy'",
             )  # fmt: skip
     return server, method, path

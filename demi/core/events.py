@@ -167,7 +167,7 @@ class External:
         if self.kind not in EXTERNAL_KINDS:
             raise UsageError(f"{self.kind.name.lower()} is not an external event")
         if self.one_way and self.kind not in (Kind.CUT, Kind.HEAL):
-            raise UsageError(f"{self.kind.name.lower()} has no direction to be one-way in")
+            raise UsageError(f"{self.kind.name.lower()} cannot be one-way; only cut and heal can")
         if self.label in _FAULT_KINDS:
             raise UsageError(
                 f"an input may not be called {self.label!r}",
@@ -176,7 +176,7 @@ class External:
         if (self.kind == Kind.INJECT) != (_INPUT_NAME.fullmatch(self.label) is not None):
             raise UsageError(
                 f"{self.kind.name.lower()} may not have the label {self.label[:40]!r}",
-                remedy="an input is named by a letter or _, then letters, digits, _ . -; a fault is not",
+                remedy="only inputs have a label: a letter or _, followed by letters, digits, _, . or -",
             )
 
     @property
@@ -200,9 +200,9 @@ def _wrong_type(external: External) -> UsageError:
     """Return the error for an `External` whose kind or nodes have the wrong type."""
     from demi.core.errors import user_line
 
-    what = f"the kind of an external event is a Kind, not {external.kind!r}"
+    what = f"the kind of an external event must be a Kind, not {external.kind!r}"
     if isinstance(external.kind, Kind):
-        what = f"the nodes of an external event are a tuple of names, not {external.nodes!r}"
+        what = f"the nodes of an external event must be a tuple of names, not {external.nodes!r}"
     return UsageError(
         what[:200], where=user_line(), remedy='as in demi.crash("n1") or demi.input("n1", "add")'
     )

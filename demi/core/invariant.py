@@ -403,7 +403,7 @@ class View:
         Raises TargetError if this kind of world cannot tell.
         """
         raise TargetError(
-            "this world does not say when nothing can happen any more",
+            "this kind of target cannot detect quiescence",
             remedy="check the invariant after every step instead",
         )
 
@@ -411,9 +411,9 @@ class View:
     def calls(self) -> CallTree:
         """The calls between services so far. Raises TargetError if this kind of world has no calls."""
         raise TargetError(
-            "this world does not know which request causes which",
+            "this kind of target does not track calls between services",
             where=user_line(),
-            remedy="calls are known between services that speak HTTP/1.1",
+            remedy="calls are tracked between nodes that communicate over HTTP",
         )
 
     def moment(self, whole: bool = True) -> Moment | None:

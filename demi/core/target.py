@@ -88,7 +88,7 @@ def offer(
     if not isinstance(made, list | tuple) or not all(isinstance(event, External) for event in made):
         code = getattr(choice.make, "__code__", None)
         raise TargetError(
-            f"the choice {choice.name!r} made {made!r}"[:200],
+            f"the choice {choice.name!r} returned {made!r} instead of external events"[:200],
             where=line_of(code.co_filename, code.co_firstlineno) if code else "",
             remedy='return a list of external events, as in [demi.crash("n1"), demi.restart("n1")]',
         )
@@ -159,7 +159,7 @@ class Profile:
         for name, given in (("items", self.items), ("spacing", self.spacing)):
             if not _is_range(given):
                 raise TargetError(
-                    f"{name} of a profile is a range, not {given!r}"[:200],
+                    f"{name} of a profile must be a pair (minimum, maximum), not {given!r}"[:200],
                     where=user_line(),
                     remedy=f"as in {name}=(1, 5): from 1 to 5",
                 )
@@ -413,8 +413,8 @@ def judging(
     for name in (*only, *ignored):
         if name == CRASH:
             raise UsageError(
-                "a run ends where a node raises, so `crash` can neither be ignored nor be the only one",
-                remedy="catch the exception in the node; or look for another violation with --expect",
+                "`crash` cannot be ignored or selected, because an exception always ends the run",
+                remedy="catch the exception in the node, or look for another violation with --expect",
             )
         if name not in names:
             raise UsageError(

@@ -51,7 +51,7 @@ def workload_of(operations: Sequence[Operation]) -> str:
     if used <= {WRITE, READ}:
         return RW_REGISTER
     raise UsageError(
-        f"no checker knows transactions with all of: {', '.join(sorted(used))}",
+        f"no workload has transactions that mix these steps: {', '.join(sorted(used))}",
         remedy=f"{LIST_APPEND}: {APPEND}, {READ}; {RW_REGISTER}: {READ}, {WRITE}",
     )
 

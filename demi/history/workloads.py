@@ -93,9 +93,9 @@ class ListAppend:
             seen = () if value is None else value
             if not isinstance(seen, tuple):
                 raise UsageError(
-                    f"{transaction.process}: a read of a list gave {brief(value)}",
+                    f"{transaction.process}: a read returned {brief(value)} instead of a list",
                     where=f"line {transaction.at}" if transaction.at else "",
-                    remedy="append and r with lists, or w and r with single values",
+                    remedy="use append and r with lists, or w and r with single values",
                 )
             if len(set(seen)) < len(seen):
                 twice = Counter(seen).most_common(1)[0][0]
@@ -395,7 +395,7 @@ def _total_balance(read: Operation) -> float:
     ):
         return float(sum(balance for _, balance in accounts))
     raise UsageError(
-        f"{read.process}: a read of a bank gave {brief(accounts)}",
+        f"{read.process}: a read returned {brief(accounts)} instead of account balances",
         where=f"line {read.ended_at}" if read.ended_at else "",
         remedy="as in {0 5, 1 10}: the balance of each account",
     )

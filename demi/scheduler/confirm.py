@@ -137,7 +137,7 @@ def confirm(modeled: Subject, trace: Trace, real: Subject) -> Confirmation:
     steps = len(trace) + EXTRA_STEPS
     seen = execute(real, strategy, seed, steps=steps, observer=choices).violation
     if seen is not None and same_bug(wanted.fingerprint, seen.fingerprint):
-        text = f"the same violation shows with the real {services}, at step {seen.step + 1}"
+        text = f"the same violation occurs with the real {services}, at step {seen.step + 1}"
         return Confirmation(CONFIRMED, text, tuple(choices.taken))
     with_services: CallTree = real.world.observe().calls
     schedule = replay(modeled, trace).choices
@@ -148,9 +148,9 @@ def confirm(modeled: Subject, trace: Trace, real: Subject) -> Confirmation:
     ):
         step = bisect_left(moments.ends, call.sent) + 1
         return Confirmation(
-            SPURIOUS, f"with the real {call.server} it does not show; step {step}: {difference}"
+            SPURIOUS, f"with the real {call.server} it does not occur; step {step}: {difference}"
         )
-    text = f"it does not show with the real {services}, though all answers are those of the model"
+    text = f"it does not occur with the real {services}, although all responses match the model"
     return Confirmation(UNDECIDED, text)
 
 

@@ -88,8 +88,8 @@ def _elapsed_condition(
     """Return a condition that holds once `seconds` have passed, or as soon as `sooner` holds."""
     if not supports(world, SupportsSharedClock):
         raise TargetError(
-            "demi.Wait(seconds=...) needs a target of processes, whose programs share a clock",
-            remedy="demi.Wait(steps=...) counts events",
+            "demi.Wait(seconds=...) only works for native processes, which share one clock",
+            remedy="use demi.Wait(steps=...) to wait for a number of events",
         )
     clock = world
     until = clock.now + seconds

@@ -196,7 +196,7 @@ def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) 
     if source is None or source.nodes != (node,) or source in past.waiting:
         if not mine:
             raise TargetError(
-                f"the operation {event.f!r} of {event.process} was begun by no input of its own",
+                f"the operation {event.f!r} of {event.process} was not started by an input",
                 remedy="demi.Serial() repeats inputs, so each may begin one operation; or check a model,"
                 " as in demi.Linearizable(demi.Register())",
             )

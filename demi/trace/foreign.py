@@ -37,9 +37,9 @@ class ForeignKind:
     def refusal(self, name: str, wanted: str) -> TraceError:
         """Return the error for the file `name` of this kind, where a `wanted` file was expected."""
         remedy = _REMEDY_BY_READER.get(self.reader) or (
-            "demi cannot read this form; give a trace that demi recorded (.jsonl)"
+            "demi cannot read this format; pass a trace that demi recorded (.jsonl)"
             if self.exported
-            else "demi cannot read it; demi check-history judges what clients were told"
+            else "demi cannot read it; demi check-history checks histories of clients"
         )
         error = TraceError(f"{self.name}, not {wanted}", where=name, remedy=remedy)
         error.reader = self.reader

@@ -257,5 +257,5 @@ def test_what_cannot_be_repeated_is_refused() -> None:
             self.history.invoke("read")
 
     target = demi.actors("t", {"a": Busy}, invariants=[demi.Serial()])
-    with pytest.raises(TargetError, match="'read' of a was begun by no input of its own"):
+    with pytest.raises(TargetError, match="'read' of a was not started by an input"):
         demi.fuzz(target, runs=1)

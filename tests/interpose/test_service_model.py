@@ -130,7 +130,7 @@ def test_an_outcome_is_a_choice_and_one_that_never_happens_is_spurious() -> None
     found = confirm(modeled, trace, real)
     assert found.verdict == SPURIOUS
     assert found.text == (
-        "with the real payment it does not show; step 4: the model answers POST /charge with 402, "
+        "with the real payment it does not occur; step 4: the model answers POST /charge with 402, "
         "payment with 200"
     )
     modeled.world.close()

@@ -132,7 +132,7 @@ def test_a_wait_in_seconds_goes_by_the_clock_of_the_programs() -> None:
             return super().take(event)
 
     subject = ring(conditions={"two": lambda view: subject.world.now >= 8})
-    with pytest.raises(TargetError, match="needs a target of processes"):
+    with pytest.raises(TargetError, match="only works for native processes"):
         go(subject, Wait(seconds=2), X)
     subject.world.__class__ = Clocked
     assert [
