@@ -476,7 +476,7 @@ def test_a_target_whose_import_never_ends_is_named(
     (demi.folder / "endless.py").write_text("import demi\nimport time\ntime.sleep(1000)\n")
     done = demi.here("fuzz", "endless.py")
     assert done.code == 2
-    assert "the import of the target has not ended after 0.2 seconds" in done.err
+    assert "the import of the target did not finish within 0.2 seconds" in done.err
     assert "where     endless.<module>:3" in done.err
 
 

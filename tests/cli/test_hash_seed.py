@@ -73,7 +73,7 @@ def test_what_is_no_hash_seed_is_refused(seed: str, demi: Demi) -> None:
     demi.write("pinned.py", PINNED.replace('"7"', repr(seed)))
     done = demi(*HUNT)
     assert done.code == 2
-    assert "is no hash seed" in done.text
+    assert "is not a hash seed" in done.text
 
 
 def test_a_process_of_others_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

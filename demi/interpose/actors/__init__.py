@@ -1,16 +1,11 @@
-"""The actor adapter, user side: a node is a plain class, and its context is all it may touch.
+"""Run actors: plain classes whose only way to affect anything is their context.
 
-When every effect goes through the context (send, timers, log, durable, random), one
-handler call is one atomic step of one node, which is all that replay and search need.
+Because every effect goes through the context (messages, timers, log lines, durable state,
+randomness), one handler call is one atomic step of one node, which is all that replay and search
+need.
 
-    class Counter(Node):
-        def on_start(self, ctx): self.seen = 0
-        def on_message(self, ctx, sender, msg): self.seen += 1
-
-What the outside does to actors (inputs, crashes, restarts, cuts, drops, duplicates) is each one change of
-what the world holds, so the world offers the few changes (`Actors`) and knows nothing of faults.
-
-Not here: offering and withdrawing (`network/faults.py`), when a timer may fire (`network/model.py`).
+`node.py` has what users subclass, `world.py` executes steps, `state.py` computes digests and
+checkpoints, `faults.py` injects faults, and `step_cache.py` skips steps whose result is known.
 """
 
 from typing import TYPE_CHECKING

@@ -15,15 +15,16 @@ from demi.interpose.network.service_faults import seconds_of
 from demi.interpose.payload import Freezer, serialize
 
 OUTSIDE = "ext"
-
 """The sender of injected inputs."""
 
 
 class Actors(FaultyHost, Protocol):
-    """What the faults need of a world of actors.
+    """The operations that faults need from a world of actors.
 
-    cut: the (src, dst) directions that lose what crosses them.  current: the step that is being taken.
-    promised: the repairs that are due.
+    Attributes:
+        cut: The (sender, receiver) directions that lose all messages.
+        promised: The restarts and heals that are still due.
+        current: The step being executed.
     """
 
     cut: frozenset[tuple[int, int]]
@@ -33,34 +34,34 @@ class Actors(FaultyHost, Protocol):
     current: Step
 
     def alive(self, node: int) -> bool:
-        """Is the node up?"""
+        """Return whether a node is up."""
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
-        """Undelivered messages of one channel, oldest first."""
+        """Return the undelivered messages of one channel, oldest first."""
 
     def run(self, node: int, handler: str, *args: Any) -> None:
         """Run one handler of a node that is up."""
 
     def start(self, node: int, handler: str) -> None:
-        """A new node object; `handler` is on_start or on_restart."""
+        """Create a new node object, and call its `on_start` or `on_restart` handler."""
 
     def stop(self, node: int) -> None:
-        """The node loses its volatile state and its timers."""
+        """Crash a node, which loses its volatile state and its timers."""
 
     def delay(self, src: int, dst: int, seconds: float) -> None:
-        """What is and comes on its way from src to dst waits for so long."""
+        """Hold back all messages from `src` to `dst` for some time."""
 
     def delayed(self, src: int, dst: int) -> bool:
-        """Does it wait now?"""
+        """Return whether messages from `src` to `dst` are being held back."""
 
 
 def is_delay(external: External) -> bool:
-    """Is it a slow link, and not an input of the target with the same name?"""
+    """Return whether an external event slows a link, and is not a target's input of the same name."""
     return external.kind == Kind.INJECT and external.label == DELAY and len(external.nodes) == 2
 
 
 class ActorFaults(ExternalEvents):
-    """The externals offered to a world of actors."""
+    """The external events that have been offered to a world of actors."""
 
     __slots__ = ("_actors",)
 
@@ -83,7 +84,9 @@ class ActorFaults(ExternalEvents):
 
     def refresh(self) -> None:
         super().refresh()
-        self.watching = self.watching or any(is_delay(self._all[one[2]]) for one in self._open)
+        self.watching = self.watching or any(
+            is_delay(self._all[offered[2]]) for offered in self._open
+        )
 
     def _holds(self, event: Event) -> bool:
         world, kind = self._actors, event[0]
@@ -101,7 +104,7 @@ class ActorFaults(ExternalEvents):
         return bool(world.in_flight(nodes[1], nodes[0]))
 
     def take(self, event: Event) -> None:
-        """Run an enabled external."""
+        """Execute an enabled external event."""
         world, kind = self._actors, event[0]
         external, nodes = self._all[event[2]], self._nodes[event[2]]
         self.withdraw(event)
@@ -110,7 +113,7 @@ class ActorFaults(ExternalEvents):
             self.refresh()
         elif kind == Kind.INJECT:
             message = world.input(external)
-            if not world.freezer.immutable(message):  # the node may change it; the program must not
+            if not world.freezer.immutable(message):  # copy it, as the node may change it
                 message = serialize(message, external.id).open()
             world.run(nodes[0], "on_message", OUTSIDE, message)
         elif kind == Kind.CRASH:
@@ -124,14 +127,14 @@ class ActorFaults(ExternalEvents):
         elif kind == Kind.HEAL:
             world.cut = world.cut - self._links(event)
         else:
-            self._disturb(kind, nodes)
+            self._drop_or_duplicate(kind, nodes)
         if kind != Kind.INJECT:
-            if external.group:  # what a fault of a group breaks, another external of it repairs
-                self._promise(kind, nodes)
+            if external.group:  # a fault with a group is repaired by another event of that group
+                self._track_repair(kind, nodes)
             self.refresh()
 
-    def _promise(self, kind: int, nodes: tuple[int, ...]) -> None:
-        """A repair is due, or has come."""
+    def _track_repair(self, kind: int, nodes: tuple[int, ...]) -> None:
+        """Record that a fault makes a repair due, or that the repair has happened."""
         promised = self._actors.promised
         ends = (nodes[0], nodes[-1], "")
         if kind in (Kind.CRASH, Kind.CUT):
@@ -140,7 +143,8 @@ class ActorFaults(ExternalEvents):
         else:
             self._actors.promised = promised - {(int(kind), *ends)}
 
-    def _disturb(self, kind: int, nodes: tuple[int, ...]) -> None:
+    def _drop_or_duplicate(self, kind: int, nodes: tuple[int, ...]) -> None:
+        """Drop or duplicate the oldest message of a channel."""
         oldest = self._actors.in_flight(nodes[1], nodes[0])[0]
         step = self._actors.current
         if kind == Kind.DROP:

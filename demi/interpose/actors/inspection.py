@@ -1,4 +1,4 @@
-"""Actors for somebody who looks at them; see `demi/interpose/python/inspection.py`."""
+"""Let a debugger inspect actors; see `python/inspection.py`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _CALLERS = _VIEW, os.path.join(os.path.dirname(__file__), "world.py")
 
 
 class ActorsInside(WithoutTasks):
-    """The part of `ActorWorld` for somebody who looks."""
+    """The part of `ActorWorld` that implements `Inside`."""
 
     __slots__ = ()
     _nodes: list[Node | None]
@@ -24,11 +24,11 @@ class ActorsInside(WithoutTasks):
     _marks: list[bytes | None]
 
     def inside(self, node: int) -> Any:
-        self._saved[node] = self._marks[node] = None  # whoever looks may change it
+        self._saved[node] = self._marks[node] = None  # the debugger may change the node
         return self._nodes[node]
 
     def running(self) -> bool:
-        """A handler is called by the world; what observes a node, by the view."""
+        """Return whether a handler is running, as opposed to a target's `observe` function."""
         frame: FrameType | None = sys._getframe(1)
         while frame is not None:
             if frame.f_code.co_filename in _CALLERS:

@@ -12,31 +12,31 @@ from demi.interpose.random_stream import Stream, stream_seed
 
 
 class Node:
-    """Base of user nodes; override what is needed.  Keep state in instance attributes.
+    """The base class of actors. Override the handlers that you need, and keep state in attributes.
 
     Attributes may be any tree of numbers, strings, tuples, lists, dicts, sets, dataclasses and plain
-    objects.  For anything else define `snapshot() -> immutable` and `restore(saved)`, which is
-    called on an object made without `__init__`.
+    objects. For anything else, define `snapshot() -> immutable` and `restore(saved)`; `restore` is
+    called on an object that was created without `__init__`.
     """
 
     def on_start(self, ctx: Context) -> None:
-        """The node starts for the first time."""
+        """Handle the first start of the node."""
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
-        """A message arrived.  sender: a node name, or "ext" for an injected input."""
+        """Handle a message. The sender is a node name, or "ext" for an injected input."""
 
     def on_timer(self, ctx: Context, name: str) -> None:
-        """An armed timer fired; it is no longer armed."""
+        """Handle a timer that has fired. It is no longer armed."""
 
     def on_restart(self, ctx: Context) -> None:
-        """The node is back after a crash: a new object, only `ctx.durable` survived."""
+        """Handle a restart after a crash. The object is new; only `ctx.durable` has survived."""
         self.on_start(ctx)
 
 
 class Durable(Opaque, MutableMapping[str, Any]):
-    """What survives a crash: values are frozen when stored, so later mutation does not leak in.
+    """The storage that survives a crash. Values are frozen when they are stored.
 
-    kept: as stored, for the world.
+    `kept` holds them in their frozen form, for the world.
     """
 
     __slots__ = ("_freezer", "kept")
@@ -63,18 +63,19 @@ class Durable(Opaque, MutableMapping[str, Any]):
         return len(self.kept)
 
     def saved(self) -> dict[str, Any]:
-        """A copy that is safe to keep: the values are immutable."""
+        """Return a copy that can be kept, since its values are immutable."""
         return dict(self.kept)
 
     def load(self, saved: dict[str, Any]) -> None:
-        """Return to a copy made by `saved`."""
+        """Restore a copy that `saved` has made."""
         self.kept = dict(saved)
 
 
 class Effects(Protocol):
-    """What a context asks of its world.  current: the step that is being taken.
+    """The operations that a context needs from its world.
 
-    reads_clock: some node has read its clock, which is state from then on.
+    `current` is the step being executed. `reads_clock` is set once a node has read its clock, which
+    makes the time part of the state.
     """
 
     current: Step
@@ -89,10 +90,10 @@ class Effects(Protocol):
         """Put a message in flight."""
 
     def index_of(self, name: str, sender: str) -> int:
-        """The index of a node name.  Raises ContractError for an unknown one."""
+        """Return the index of a node name. Raise ContractError for an unknown one."""
 
     def serialized(self, node: int, msg: Any) -> Serialized:
-        """A mutable message frozen at the send."""
+        """Freeze a mutable message as it is at the time of sending."""
 
     def arm(self, node: int, name: str, after: float) -> None:
         """Arm a timer, replacing an earlier arming."""
@@ -101,16 +102,19 @@ class Effects(Protocol):
         """Disarm a timer if it is armed."""
 
     def logged(self, text: str) -> None:
-        """A log line of the running handler."""
+        """Record a log line of the running handler."""
 
     def clock(self, node: int) -> float:
-        """Virtual seconds at a node."""
+        """Return the virtual time of a node in seconds."""
 
 
 class Context(Opaque):
     """The only way in which a node acts on anything outside itself.
 
-    name: its own name.  peers: the other nodes, in canonical order.  durable: survives a crash.
+    Attributes:
+        name: The node's own name.
+        peers: The names of the other nodes, in canonical order.
+        durable: A mapping that survives a crash.
     """
 
     __slots__ = (
@@ -129,12 +133,12 @@ class Context(Opaque):
         self.durable = Durable(world.freezer)
 
     def send(self, dst: str, msg: Any) -> None:
-        """Put a message in flight to `dst`; itself is allowed.  ContractError for an unknown node."""
+        """Send a message to a node, which may be this one. Raise ContractError for an unknown node."""
         world = self._world
         to = self._index.get(dst)
         if to is None:
             to = world.index_of(dst, self.name)
-        immutable, push = self._immutable, world.push  # locals: `self.f()` looks for a method first
+        immutable, push = self._immutable, world.push  # calling locals is faster
         if not immutable(msg):
             msg = world.serialized(self._node, msg)
         event = push(self._node, to, msg)
@@ -145,7 +149,7 @@ class Context(Opaque):
             step.sent = [event]
 
     def forward(self, sender: str, msg: Any) -> None:
-        """Send a message to oneself again as if it came from `sender` (behind its newer messages)."""
+        """Queue a message for this node again, as if `sender` had just sent it."""
         world = self._world
         if not self._immutable(msg):
             msg = world.serialized(self._node, msg)
@@ -157,31 +161,31 @@ class Context(Opaque):
         self._world.arm(self._node, name, after)
 
     def cancel_timer(self, name: str) -> None:
-        """Disarm; nothing happens when it is not armed."""
+        """Cancel a timer. Nothing happens if it is not armed."""
         self._world.disarm(self._node, name)
 
     def log(self, text: str) -> None:
-        """A line for the trace; it decides nothing."""
+        """Add a line to the trace. It has no effect on the run."""
         self._world.logged(text)
 
     @property
     def now(self) -> float:
-        """Virtual seconds."""
+        """The node's virtual time in seconds."""
         world = self._world
         world.reads_clock = True
         return world.clock(self._node)
 
     @property
     def random(self) -> Stream:
-        """The node's own stream, a `random.Random`."""
+        """The node's own seeded `random.Random`."""
         if self._random is None:
             self._random = Stream(self._origin)
         return self._random
 
-    # ---- for the world; the same objects for all its life, since a node may keep them
+    # ---- for the world, which reuses these objects because a node may keep references to them
 
     def begin(self, seed: int) -> None:
-        """A new run."""
+        """Prepare for a new run."""
         self._origin = stream_seed(seed, self.name) & Stream._MASK
         if self._random is not None:
             self._random.state = self._origin
@@ -189,17 +193,17 @@ class Context(Opaque):
 
     @property
     def has_stream(self) -> bool:
-        """Has the node asked for its random numbers?"""
+        """Whether the node has ever accessed `random`."""
         return self._random is not None
 
     def drawn(self) -> int | None:
-        """The state of the stream; None while nothing was drawn."""
+        """Return the state of the random stream, or None if nothing has been drawn from it."""
         if self._random is None or self._random.state == self._origin:
             return None
         return self._random.state
 
     def rewind(self, state: int | None) -> None:
-        """Return to a state told by `drawn`."""
+        """Restore a state that `drawn` has returned."""
         if self._random is not None:
             self._random.state = self._origin if state is None else state
         elif state is not None:

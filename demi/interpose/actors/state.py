@@ -1,9 +1,8 @@
-"""The contents of a world of actors: nodes, messages in flight, timers, links; observed, saved, restored.
+"""Observe, digest, save and restore the state of a world of actors.
 
-A step changes one node, so what was observed of every other node, its text and its place
-in a checkpoint are the ones made before, and a digest or a checkpoint costs what changed.
-
-Not here: what happens (`world.py`); the text and the copy of one node (`interpose/canonical.py`).
+A step changes one node. The observations, digests and saved states of all other nodes are reused, so
+a digest or a checkpoint costs only as much as has changed. `interpose/canonical.py` copies and
+serializes a single node.
 """
 
 from __future__ import annotations
@@ -36,27 +35,32 @@ from demi.interpose.node_view import UNREAD, CachingView
 from demi.interpose.payload import RECORDS, Freezer, Serialized, holds_nan, label_of, to_json
 
 DELIVER = int(Kind.DELIVER)
-SHOWN_MAX = 256  # messages whose JSON is remembered: a broadcast sends one object several times
-MARKS_MAX = 50_000  # digests of saved nodes and packets that are remembered
+MAX_CACHED_MESSAGES = 256  # a broadcast sends one object several times, so its JSON is cached
+MAX_CACHED_DIGESTS = 50_000  # of saved nodes and of messages
 _NOTHING: list[Any] = []  # never written to
 _NO_LABELS: list[str] = []
-RESTS_MAX = 1_000  # sets of timers, cut links and offers whose text is remembered
+MAX_CACHED_RESTS = 1_000  # results of `_encode_rest`
 BOOT: Event = (int(Kind.START), -1, -1, 0)
 NodeSaved = tuple[Saved | None, int | None, dict[str, Any]]
-"""A node in a checkpoint: its object (None while down), its stream's state, its durable items."""
+"""A node in a checkpoint: its object (None if it is down), its random state and its durable items."""
 
 
 Noted = tuple[Event, Any, list[Any], Written | None, Any]
-"""An event that happened, the newest message that arrived, those that were sent, and the parts of its node;
-or None and the digest of the node."""
+"""A step for deferred recording: the event, the delivered message, the sent messages, and either a
+snapshot of the node in two parts or None and the node's digest.
+"""
 
 
 class Anatomy(NamedTuple):
-    """Live parts of a world's state, to be read before its next step.
+    """The live parts of a world's state. They are valid until the next step.
 
-    nodes: None while down.  saved: per node what the last checkpoint holds, None if it changed since.
-    flight: (dst, src, packets).  timers: (node, slot) under free timers, else `ActorWorld.armed`.
-    open: externals offered and not taken.  clocks: () unless some node reads them.
+    Attributes:
+        nodes: The node objects; None for one that is down.
+        saved: Each node's state in the last checkpoint; None if it has changed since.
+        flight: The (receiver, sender, messages) of each channel.
+        timers: (node, slot) pairs under free timers, and otherwise the result of `armed`.
+        open: The external events that are on offer.
+        clocks: The nodes' clocks; empty unless a node has read one.
     """
 
     nodes: Sequence[Node | None]
@@ -71,14 +75,16 @@ class Anatomy(NamedTuple):
 
 
 class ActorState:
-    """The parts of a world of actors and how they are read; `ActorWorld` moves them.
+    """The state of a world of actors, and all operations that only read or copy it.
 
-    names: of the nodes.  seed: of the run.  current: the newest step.
-    reads_clock: some node has read its clock, which is state from then on.
-    delivered: the message of the newest delivery.  promised: repairs that belong to faults that happened.
+    Attributes:
+        current: The latest step.
+        reads_clock: A node has read its clock, so the time is part of the state.
+        delivered: The message of the latest delivery.
+        promised: The restarts and heals that are still due.
     """
 
-    __slots__ = (  # what each step reads: Python is slow where an object has over 30 other fields
+    __slots__ = (  # the fields of the hot path: attribute access slows down beyond 30 dict entries
         "__dict__", "_canon", "_clocks", "_contexts", "_free", "_late", "_marks", "_nodes", "_outside",
         "_saved", "_shown", "_take", "_view", "current", "delivered", "events", "network", "push",
     )  # fmt: skip
@@ -93,18 +99,18 @@ class ActorState:
     _contexts: list[Context]
     _known_marks: dict[int, tuple[object, bytes]]
     _marks: list[bytes | None]  # digest of each node; None: changed since
-    _rests: dict[tuple[object, ...], bytes]  # see `_rest`
+    _rests: dict[tuple[object, ...], bytes]  # see `_encode_rest`
     _shown: dict[int, tuple[object, Any]]  # id -> an immutable message in flight and its JSON
-    _prints: dict[int, tuple[object, object]]  # likewise, and what `fingerprint` says of it
+    _prints: dict[int, tuple[object, object]]  # id -> the same, and its fingerprint
     _nodes: list[Node | None]
-    _saved: list[NodeSaved | None]  # per node what the last checkpoint holds; None: changed since
+    _saved: list[NodeSaved | None]  # each node in the last checkpoint; None if it has changed
     events: list[Event]
     network: Network
     push: Callable[[int, int, Any], Event]
     _armed: Armed
     _armings: dict[tuple[int, int], int]
     _timer_names: dict[int, str]
-    _late: dict[tuple[int, int], tuple[int, int]]  # by the timer that ends it: a slow link
+    _late: dict[tuple[int, int], tuple[int, int]]  # the delayed links, by the timer that ends each
     _clocks: list[float]
     cut: frozenset[tuple[int, int]]
     promised: frozenset[Duty]
@@ -113,17 +119,17 @@ class ActorState:
     _outside: ActorFaults
 
     def enabled(self) -> Sequence[Event]:
-        """See `World`."""
+        """See `World.enabled`."""
         raise NotImplementedError
 
     # ---- time
 
     def clock(self, node: int) -> float:
-        """Virtual seconds at a node: its own under free timers, the world's otherwise."""
+        """Return a node's virtual time: its own under free timers, and otherwise the shared one."""
         return self._clocks[node] if self._free else max(self._clocks)
 
     def _fields(self, node: Any) -> dict[str, Any]:
-        """What is observed of a node whose target does not say: its fields, copied where possible."""
+        """Observe a node whose target has no `observe`: return its fields, copied where possible."""
         fields: dict[str, Any] = {}
         for name, value in vars(node).items():
             if isinstance(value, Journal):
@@ -154,9 +160,9 @@ class ActorState:
         packet = self.network.peek(event)
         known = self._prints.get(id(packet))
         if known is None:
-            if len(self._prints) >= SHOWN_MAX:
+            if len(self._prints) >= MAX_CACHED_MESSAGES:
                 self._prints.clear()
-            known = self._prints[id(packet)] = packet, _print(packet)
+            known = self._prints[id(packet)] = packet, _fingerprint(packet)
         return known[1]
 
     def payload(self, event: Event) -> Any:
@@ -171,13 +177,13 @@ class ActorState:
         if shown is None:
             if type(packet) is Serialized:
                 return to_json(packet.open())
-            if len(self._shown) >= SHOWN_MAX:
+            if len(self._shown) >= MAX_CACHED_MESSAGES:
                 self._shown.clear()
             shown = self._shown[id(packet)] = packet, to_json(packet)
         return shown[1]
 
     def noted(self, step: Step) -> Noted:
-        """See `Deferring`.  A node that saves itself is written out later, any other at once."""
+        """Note a step for later recording. Only nodes with a `snapshot` method are serialized later."""
         event = step.event
         node, sent = event[1], [*map(self.network.peek, step.sent)] if step.sent else _NOTHING
         actor = self._nodes[node] if node >= 0 else None
@@ -190,17 +196,19 @@ class ActorState:
         return event, self.delivered, sent, None, self.node_digest(node) if node >= 0 else ""
 
     def facts(self, noted: Sequence[Noted]) -> list[Facts]:
-        """See `Deferring`."""
+        """See `SupportsDeferredRecording.facts`."""
         found: list[Facts] = []
         canon, shown = self._canon, self._shown
         for event, packet, sent, written, state in noted:
             digest = state if written is None else _digest(canon.written(written, state))
             if event[0] != DELIVER:
-                said = self.payload(event)
+                payload = self.payload(event)
             else:
                 known = shown.get(id(packet))
-                said = self._json(packet) if known is None else known[1]
-            found.append((said, [_label(one) for one in sent] if sent else _NO_LABELS, digest))
+                payload = self._json(packet) if known is None else known[1]
+            found.append(
+                (payload, [_label(message) for message in sent] if sent else _NO_LABELS, digest)
+            )
         return found
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
@@ -212,22 +220,22 @@ class ActorState:
     def node_digest(self, node: int) -> str:
         actor, context = self._nodes[node], self._contexts[node]
         if actor is None or context._random is not None or context.durable.kept:
-            return _short(self.node_text(node))
+            return _short_digest(self.node_text(node))
         return _digest(self._canon.node(actor, node))
 
     def node_text(self, node: int) -> str:
-        """Canonical text of a node's state, its stream and its durable items."""
+        """Return the canonical text of a node's state, random stream and durable items."""
         actor, context = self._nodes[node], self._contexts[node]
         text = "down" if actor is None else self._canon.node(actor, node).whole
         if context._random is None and not context.durable.kept:  # most nodes
             return text
         if context.durable.kept:
-            text += canonical({key: _opened(kept) for key, kept in context.durable.saved().items()})
+            text += canonical({key: _thawed(kept) for key, kept in context.durable.saved().items()})
         drawn = context.drawn() if actor is not None else None  # a restart begins the stream again
         return text if drawn is None else f"{text}~{drawn}"
 
     def _mark_node(self, node: int) -> bytes:
-        """A digest of a node's state; remembered while a checkpoint holds the node as it is."""
+        """Return the digest of a node, which is cached while a checkpoint holds that state."""
         kept = self._saved[node]
         known = self._known_marks.get(id(kept)) if kept is not None else None
         if known is None:
@@ -240,13 +248,13 @@ class ActorState:
     def _mark_packet(self, packet: Any) -> bytes:
         known = self._known_marks.get(id(packet))
         if known is None:
-            known = packet, _mark(canonical(_opened(packet)))
+            known = packet, _mark(canonical(_thawed(packet)))
             self._keep_mark(known)
         return known[1]
 
     def _keep_mark(self, known: tuple[object, bytes]) -> None:
-        """Remember the digest of an immutable object; the object is kept so that its id stays taken."""
-        if len(self._known_marks) >= MARKS_MAX:
+        """Cache the digest of an immutable object. The object is kept so that its id is not reused."""
+        if len(self._known_marks) >= MAX_CACHED_DIGESTS:
             self._known_marks.clear()
         self._known_marks[id(known[0])] = known
 
@@ -254,43 +262,40 @@ class ActorState:
         return self._digest(self._outside.waiting())
 
     def _digest(self, offered: Sequence[str]) -> bytes:
-        """offered: ids of what may come from outside, where that counts.
-
-        Nodes, channels and the rest are written out only where they changed since the last digest.
-        """
+        """Digest the state together with the ids of the external events on offer."""
         parts = [mark or self._mark_node(node) for node, mark in enumerate(self._marks)]
-        parts.append(self._rest(offered))
+        parts.append(self._encode_rest(offered))
         parts += self.network.digests(self._mark_packet)
         return hashlib.blake2b(b"".join(parts), digest_size=16).digest()
 
-    def _rest(self, offered: Sequence[str]) -> bytes:
-        """Timers, cut links and offers, and the clocks if some node reads them."""
+    def _encode_rest(self, offered: Sequence[str]) -> bytes:
+        """Encode the timers, cut links and offered events, and the clocks if a node reads them."""
         if not self._free or self.reads_clock:
             clocks = [round(clock, 9) for clock in self._clocks] if self._free else ()
             return msgspec.msgpack.encode((self.armed(), sorted(self.cut), offered, clocks))
         key = (self.cut, *offered, *self._armed)
         found = self._rests.get(key)
         if found is None:
-            if len(self._rests) >= RESTS_MAX:
+            if len(self._rests) >= MAX_CACHED_RESTS:
                 self._rests.clear()
             found = msgspec.msgpack.encode((self.armed(), sorted(self.cut), offered, ()))
             self._rests[key] = found
         return found
 
     def duty(self, event: Event) -> Duty:
-        """What goes on in an enabled event; see `Moment`."""
+        """Describe an enabled event for fairness checks; see `Moment`."""
         return self._duty(event, self.network.peek(event) if event[0] == DELIVER else None)
 
     def _duty(self, event: Event, packet: Any) -> Duty:
-        """In a bag any message can wait while others pass, so there its content counts too."""
+        """Describe an event. In a bag any message can be starved, so its content counts too."""
         if event[0] != DELIVER:
             return (*event[:3], "")
         if self.capabilities.network == "bag":
-            return (*event[:3], canonical(_opened(packet)))
+            return (*event[:3], canonical(_thawed(packet)))
         return (*event[:3], label_of(packet.original if type(packet) is Serialized else packet))
 
     def moment(self, whole: bool) -> Moment:
-        """See `View.moment`.  What is offered from outside does not count: a replay offers it later."""
+        """Implement `View.moment`. Offered events are left out, since a replay offers them later."""
         due = dict.fromkeys([self.duty(e) for e in self.enabled() if e[0] <= TIMER])
         promised = sorted(self.promised)
         due.update(dict.fromkeys(promised))
@@ -299,7 +304,7 @@ class ActorState:
         return Moment(tuple(due), taken, state)
 
     def armed(self) -> list[tuple[int, str, float]]:
-        """(node, timer, seconds until its deadline), sorted; deadlines decide only with one clock."""
+        """Return (node, name, seconds left) of all timers, sorted. Under free timers the time is 0."""
         now = self.clock(0)
         return sorted(
             (node, name, 0.0 if self._free else round(deadline - now, 9))
@@ -307,12 +312,18 @@ class ActorState:
         )
 
     def anatomy(self) -> Anatomy:
-        """The state in its parts, for searches over states; see `Anatomy`."""
+        """Return the parts of the state, for searches over states."""
         return Anatomy(
-            self._nodes, self._saved, self._contexts, self.network.contents(), self.network.order(),
-            [(node, slot) for node, slot in self._armed] if self._free else self.armed(), self.cut,
-            self._outside.open(), tuple(self._clocks) if self._free and self.reads_clock else (),
-        )  # fmt: skip
+            self._nodes,
+            self._saved,
+            self._contexts,
+            self.network.contents(),
+            self.network.order(),
+            [(node, slot) for node, slot in self._armed] if self._free else self.armed(),
+            self.cut,
+            self._outside.open(),
+            tuple(self._clocks) if self._free and self.reads_clock else (),
+        )
 
     # ---- checkpoints
 
@@ -352,17 +363,17 @@ class ActorState:
         (
             seed, nodes, enabled, network, armed, armings, clocks, cut, promised, late, outside, seen
         ) = saved  # fmt: skip
-        mine, view, immutable = self._saved, self._view, self.freezer.immutable
+        current_states, view, immutable = self._saved, self._view, self.freezer.immutable
         if seed != self.seed:
             self.seed = seed
             for node, context in enumerate(self._contexts):
                 context.begin(seed)
-                mine[node] = self._marks[node] = None
+                current_states[node] = self._marks[node] = None
         for node, kept in enumerate(nodes):
-            if kept is not mine[node]:  # else untouched since that checkpoint
-                mine[node] = kept
+            if kept is not current_states[node]:  # else untouched since that checkpoint
+                current_states[node] = kept
                 self._marks[node] = None
-                shown = seen[node]  # kept only if it cannot have followed the old object
+                shown = seen[node]  # a mutable observation may have changed with the old object
                 view._cache[node] = shown if shown is UNREAD or immutable(shown) else UNREAD
                 self._load_node(node, kept)
         self.network.load(network)
@@ -383,24 +394,24 @@ def _label(packet: Any) -> str:
 
 def _digest(written: Written) -> str:
     if not written.digest:
-        written.digest = _short(written.whole)
+        written.digest = _short_digest(written.whole)
     return written.digest
 
 
-def _short(text: str) -> str:
-    return "%08x" % crc32(text.encode())  # noqa: UP031 - for each step: an f-string takes longer
+def _short_digest(text: str) -> str:
+    return "%08x" % crc32(text.encode())  # noqa: UP031 - faster than an f-string, on the hot path
 
 
 def _mark(text: str) -> bytes:
     return hashlib.blake2b(text.encode(), digest_size=16).digest()
 
 
-def _print(packet: Any) -> object:
-    """What is equal in messages that are; see `World.fingerprint`."""
+def _fingerprint(packet: Any) -> object:
+    """Return a value that is equal for equal messages; see `World.fingerprint`."""
     if type(packet) is Serialized:
         return canonical(packet.open())
     return canonical(packet) if holds_nan(packet) else packet
 
 
-def _opened(packet: Any) -> Any:
+def _thawed(packet: Any) -> Any:
     return packet.open() if type(packet) is Serialized else packet

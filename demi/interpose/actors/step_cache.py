@@ -1,12 +1,9 @@
-"""Steps of a world of actors that need not be run again, for searches that meet the same ones over and over.
+"""Skip actor steps whose result is known, for searches that meet the same steps again and again.
 
-A handler sees its node and one message, so what it did the last time is what it will do
-from an equal state with an equal message; a search over the orders of events meets few different pairs.  What
-is known of a step is put in place of running it: the node's next state, what it sent, its timers.  The node
-object itself is only made when a handler has to run.
-
-Not here: which states a search visits (`demi/minimizer/passes/forward_search.py`).  Results that people see
-are run from the beginning, with every handler.
+A handler sees only its node and one message, so an equal state and an equal message give the same
+result. The cache applies that result (the next state, the messages and the timers) without calling
+the handler, and creates the node object only when a handler has to run. Runs that users see are
+always executed in full.
 """
 
 from __future__ import annotations
@@ -24,25 +21,25 @@ from demi.interpose.network.model import DELIVERY_SECONDS
 from demi.interpose.node_view import UNREAD
 
 DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)
-KNOWN_MAX = 50_000  # steps remembered: some hundred MB of large nodes
-ASLEEP = Node()  # stands for a node whose object was not made
+MAX_CACHED_STEPS = 50_000  # a few hundred MB for large nodes
+_NOT_CREATED = Node()  # a placeholder for a node whose object has not been created
 
 
 class Steps(Protocol):
-    """What a search does to a world."""
+    """The two operations by which a search moves a world."""
 
     def take(self, event: Event) -> Step:
-        """See `World`."""
+        """See `World.take`."""
 
     def restore(self, saved: Any) -> None:
-        """See `World`."""
+        """See `World.restore`."""
 
 
 @contextmanager
 def known_steps(world: World) -> Iterator[Steps]:
-    """The world itself, or a quicker way to move it; until the end nobody else may take its steps.
+    """Yield a faster way to step a world, or the world itself if there is none.
 
-    A world that was reset meanwhile may be used like any other.
+    Nothing else may step the world inside this context, unless it has reset the world first.
     """
     if not isinstance(world, ActorWorld):
         yield world
@@ -55,9 +52,15 @@ def known_steps(world: World) -> Iterator[Steps]:
 
 
 class Effect(NamedTuple):
-    """What a step did.  kept, mark, seen: of its node afterwards, as the world holds them.
+    """The result of a step.
 
-    sent: (from, to, message).  timers: as the handler asked for them.  external: the input taken.
+    Attributes:
+        kept: The saved state of the node after the step.
+        mark: The digest of that state.
+        seen: What invariants observe of it.
+        sent: The (sender, receiver, message) of each message.
+        timers: The handler's timer calls, in order.
+        external: The input that was consumed, which keeps the id in the cache key valid.
     """
 
     kept: NodeSaved
@@ -70,7 +73,7 @@ class Effect(NamedTuple):
 
 
 class KnownSteps:
-    """See the module."""
+    """Steps a world of actors, reusing the results of earlier steps."""
 
     __slots__ = ("_effects", "_world")
 
@@ -97,49 +100,49 @@ class KnownSteps:
         return step
 
     def restore(self, saved: Any) -> None:
-        """See `World.restore`; the nodes are made when they are needed."""
+        """Restore a checkpoint, without creating node objects until they are needed."""
         world = self._world
-        mine, view, immutable = world._saved, world._view, world.freezer.immutable
+        current_states, view, immutable = world._saved, world._view, world.freezer.immutable
         seed, nodes, *_, seen = saved
         for node, kept in enumerate(nodes if seed == world.seed else ()):
-            if kept is mine[node] or kept[0] is None:
+            if kept is current_states[node] or kept[0] is None:
                 continue
             known = world._known_marks.get(id(kept))
             if known is not None and seen[node] is not UNREAD and immutable(seen[node]):
-                world._nodes[node] = ASLEEP
-                mine[node], world._marks[node] = kept, known[1]
+                world._nodes[node] = _NOT_CREATED
+                current_states[node], world._marks[node] = kept, known[1]
                 view._cache[node] = seen[node]
         world.restore(saved)
 
     def wake(self, *nodes: int) -> None:
-        """Make the objects of these nodes."""
+        """Create the objects of these nodes, if they exist only as saved states."""
         world = self._world
         for node in nodes:
-            if world._nodes[node] is ASLEEP:
+            if world._nodes[node] is _NOT_CREATED:
                 kept = world._saved[node]
-                assert kept is not None  # it sleeps in the state that a checkpoint holds
+                assert kept is not None  # a placeholder always has a saved state
                 world._load_node(node, kept)
 
     def _key(self, event: Event) -> tuple[object, ...] | None:
-        """What decides a step; None for one that is always run."""
+        """Return everything that determines a step, or None if the step must always be executed."""
         world, (kind, node, peer, _) = self._world, event
         if world.reads_clock or world.cut or world._late or world._outside.watching:
             return None
         if (kind > TIMER and kind != INJECT) or world._nodes[node] is None:
             return None
-        what: object = None
+        content: object = None
         if kind == DELIVER:
-            what = world._mark_packet(world.network.peek(event))
+            content = world._mark_packet(world.network.peek(event))
         elif kind == INJECT:
-            what, peer = id(world.external(event)), -1
-        return node, world._marks[node] or world._mark_node(node), kind, peer, what
+            content, peer = id(world.external(event)), -1
+        return node, world._marks[node] or world._mark_node(node), kind, peer, content
 
     def _learn(self, key: tuple[object, ...], step: Step, timers: tuple[TimerCall, ...]) -> None:
-        """Remember what a step did, if it would do so again."""
+        """Cache the result of a step, if it is repeatable."""
         world, node = self._world, step.event[1]
         if step.failure is not None or world.reads_clock:
             return
-        if len(self._effects) >= KNOWN_MAX:
+        if len(self._effects) >= MAX_CACHED_STEPS:
             self._effects.clear()
         kept = world._saved[node] = world._save_node(node)
         seen = world._view.state(node)
@@ -147,14 +150,19 @@ class KnownSteps:
             kept,
             world._mark_node(node),
             seen if world.freezer.immutable(seen) else UNREAD,
-            tuple([(src, dst, world.network.peek((kind, dst, src, k))) for kind, dst, src, k in step.sent]),
+            tuple(
+                [
+                    (src, dst, world.network.peek((kind, dst, src, k)))
+                    for kind, dst, src, k in step.sent
+                ]
+            ),
             timers,
             tuple(step.log),
             world.external(step.event) if step.event[0] == INJECT else None,
-        )  # fmt: skip
+        )
 
     def _repeat(self, event: Event, known: Effect) -> Step:
-        """Put what the step does in place of running it."""
+        """Apply the cached result of a step instead of executing it."""
         world, (kind, node, _, _) = self._world, event
         world.current = step = Step(event)
         if kind == DELIVER:
@@ -177,7 +185,7 @@ class KnownSteps:
                 world.arm(node, name, after)
         if known.log:
             step.log = known.log
-        world._nodes[node] = ASLEEP
+        world._nodes[node] = _NOT_CREATED
         world._saved[node], world._marks[node] = known.kept, known.mark
         if known.seen is UNREAD:
             self.wake(node)

@@ -1,12 +1,8 @@
-"""The actor adapter, demi's side: a world of plain classes, one handler call per step.
+"""Define `ActorWorld`, in which each step is one handler call of one node.
 
-The enabled events are one sorted list that every send, arming and arrival keeps up to
-date, so a step costs what it changes and not what is pending.
-
-A message that reaches a node that is down, or crosses a cut link, is a step that runs no handler and
-loses the message.  A handler that raises crashes its node; what it sent before is in flight.
-Not here: choosing, recording, naming; the network and timers (`interpose/network`), faults
-and inputs (`__init__.py`), digests and checkpoints (`state.py`).
+The enabled events are one sorted list that every operation keeps up to date, so a step costs only as
+much as it changes. A message to a crashed node or across a cut link is lost in a step that runs no
+handler. A handler that raises crashes its node, and the messages that it had sent stay in flight.
 """
 
 from __future__ import annotations
@@ -38,34 +34,37 @@ from demi.interpose.payload import Freezer, Serialized, serialize
 from demi.interpose.python.call_sites import failure_of, place_of
 
 DELIVER = int(Kind.DELIVER)
-_ON = {int(Kind.TIMER): "a timer", int(Kind.INJECT): "an input"}
+_TRIGGERS = {int(Kind.TIMER): "a timer", int(Kind.INJECT): "an input"}
 MACHINES = {"causal": 2}
-"""See `Capabilities`; on machine 1 a message that was lost still taught its receiver."""
+"""The machine version of each network model. In version 1, a lost message counted as a cause."""
 TimerCall = tuple[str, float | None]
-"""A timer that a handler arms for so many seconds, or disarms."""
+"""The name of a timer and the seconds for which a handler armed it, or None if it cancelled it."""
 
 
 def actors(world: World) -> ActorWorld | None:
-    """A world of actors as one: its steps touch one node provably, and its state can be read and set."""
+    """Return the world if it consists of actors, whose steps provably touch one node each."""
     return world if isinstance(world, ActorWorld) else None
 
 
 def plain_actors(world: World) -> ActorWorld | None:
-    """The same, where no subclass may have added to the state."""
+    """Return the world if it is exactly an `ActorWorld`, to whose state no subclass has added."""
     return world if type(world) is ActorWorld else None
 
 
 class ActorWorld(ActorState, ActorsInside):
-    """A World of `Node` objects.
+    """A world of `Node` objects.
 
-    nodes: name -> factory of the node.  observe(node): what invariants and viewers see, best a
-    NamedTuple of immutable values; without it, a copy of the fields.  network, timers, lossy: see
-    `demi/interpose/network`.
-    inputs: label -> args -> message, for INJECT externals; without it, the message is (label, args).
-    autostart: every node is started by `reset`; otherwise START externals do it.
+    Args:
+        nodes: The factory of each node, by name.
+        observe: Returns what invariants see of a node, preferably a NamedTuple of immutable values.
+            The default is a copy of its fields.
+        network: The delivery order; see `Capabilities`, which also explains `timers` and `lossy`.
+        inputs: For each label, a function from an input's arguments to the message that the node
+            receives. The default message is `(label, args)`.
+        autostart: Start all nodes in `reset`, instead of by START events.
 
-    Raises TargetError for a bad name or a constructor that raises; a handler's ContractError ends the
-    run.
+    Raises:
+        TargetError: A node name is invalid, or a constructor raises.
     """
 
     def __init__(
@@ -86,8 +85,8 @@ class ActorWorld(ActorState, ActorsInside):
         self.freezer = Freezer()
         self._canon = Canon(self.freezer)
         self.seed = 0
-        self.timer_calls: list[TimerCall] | None = None  # of handlers, while somebody wants them
-        self.reads_clock = False  # some node has read its clock, which is state from then on
+        self.timer_calls: list[TimerCall] | None = None  # recorded while the step cache is learning
+        self.reads_clock = False  # once a node has read its clock, the time is part of the state
         self.index = {name: i for i, name in enumerate(self.names)}
         self._factories = tuple(nodes.values())
         self._observe = observe or self._fields
@@ -106,18 +105,18 @@ class ActorWorld(ActorState, ActorsInside):
         self.events: list[Event] = []
         self.network = make_network(network, self.events, len(self.names), lossy)
         self.push, self._take = self.network.push, self.network.take
-        self._silence = self.network.save()  # before anything was sent
+        self._empty_network = self.network.save()  # the state of the empty network
         self._timer_names: dict[int, str] = {}  # They outlive a reset, as checkpoints do.
         self.reset(0)
 
     # ---- the life of a run
 
     def reset(self, seed: int) -> Step:
-        """Start over; returns what starting the nodes did."""
+        """Start a new run, and return the effects of starting the nodes."""
         self.seed = seed
         count = len(self.names)
         self.events.clear()
-        self.network.load(self._silence)
+        self.network.load(self._empty_network)
         self._nodes: list[Node | None] = [None] * count
         for context in self._contexts:
             context.begin(seed)
@@ -166,7 +165,7 @@ class ActorWorld(ActorState, ActorsInside):
         return self.clock(node)
 
     def due(self, event: Event) -> float:
-        """When an armed timer is due, in virtual seconds."""
+        """Return the virtual time in seconds at which an armed timer is due."""
         return self._armed[event[1], event[2]][2]
 
     def allowed(self, event: Event) -> bool:
@@ -175,8 +174,8 @@ class ActorWorld(ActorState, ActorsInside):
             late = self._late and (event[1], event[2]) in self._late.values()
             return not late and self.network.allowed(event)
         events = self.enabled() if kind == TIMER else self.events
-        at = bisect_left(events, event)
-        return at < len(events) and events[at] == event
+        position = bisect_left(events, event)
+        return position < len(events) and events[position] == event
 
     def step(self, event: Event) -> Step:
         if not self.allowed(event):
@@ -184,12 +183,12 @@ class ActorWorld(ActorState, ActorsInside):
         return self.take(event)
 
     def take(self, event: Event) -> Step:
-        """`step` for an event known to be enabled: the hot path of random exploration."""
+        """Execute an event that is known to be enabled. This is the hot path of a search."""
         self.current = step = Step(event)
         kind, node, peer, _ = event
         if kind == DELIVER:
             lost: list[Event] = []
-            arrive = self._take  # a local, as in `Context.send`
+            arrive = self._take  # calling a local is faster
             self.delivered = packet = arrive(event, lost)
             if lost:
                 step.lost = lost
@@ -221,7 +220,7 @@ class ActorWorld(ActorState, ActorsInside):
     def place(
         self, nodes: Mapping[str, Mapping[str, Any]], messages: Sequence[tuple[str, str, Any]]
     ) -> None:
-        """Go on from a state that no run needs to reach: fields of nodes, and messages in flight."""
+        """Set fields of nodes and add messages, giving a state that need not be reachable."""
         for name, fields in nodes.items():
             node = self.index_of(name, "a state")
             for field, value in fields.items():
@@ -238,12 +237,12 @@ class ActorWorld(ActorState, ActorsInside):
         return self._view
 
     def close(self) -> None:
-        """Nothing is open outside memory."""
+        """Do nothing: actors hold no resources."""
 
-    # ---- what handlers do, called by their context
+    # ---- the effects of handlers, called by their context
 
     def index_of(self, name: str, sender: str) -> int:
-        """The index of a node name.  Raises ContractError for an unknown one."""
+        """Return the index of a node name. Raise ContractError for an unknown one."""
         found = self.index.get(name)
         if found is None:
             raise ContractError(
@@ -254,7 +253,7 @@ class ActorWorld(ActorState, ActorsInside):
         return found
 
     def serialized(self, node: int, msg: Any) -> Serialized:
-        """A mutable message frozen at the send."""
+        """Freeze a mutable message as it is at the time of sending."""
         return serialize(msg, f"sent by {self._where()}")
 
     def arm(self, node: int, name: str, after: float) -> None:
@@ -297,7 +296,7 @@ class ActorWorld(ActorState, ActorsInside):
         step.cancelled = [*step.cancelled, event]
 
     def logged(self, text: str) -> None:
-        """A log line of the running handler."""
+        """Record a log line of the running handler."""
         step = self.current
         step.log = [*step.log, str(text)]
 
@@ -312,7 +311,7 @@ class ActorWorld(ActorState, ActorsInside):
             self.current.wide = True
 
     def _unarm(self, event: Event) -> str:
-        """The timer's time has come; returns its name."""
+        """Remove a timer that fires, advance the node's clock to it, and return its name."""
         _, node, slot, _ = event
         _, name, deadline = self._armed.pop((node, slot))
         if self._free:
@@ -321,7 +320,7 @@ class ActorWorld(ActorState, ActorsInside):
         return name
 
     def delay(self, src: int, dst: int, seconds: float) -> None:
-        """What is and comes on its way from src to dst waits for so long, whatever happens to dst."""
+        """Hold back all messages from `src` to `dst` for some time, even if `dst` crashes meanwhile."""
         name = f"delay({self.names[src]})"
         self.arm(dst, name, seconds)
         self._late[dst, timer_slot(name)] = (dst, src)
@@ -340,7 +339,7 @@ class ActorWorld(ActorState, ActorsInside):
             self.fail(node, error)
 
     def start(self, node: int, handler: str) -> None:
-        """A new node object; `handler` is on_start or on_restart."""
+        """Create a new node object, and call its `on_start` or `on_restart` handler."""
         try:
             self._nodes[node] = self._factories[node]()
         except (Exception, SystemExit) as error:
@@ -353,7 +352,7 @@ class ActorWorld(ActorState, ActorsInside):
         self.run(node, handler)
 
     def stop(self, node: int) -> None:
-        """The node loses its volatile state and its timers."""
+        """Crash a node, which loses its volatile state and its timers."""
         self._nodes[node] = None
         self._saved[node] = self._marks[node] = None
         for key in sorted(key for key in self._armed if key[0] == node):
@@ -363,7 +362,7 @@ class ActorWorld(ActorState, ActorsInside):
         self._outside.refresh()
 
     def fail(self, node: int, error: BaseException) -> None:
-        """A handler raised: the node is down."""
+        """Crash the node whose handler has raised, and record the failure."""
         if isinstance(error, (DemiError, KeyboardInterrupt)):
             raise error
         self.current.failure = failure_of(self.names[node], error)
@@ -383,14 +382,18 @@ class ActorWorld(ActorState, ActorsInside):
         return packet.open()
 
     def _where(self) -> str:
-        """`n1, on message 2 from n2`: the handler that is running."""
+        """Describe the running handler, as in `n1, on message 2 from n2`."""
         kind, node, peer, n = self.current.event
         if node < 0:
             return "the start of a node"
-        on = f"message {n + 1} from {self.names[peer]}" if kind == DELIVER else _ON.get(kind, "")
+        on = (
+            f"message {n + 1} from {self.names[peer]}"
+            if kind == DELIVER
+            else _TRIGGERS.get(kind, "")
+        )
         return f"{self.names[node]}, on {on or Kind(kind).name.lower()}"
 
-    # ---- what the outside does
+    # ---- external events
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
         return self._outside.offer(externals)
@@ -399,7 +402,7 @@ class ActorWorld(ActorState, ActorsInside):
         self._outside.withdraw(event)
 
     def input(self, external: External) -> Any:
-        """The message of an INJECT.  Raises TargetError for an unknown input."""
+        """Return the message for an input event. Raise TargetError for an unknown input."""
         if not self._inputs or is_delay(external):
             return (external.label, external.args)
         make = self._inputs.get(external.label)

@@ -1,13 +1,13 @@
-"""A world of unmodified asyncio services: one loop, many hosts, one event per step.
+"""Run unmodified asyncio services: one loop, many hosts, and one event per step.
 
-An event loop is already the place where everything waits, so a loop without a selector
-that runs its ready queue dry and then stops gives "one event, one host, run to quiescence"; what the host
-then waits for are the next events, and nothing in the program needs to know.
+An event loop is where a service waits. demi's loop has no selector: it runs its ready callbacks and
+then stops, and whatever the host is waiting for becomes the next enabled events.
 
-`loop.py` is the loop, `host.py` a machine, `lifecycle.py` its starts and ends, `network.py` what is in
-flight, `ports.py` who listens and who connects, `tcp.py` and `sockets.py` the transports, `substitutes.py`
-clocks and entropy, `timers.py` timers and interruptions, `faults.py` what the outside does.  Not here:
-choosing and recording.
+`world.py` ties the parts together. `loop.py`, `timers.py`, `readiness.py` and `transports.py` are the
+event loop; `sockets.py`, `tcp.py`, `udp.py`, `ports.py` and `names.py` are the network; `host.py` and
+`lifecycle.py` are the machines; `substitutes.py` patches clocks and randomness. Hosts with threads
+add `host_threads.py`, `threading_patches.py`, `thread_loop.py`, `preemption.py` and the `sqlite`
+modules.
 """
 
 from typing import TYPE_CHECKING

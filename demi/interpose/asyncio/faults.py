@@ -1,12 +1,9 @@
-"""What the outside does to asyncio hosts: inputs, crashes and their disks, cuts, clocks.
+"""Apply external events to asyncio hosts: inputs, crashes, partitions and clock faults.
 
-Inputs with reserved names, all `ext:name(...)`: the faults of `network/service_faults.py`;
-`power_loss(a)`, `torn_write(a)` (crashes that lose unsynced writes), `skew(a)` (args: seconds, clock),
-`interrupt(a)` (args: turns; the next event of a stops after so many turns of its loop, see `timers.py`),
-`time_passes(a)` (args: seconds): the timers due by then fire in one event, in their order; `pause(a)` and
-`resume(a)`: see `network/faults.py`.
-
-Not here: what happens to a message on its way (`network/on_the_way.py`), generating externals (`demi/fuzz`).
+Besides the faults of `network/service_faults.py` and `network/faults.py`, these labels are reserved.
+`power_loss` and `torn_write` are crashes that lose unsynced writes. `skew` shifts a clock by
+`seconds`. `interrupt` preempts the host's next step after some `turns` of its loop. `time_passes`
+fires all timers that are due within `seconds`, in one event.
 """
 
 from __future__ import annotations
@@ -26,7 +23,7 @@ RESERVED = (*SERVICE, *CRASHES, *PAUSES, "skew", INTERRUPT, TIME_PASSES)
 
 
 class HostFaults(ConnectionFaults):
-    """Its hosts can also be started by the outside."""
+    """The external events of asyncio hosts, none of whose kinds is refused."""
 
     __slots__ = ()
 
@@ -37,21 +34,21 @@ class HostFaults(ConnectionFaults):
 
 
 class FaultyHosts(ServiceLifecycle):
-    """The part of `AsyncioWorld` that does what the outside wants; see `Connected` and `Connecting`."""
+    """The part of `AsyncioWorld` that carries out faults and inputs."""
 
     def pass_time(self, node: int, seconds: float) -> None:
-        """Timers fire for so long."""
+        """Fire the timers that are due within some seconds."""
         raise NotImplementedError
 
     @property
     def held(self) -> set[tuple[int, int]]:
-        """Directions that deliver nothing."""
+        """The directions in which messages are held back."""
         found: set[tuple[int, int]] = self.net.held
         return found
 
     @property
     def cut(self) -> set[tuple[int, int]]:
-        """Links that are cut, in both directions."""
+        """The links that are cut, in both directions."""
         found: set[tuple[int, int]] = self.net.cut
         return found
 

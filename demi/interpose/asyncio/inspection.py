@@ -1,4 +1,4 @@
-"""Asyncio services for somebody who looks at them; see `demi/interpose/python/inspection.py`."""
+"""Let a debugger inspect asyncio services; see `python/inspection.py`."""
 
 from __future__ import annotations
 
@@ -21,24 +21,24 @@ from demi.interpose.python.inspection import (
 )
 
 
-def _sleep() -> Wake:
-    """No host runs in this context, and no watch counts its time."""
-    token, loop, go_on = HOST.set(None), asyncio._get_running_loop(), suspend()
+def _leave_host() -> Wake:
+    """Leave the running host and pause the watchdog; return the function that undoes both."""
+    token, loop, resume_watchdog = HOST.set(None), asyncio._get_running_loop(), suspend()
     set_running(None)
 
     def wake() -> None:
-        go_on()
+        resume_watchdog()
         set_running(loop)
         HOST.reset(token)
 
     return wake
 
 
-register(_sleep)
+register(_leave_host)
 
 
 class AsyncioInside:
-    """The part of `AsyncioWorld` for somebody who looks."""
+    """The part of `AsyncioWorld` that implements `Inside`."""
 
     names: Sequence[str]
     hosts: list[Host | None]
@@ -58,15 +58,15 @@ class AsyncioInside:
 
     def resting(self, node: int) -> Sequence[Resting]:
         host = self.hosts[node]
-        found = []
+        suspended = []
         for task in host.tasks if host is not None else ():
-            frames = () if task.done() else _waits(task.get_coro())
+            frames = () if task.done() else _awaited_frames(task.get_coro())
             if frames:
-                found.append(Resting(getattr(task.get_coro(), "__qualname__", ""), frames))
+                suspended.append(Resting(getattr(task.get_coro(), "__qualname__", ""), frames))
         threads = self.loop.threads
         for thread in threads.waiting(node) if threads is not None else ():
-            found.append(Resting(f"thread {thread.name}", stack_from(thread.gr_frame)))
-        return found
+            suspended.append(Resting(f"thread {thread.name}", stack_from(thread.gr_frame)))
+        return suspended
 
     def files(self) -> list[str]:
         return files_of(sys.modules)
@@ -92,8 +92,8 @@ class AsyncioInside:
             HOST.reset(token)
 
 
-def _waits(coroutine: Any) -> tuple[FrameType, ...]:
-    """The frames of a coroutine and of those that it awaits, as far as they are Python."""
+def _awaited_frames(coroutine: Any) -> tuple[FrameType, ...]:
+    """Return the Python frames of a coroutine and of those that it awaits."""
     frames: list[FrameType] = []
     while coroutine is not None:
         frame = getattr(coroutine, "cr_frame", None) or getattr(coroutine, "gi_frame", None)

@@ -1,16 +1,13 @@
-"""What a host does not share with others: its copies of packages, its output, and what it may reach outside.
+"""Keep hosts apart: each has its own copies of packages, its own output, and no access to the
+outside.
 
-*Packages*.  A process has its own modules, and `sys.modules` is only a dict: importing with the package
-taken out of it makes a second copy, and putting a host's copies back whenever the host runs makes imports
-inside functions find the right one.  A copy is made for every start of a host, so where modules are and what
-their code is, is looked up once; an import that failed once in a run fails at once from then on.  Works for
-pure Python; extension modules keep their state per process.
+Importing a package after removing it from `sys.modules` makes a second copy. A host's copies are put
+back whenever it runs, so imports inside functions find the right ones. Since every start of a host
+makes new copies, module locations and code are cached, and so are failed imports. This works for pure
+Python only: extension modules keep their state per process.
 
-*Output*.  A hunt runs a program thousands of times, so what it prints and logs is worth reading only beside
-the step that printed it.  Handlers of `logging` that were made before keep their stream, so that is replaced
-in them as well.  What C code writes past Python is not seen.
-
-*Escapes*.  One ends the run even if the program catches it, so it is noted with the loop as well as raised.
+What a host prints and logs becomes part of its step. An escape ends the run even if the program
+catches the error.
 """
 
 from __future__ import annotations
@@ -37,39 +34,39 @@ from demi.interpose.python.sandbox import EscapeGuard, reading
 
 
 class Absent:
-    """The last of all finders: what gets here does not exist."""
+    """The last import finder, which records the modules that do not exist."""
 
     def __init__(self) -> None:
-        self._first: Any = _Known()
+        self._first: Any = _KnownMissing()
         self._last: Any = self
         sys.meta_path.insert(0, self._first)
         sys.meta_path.append(self._last)
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
-        """Remember a top-level name that a host asked for."""
+        """Record a top-level name that a host has tried to import in vain."""
         if path is None and HOST.get() is not None and sys.meta_path[-1] is self._last:
             self._first.names.add(name)
 
     def close(self) -> None:
-        """Look again from here on."""
+        """Remove both finders."""
         sys.meta_path.remove(self._first)
         sys.meta_path.remove(self._last)
 
 
-class _Known:
-    """The first of all finders: what is known not to exist is not looked for."""
+class _KnownMissing:
+    """The first import finder, which fails at once for modules that are known not to exist."""
 
     def __init__(self) -> None:
         self.names: set[str] = set()
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
-        """Nothing; raises ModuleNotFoundError for a name that is known."""
+        """Raise ModuleNotFoundError for a name that is known to be missing."""
         if name in self.names and HOST.get() is not None:
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
 
 
 class KeptModule(SourceFileLoader):
-    """A module whose code is known."""
+    """A loader that compiles its module only once."""
 
     def __init__(self, name: str, path: str) -> None:
         super().__init__(name, path)
@@ -83,10 +80,9 @@ class KeptModule(SourceFileLoader):
 
 
 class Finder:
-    """Finds modules of the roots where they were found before, for the host of its world that runs.
+    """Finds the modules of isolated packages for the running host, at their cached locations.
 
-    A package is rarely imported whole: `app.main` comes when it is asked for, and what a function imports
-    when that is called.
+    It stays installed because packages import their submodules at any time.
     """
 
     def __init__(self, roots: Sequence[str], kind: type[KeptModule] = KeptModule) -> None:
@@ -95,7 +91,7 @@ class Finder:
         self._loaders: dict[str, tuple[KeptModule, list[str] | None]] = {}
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        """A fresh spec; None for what is not of the roots, or not plain Python."""
+        """Return a new spec, or None for a module outside the isolated packages."""
         if self.host is None or HOST.get() is not self.host:
             return None
         known = self._loaders.get(name)
@@ -116,16 +112,22 @@ class Finder:
 class Modules:
     """The isolated packages of a world.
 
-    without: hosts that need no copies.  kind: how modules are loaded.  users: modules of the target, which
-    should not take from an import what is isolated; notices: are told where they do.
-    _host: whose copies are in `sys.modules`, which had `_known` modules then.  _late: the names of those that
-    some host imported while it ran.
+    Args:
+        roots: The packages of which each host has its own copy.
+        without: The hosts that need no copies.
+        kind: The loader of their modules.
+        users: The target's own modules, which should not import isolated packages at their top.
+        notices: Receives a warning if they do.
     """
 
     def __init__(
-        self, roots: Sequence[str], without: Sequence[str], kind: type[KeptModule],
-        users: Sequence[str], notices: Notices,
-    ) -> None:  # fmt: skip
+        self,
+        roots: Sequence[str],
+        without: Sequence[str],
+        kind: type[KeptModule],
+        users: Sequence[str],
+        notices: Notices,
+    ) -> None:
         self.roots = tuple(roots)
         self._without = without
         self._tops = tuple({root.partition(".")[0]: None for root in roots})
@@ -135,7 +137,7 @@ class Modules:
             sys.meta_path.insert(0, self._finder)
         self._host: Host | None = None
         self._known = len(sys.modules)
-        self._late: set[str] = set()
+        self._imported_late: set[str] = set()
         notices.add(*self._used_twice(users))
 
     def _loaded(self) -> dict[str, ModuleType]:
@@ -147,10 +149,7 @@ class Modules:
         }
 
     def fresh(self, host: Host) -> None:
-        """Import the packages once more, for a host that starts; runs in its context.
-
-        Raises TargetError when one is missing.
-        """
+        """Import the packages anew for a starting host. Raise TargetError if one is missing."""
         if not self.roots or host.name in self._without:
             return
         self._adopt()
@@ -162,54 +161,54 @@ class Modules:
         self._host, self._known = host, len(sys.modules)
 
     def _adopt(self) -> None:
-        """What the last host has imported while it ran is its own."""
+        """Assign the modules that were imported during the last step to the host that ran."""
         if self._host is None or len(sys.modules) == self._known:
             return
         for name, module in self._loaded().items():
             if name not in self._host.modules:
                 self._host.modules[name] = module
-                self._late.add(name)
+                self._imported_late.add(name)
 
     def enter(self, host: Host) -> None:
-        """The host runs: its copies are the ones that an import finds."""
+        """Make a host's copies the ones that imports find."""
         if not self.roots:
             return
         self._adopt()
         if host is not self._host:
-            for name in self._late:
+            for name in self._imported_late:
                 sys.modules.pop(name, None)
         sys.modules.update(host.modules)
         self._host, self._known = host, len(sys.modules)
         self._finder.host = host
 
     def _used_twice(self, users: Sequence[str]) -> Iterator[str]:
-        """Isolated modules that async functions of the users' modules take from an import at the top."""
+        """Yield a warning for each isolated module that a target's coroutine takes from a global."""
         shared = {id(module): name for name, module in self._before.items()}
         for user in filter(sys.modules.get, users if shared else ()):
             known = vars(sys.modules[user])
-            codes = [one.__code__ for one in known.values() if iscoroutinefunction(one)]
+            codes = [item.__code__ for item in known.values() if iscoroutinefunction(item)]
             used = {name for code in codes for name in code.co_names}
             for name in sorted(used & known.keys()):
                 if found := shared.get(id(known[name])):
                     yield (
                         f"{found} is loaded twice: {Path(known['__file__']).name} imports it at its top, and"
-                        f" isolate gives each node a copy of its own; {OWN_COPY.format(found)}"
+                        f" isolate gives each node a copy of its own; {_USE_OWN_COPY.format(found)}"
                     )
 
     def mixed(self, host: Host, error: BaseException) -> TargetError | None:
-        """The mistake behind an error in which both copies of a package have met.
+        """Explain an error that arose because both copies of a package met, or return None.
 
-        Their classes have the same names and are not the same, as in "Plugin is not a subclass of Plugin".
+        The copies have distinct classes of equal names, as in "Plugin is not a subclass of Plugin".
         """
         self._adopt()
         shared = {id(vars(module)): name for name, module in self._before.items()}
         entry, where, before = "", "", None
-        met = _is_of(host, error)
+        met = _belongs_to(host, error)
         for frame, line in walk_tb(error.__traceback__) if shared and host.modules else ():
             if name := shared.get(id(frame.f_globals)):
                 if not entry:
                     entry, where = name, line_of(*before) if before else ""
-                met = met or any(_is_of(host, value) for value in frame.f_locals.values())
+                met = met or any(_belongs_to(host, value) for value in frame.f_locals.values())
             before = frame.f_code.co_filename, line
         if not entry or not met:
             return None
@@ -217,11 +216,11 @@ class Modules:
             f"{entry} is loaded twice, by an import at the top and by isolate, and its two copies met:"
             f" {type(error).__name__}: {error}",
             where=where,
-            remedy=OWN_COPY.format(entry),
+            remedy=_USE_OWN_COPY.format(entry),
         )
 
     def close(self) -> None:
-        """What was loaded before is loaded again."""
+        """Restore the modules that were loaded before the world was created."""
         if self.roots:
             sys.meta_path.remove(self._finder)
         for name in self._loaded():
@@ -229,14 +228,14 @@ class Modules:
         sys.modules.update(self._before)
 
 
-OWN_COPY = (
+_USE_OWN_COPY = (
     "take host.module({0!r}) in the functions of nodes and inputs instead of the import, or leave it out of"
     " isolate"
 )
 
 
-def _is_of(host: Host, value: object) -> bool:
-    """Is it a module, a class or an object of the host's own copies?"""
+def _belongs_to(host: Host, value: object) -> bool:
+    """Return whether a value is a module, class or object of a host's own copies."""
     if isinstance(value, ModuleType):
         return host.modules.get(value.__name__) is value
     kind = value if isinstance(value, type) else type(value)
@@ -245,7 +244,7 @@ def _is_of(host: Host, value: object) -> bool:
 
 
 def imported(name: str) -> Any:
-    """Import by name.  Raises TargetError that says what to install."""
+    """Import a module by name. Raise a TargetError that says what to install."""
     try:
         return importlib.import_module(name)
     except ImportError as error:
@@ -256,7 +255,7 @@ def imported(name: str) -> Any:
 
 
 def function(host: Host, place: str) -> Any:
-    """`module:function` in the host's own copy of the module, or the shared one."""
+    """Return `module:function` from the host's own copy of the module, or from the shared one."""
     module, _, attribute = place.partition(":")
     found = host.modules.get(module)
     if found is None:
@@ -284,7 +283,7 @@ files.register_descriptors(_terminal)
 
 
 class HostGuard(EscapeGuard):
-    """kinds: real things that may be reached; told of by `notices`, and in the step that did."""
+    """Refuses escapes of hosts. The allowed `kinds` are reported as notices and in the step."""
 
     def __init__(self, kinds: Iterable[str], notices: Notices) -> None:
         super().__init__(reading, kinds, notices)
@@ -304,7 +303,7 @@ class HostGuard(EscapeGuard):
 
 
 class Logs(logging.Handler):
-    """What hosts log, from warnings on, becomes lines of their steps and goes nowhere else."""
+    """Turns what hosts log, from warnings upwards, into lines of their steps."""
 
     def __init__(self) -> None:
         super().__init__(logging.WARNING)

@@ -1,11 +1,10 @@
-"""What packages of programs do otherwise where these run thousands of times, each time alike.
+"""Adapt well-known libraries to being run thousands of times, each time in the same way.
 
-*Password hashes* have their lowest cost.  What one costs stands in the hash, so only new ones are made
-cheaper, and those that a database has are checked as they are.  The cost of a login, up to half a second by
-design, decides no order.
+Password hashes get their lowest cost, since a login that takes half a second decides no order. The
+cost is stored in each hash, so existing hashes are still checked correctly.
 
-*SQLAlchemy* loads the columns of a row in the order of objects in memory.  Models that are sent as they are,
-such as those of SQLModel, have their fields in that order, which is another one in each run.
+SQLAlchemy loads the columns of a row in the order of their memory addresses. Models that are
+serialized as they are, such as SQLModel's, would list their fields differently in each run.
 """
 
 from __future__ import annotations
@@ -57,8 +56,8 @@ def _werkzeug(module: Any) -> None:
     def generate_password_hash(password: str, method: str = "scrypt", salt_length: int = 16) -> str:
         if HOST.get() is not None:
             method = "pbkdf2:sha256:1"
-        made: str = real(password, method, salt_length)
-        return made
+        hashed: str = real(password, method, salt_length)
+        return hashed
 
     module.generate_password_hash = generate_password_hash
 
@@ -99,7 +98,7 @@ def _sqlalchemy(module: Any) -> None:
     module.Mapper._prop_set = module.HasMemoized.memoized_attribute(_prop_set)
 
 
-_CHANGES: dict[str, Callable[[Any], None]] = {
+_ADAPTERS: dict[str, Callable[[Any], None]] = {
     "bcrypt": _bcrypt,
     "passlib.handlers.bcrypt": _passlib,
     "passlib.handlers.pbkdf2": _passlib,
@@ -109,12 +108,12 @@ _CHANGES: dict[str, Callable[[Any], None]] = {
     "sqlalchemy.orm.mapper": _sqlalchemy,
     "django.core.handlers.base": _django_cache,
 }
-_done: set[str] = set()
+_adapted: set[str] = set()
 
 
 def adapt() -> None:
-    """From now on, for the packages that are loaded."""
-    for name, change in _CHANGES.items():
-        if name in sys.modules and name not in _done:
-            _done.add(name)
-            change(sys.modules[name])
+    """Adapt all supported libraries that are loaded, for the rest of the process."""
+    for name, adapter in _ADAPTERS.items():
+        if name in sys.modules and name not in _adapted:
+            _adapted.add(name)
+            adapter(sys.modules[name])

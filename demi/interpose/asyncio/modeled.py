@@ -1,11 +1,8 @@
-"""Models in the place of asyncio services: a request is answered in the step that sends it.
+"""Replace asyncio services by models, which answer a request in the step that sends it.
 
-A service that nobody looks into needs no messages of its own.  Where only one outcome is
-possible it happens at once.  Where there are several, each is a message that may arrive, and the one that
-does takes the others away, so whoever chooses among messages chooses the outcome.
-
-What this leaves out: that something else comes between a request to the model and its answer, except where
-there are several outcomes.  Not here: what a model is (`interpose/service_model.py`).
+If a model allows only one outcome, it happens at once. If it allows several, each becomes a message,
+and delivering one removes the others, so the scheduler chooses the outcome. Only in that case can
+other events come between the request and its response. `interpose/service_model.py` defines models.
 """
 
 from __future__ import annotations
@@ -32,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class Alternative(NamedTuple):
-    """One of several outcomes.  end: who asked.  others: the deliveries of all of them."""
+    """One of several possible outcomes, with the client's socket and the deliveries of all."""
 
     end: ServiceSocket
     outcome: ModelOutcome
@@ -40,28 +37,34 @@ class Alternative(NamedTuple):
 
 
 class Modeled:
-    """The services of a run that are replaced by models, by the index of their host.
+    """The services of a run that are replaced by models, by host index.
 
-    host(index): the host that is up, or None.  touched(index): told when a model has another state.
+    Args:
+        host: Returns the host at an index, or None if it is down.
+        touched: Is called with the index of a model whose state has changed.
     """
 
     def __init__(
-        self, models: Mapping[int, ServiceModel], net: LaneNet, calls: CallTree,
-        host: Callable[[int], Host | None], touched: Callable[[int], None],
-    ) -> None:  # fmt: skip
+        self,
+        models: Mapping[int, ServiceModel],
+        net: LaneNet,
+        calls: CallTree,
+        host: Callable[[int], Host | None],
+        touched: Callable[[int], None],
+    ) -> None:
         self.models = models
         self._net, self._calls = net, calls
         self._host, self._touched = host, touched
 
     def ask(self, end: ServiceSocket, request: WirePacket) -> None:
-        """A request to a model, from a client's end of a connection."""
+        """Let a model answer the request that a client has sent on a connection."""
         net, caller, index = self._net, end.out.src, end.out.dst
         service = self._host(index)
         self._involve(index)
         if end.framing.exchange is not None:
             end.framing.exchange.unask()
         if service is None:
-            self._soon(end, WirePacket(RESET, "reset"))
+            self._deliver_soon(end, WirePacket(RESET, "reset"))
             return
         net.notes.append((SENT, caller, index, request))
         net.notes.append((ARRIVED, caller, index, request))
@@ -70,34 +73,32 @@ class Modeled:
         try:
             outcomes = self.models[index].outcomes(service.state, call)
         except DemiError as error:
-            end.host.loop.refusals.append(error)  # also where the program catches it
+            end.host.loop.refusals.append(error)  # it ends the run even if the program catches it
             raise
         if len(outcomes) == 1:
-            self._soon(end, self._happens(end, request, outcomes[0]))
+            self._deliver_soon(end, self._apply(end, request, outcomes[0]))
             return
         others: list[Event] = []
         lane = net.datagrams(index, caller)
-        for one in outcomes:
-            label, data = f"{one.status} {request.label}", _bytes(one)
-            args = Alternative(end, one, others)
+        for possible in outcomes:
+            label, data = f"{possible.status} {request.label}", _encode(possible)
+            args = Alternative(end, possible, others)
             others.append(
                 net.push(lane, WirePacket(OUTCOME, label, data, request.call, "", http1.read, args))
             )
 
     def chosen(self, packet: WirePacket) -> bool:
-        """One of several outcomes arrives."""
+        """Deliver the outcome that the scheduler has chosen, and drop the alternatives."""
         end, outcome, others = packet.args
         for event in others:
             if event in self._net.flight:
                 self._net.drop(event)
         request = replace(packet, label=packet.label.partition(" ")[2])
-        answer = self._happens(end, request, outcome)
-        return bool(end.receive(answer))
+        response = self._apply(end, request, outcome)
+        return bool(end.receive(response))
 
-    def _happens(
-        self, end: ServiceSocket, request: WirePacket, outcome: ModelOutcome
-    ) -> WirePacket:
-        """The model goes on to its next state; its answer."""
+    def _apply(self, end: ServiceSocket, request: WirePacket, outcome: ModelOutcome) -> WirePacket:
+        """Move the model to the outcome's state, and return its response."""
         index, caller = end.out.dst, end.out.src
         service = self._host(index)
         self._involve(index)
@@ -107,10 +108,10 @@ class Modeled:
         label = f"{outcome.status} {request.label}"
         if service is not None:
             end.host.note(f"{service.name} as its model: {label}")
-        answer = WirePacket(DATA, label, _bytes(outcome), request.call, RESPONSE, http1.read)
-        self._net.notes.append((SENT, index, caller, answer))
-        self._net.notes.append((ARRIVED, index, caller, answer))
-        return answer
+        response = WirePacket(DATA, label, _encode(outcome), request.call, RESPONSE, http1.read)
+        self._net.notes.append((SENT, index, caller, response))
+        self._net.notes.append((ARRIVED, index, caller, response))
+        return response
 
     def _involve(self, index: int) -> None:
         step = self._net.step
@@ -118,12 +119,12 @@ class Modeled:
             step.involved = (*step.involved, index)
 
     @staticmethod
-    def _soon(end: ServiceSocket, packet: WirePacket) -> None:
-        """Behind what the program does now, in the same step."""
+    def _deliver_soon(end: ServiceSocket, packet: WirePacket) -> None:
+        """Deliver a packet later in this step, after the program's current callback."""
         end.host.loop.call_soon(end.receive, packet, context=contextvars.copy_context())
 
 
-def _bytes(outcome: ModelOutcome) -> bytes:
-    """The answer as HTTP/1.1."""
+def _encode(outcome: ModelOutcome) -> bytes:
+    """Encode an outcome as an HTTP/1.1 response."""
     body = b"" if outcome.body is None else json.dumps(outcome.example).encode()
     return http1.reply(outcome.status, body)

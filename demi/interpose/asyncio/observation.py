@@ -1,9 +1,7 @@
-"""How a world of asyncio services is read: labels, contents and digests.
+"""Read a world of asyncio services: the labels and contents of events, and digests of its state.
 
-What a host *is* between two steps is what went in and out of it, what its random stream has
-given, its files, and what the target observes; so that, and no coroutine, is what a digest covers.
-
-Not here: what is in flight (`demi/machine/lanes.py`), what a message does when it arrives (`network/`).
+Coroutines cannot be digested. A host's digest therefore covers what determines its state: everything
+that it has received and sent, its random stream, its files, and what the target observes of it.
 """
 
 from __future__ import annotations
@@ -33,13 +31,13 @@ from demi.machine.disk import Disk
 from demi.machine.lanes import DELIVER, LaneNet
 from demi.machine.tcp import DATA
 
-_KNOWN_MAX, _KNOWN_SIZE = 4096, 2048  # messages, and bytes of each, that are not read again
+_MAX_CACHED, _MAX_CACHED_BYTES = 4096, 2048  # the limits of the cache of decoded messages
 
 
 class ServicesView(CachingView):
-    """An `CachingView` that knows the calls of the run and what is on its way.
+    """The view of asyncio services, which also knows their calls and delayed messages.
 
-    asked: nodes that were asked for by name while they showed nothing.
+    `asked` holds the nodes that an invariant has asked for while they had no state to show.
     """
 
     __slots__ = ("_calls", "_net", "_timers", "asked")
@@ -60,7 +58,7 @@ class ServicesView(CachingView):
         return self._calls.now()
 
     def starts(self, node: int) -> None:
-        """The node shows nothing until it is at rest."""
+        """Hide a starting node until it is quiescent."""
         self._cache[node] = None
 
     def quiescent(self) -> bool:
@@ -68,23 +66,23 @@ class ServicesView(CachingView):
 
 
 def said(packet: WirePacket) -> Any:
-    """What a message says, as JSON or text; it belongs to who asks."""
+    """Return the content of a message as JSON data or text. The caller may modify it."""
     read, data = packet.read, packet.data
     if read is None:
         return text_of(data, exact=True)
-    if read is http1.read and len(data) <= _KNOWN_SIZE:
-        return marshal.loads(_known(data))
+    if read is http1.read and len(data) <= _MAX_CACHED_BYTES:
+        return marshal.loads(_decode_http(data))
     return to_json(read(data))
 
 
-@lru_cache(maxsize=_KNOWN_MAX)
-def _known(data: bytes) -> bytes:
-    """What a message of HTTP says: in a search the same ones come again and again."""
+@lru_cache(maxsize=_MAX_CACHED)
+def _decode_http(data: bytes) -> bytes:
+    """Decode an HTTP message. The result is cached, since a search sees the same ones repeatedly."""
     return marshal.dumps(to_json(http1.read(data)))
 
 
 class Reading(Lifecycle):
-    """The reading half of `AsyncioWorld`, over what that keeps."""
+    """The part of `AsyncioWorld` that only reads its state."""
 
     names: Sequence[str]
     hosts: list[Host | None]
@@ -102,7 +100,7 @@ class Reading(Lifecycle):
         return self._view
 
     def packet(self, event: Event) -> WirePacket:
-        """A message in flight, or the one that has just arrived."""
+        """Return a message that is in flight or has just arrived."""
         packet = self.net.flight.get(event)
         if packet is None:  # it has just arrived
             if self._last is None or self._last[0] != event:
@@ -123,7 +121,7 @@ class Reading(Lifecycle):
         if event[0] != DELIVER:
             return None
         known = self._contents.get(event)
-        if known is None:  # asked for by who looks for it, and by who writes it down
+        if known is None:  # cached, since both matching and recording need it
             packet = self.packet(event)
             known = self._contents[event] = packet.label, content(packet)
         return known
@@ -146,7 +144,7 @@ class Reading(Lifecycle):
         return self.net.channels()
 
     def unseen_errors(self) -> list[str]:
-        """Tasks that ended in an exception for which nobody waits, as asyncio tells when a program ends."""
+        """Describe the tasks that failed and were never awaited, as asyncio does at exit."""
         ended = [
             task
             for host in self.hosts
@@ -162,7 +160,7 @@ class Reading(Lifecycle):
         host = self.hosts[node]
         if host is None:
             return f"{crc32(self._node_text(node).encode()):08x}"
-        found = crc32(self._rest(host), crc32(str(host.digest).encode()))
+        found = crc32(self._encode_host(host), crc32(str(host.digest).encode()))
         if host.turns is not None:
             found = crc32(host.turns.text().encode(), found)
         return f"{found:08x}"
@@ -172,10 +170,10 @@ class Reading(Lifecycle):
         if host is None:
             return f"down|{disk.text() if disk.files else ''}"
         turns = "" if host.turns is None else host.turns.text()
-        return f"{host.digest}{turns}{self._rest(host).decode()}"
+        return f"{host.digest}{turns}{self._encode_host(host).decode()}"
 
-    def _rest(self, host: Host) -> bytes:
-        """What a host is besides what went in and out of it; most steps leave that as it was."""
+    def _encode_host(self, host: Host) -> bytes:
+        """Encode the state of a host apart from its messages. Most steps leave it unchanged."""
         random, disk = host.random.state, host.disk
         skew = (host.skew, host.ahead, host.least) if host.ahead else host.skew
         seen, known = self._view.state(host.index), host.rest
@@ -184,7 +182,7 @@ class Reading(Lifecycle):
             and known.random == random
             and known.skew == skew
             and not disk.files
-            and (seen is known.seen or _same(seen, known.seen))
+            and (seen is known.seen or _has_same_items(seen, known.seen))
         ):
             return known.text
         files = disk.text() if disk.files else ""
@@ -200,22 +198,26 @@ class Reading(Lifecycle):
         ]
         whole = [
             [self._node_text(node) for node in range(len(self.names))],
-            flight, self.timers.waiting(self.clocks), sorted(self.net.cut), sorted(self.net.held),
+            flight,
+            self.timers.waiting(self.clocks),
+            sorted(self.net.cut),
+            sorted(self.net.held),
             self._outside.waiting(),
-            *([sorted(self.paused)] if self.paused else []), *self.net.ages(),
-        ]  # fmt: skip
+            *([sorted(self.paused)] if self.paused else []),
+            *self.net.ages(),
+        ]
         return hashlib.blake2b(repr(whole).encode(), digest_size=16).digest()
 
 
-def _same(one: Any, other: Any) -> bool:
-    """Are two immutable tuples made of the same objects?"""
-    kind = type(one)
-    alike = kind is type(other) and issubclass(kind, tuple) and len(one) == len(other)
-    return alike and all(map(is_, one, other))
+def _has_same_items(first: Any, other: Any) -> bool:
+    """Return whether two immutable tuples consist of the same objects."""
+    kind = type(first)
+    alike = kind is type(other) and issubclass(kind, tuple) and len(first) == len(other)
+    return alike and all(map(is_, first, other))
 
 
 def content(packet: WirePacket) -> str:
-    """What a message says, without what differs between equivalent runs."""
+    """Return the content of a message as text that is equal in equivalent runs."""
     if packet.read is None:
         return packet.data.hex()
     return json.dumps(said(packet), sort_keys=True)

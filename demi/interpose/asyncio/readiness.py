@@ -1,10 +1,8 @@
-"""Which sockets of hosts are ready, and who is called then: what asyncio asks a selector.
+"""Call the readers and writers of sockets that have become ready, in place of a selector.
 
-A simulated socket changes only when something arrives or its program does something, so
-who waits for it is told at that moment, and nothing is ever polled.  As with epoll, who reads less than there
-is gets called again in the next turn.
-
-The methods with an underscore are those that the transports, servers and `sock_*` calls of asyncio use.
+A simulated socket changes only when a packet arrives or its program acts, so callbacks are scheduled
+at that moment and nothing is polled. As with epoll, a reader that leaves data in the buffer is called
+again in the next turn. The methods with an underscore are those that asyncio's own code calls.
 """
 
 from __future__ import annotations
@@ -24,13 +22,13 @@ from demi.machine.tcp import ERR, HUP, IN, OUT
 READABLE, WRITABLE = IN | ERR | HUP, OUT | ERR | HUP
 
 
-_CANCELLED = (bool,)  # does nothing, so that nobody has to ask before a call
+_CANCELLED = (bool,)  # a call without effect, which saves a check before every call
 
 
 class Ready(msgspec.Struct, eq=False):
-    """A callback to be run; what asyncio calls a Handle.  A Struct, as `Step` is, since so many are made.
+    """A scheduled callback, like `asyncio.Handle`. It is a Struct because so many are created.
 
-    call: the function, and its arguments.
+    `call` holds the function followed by its arguments.
     """
 
     call: tuple[Any, ...]
@@ -44,43 +42,44 @@ class Ready(msgspec.Struct, eq=False):
 
 
 class SocketReadiness:
-    """The half of a loop that knows sockets."""
+    """The part of the event loop that watches sockets."""
 
     ready: deque[Ready]
     call_now: Callable[..., None]
 
     def _watched(self, fd: Any, method: str) -> Any:
-        """A socket of the host that runs, by its number or itself."""
+        """Return the running host's socket for a descriptor or socket object.
+
+        If there is none, refuse the call of `method`, or return None if that is "".
+        """
         host = HOST.get()
         found = None
         if host is not None:
             found = host.descriptors.get(fd if type(fd) is int else fd.fileno())
         if found is None and method:
-            raise refusal(
-                f"loop.{method}() is not supported for what is no socket of this host", INSTEAD
-            )
+            raise refusal(f"loop.{method}() supports only sockets of this host", INSTEAD)
         return found
 
-    def _add_reader(self, fd: Any, *what: Any) -> Ready:
-        return self.reads(self._watched(fd, "add_reader"), what)
+    def _add_reader(self, fd: Any, *callback: Any) -> Ready:
+        return self.reads(self._watched(fd, "add_reader"), callback)
 
-    def reads(self, sock: Any, what: tuple[Any, ...]) -> Ready:
-        """Call this whenever a socket can be read."""
+    def reads(self, sock: Any, callback: tuple[Any, ...]) -> Ready:
+        """Register the callback for when a socket is readable."""
         if sock.reader is not None:
             sock.reader.cancel()
-        sock.reader = made = Ready(what, contextvars.copy_context())
+        sock.reader = handle = Ready(callback, contextvars.copy_context())
         if sock.bits & READABLE:
-            self.ready.append(Ready((self._reads, sock, made), made.context))
-        return made
+            self.ready.append(Ready((self._reads, sock, handle), handle.context))
+        return handle
 
-    def _add_writer(self, fd: Any, *what: Any) -> Ready:
+    def _add_writer(self, fd: Any, *callback: Any) -> Ready:
         sock = self._watched(fd, "add_writer")
         if sock.writer is not None:
             sock.writer.cancel()
-        sock.writer = made = Ready(what, contextvars.copy_context())
+        sock.writer = handle = Ready(callback, contextvars.copy_context())
         if sock.bits & WRITABLE:
-            self.ready.append(Ready((self._writes, sock, made), made.context))
-        return made
+            self.ready.append(Ready((self._writes, sock, handle), handle.context))
+        return handle
 
     def _remove_reader(self, fd: Any) -> bool:
         sock = self._watched(fd, "")
@@ -99,7 +98,7 @@ class SocketReadiness:
         return True
 
     def changed(self, sock: Any) -> None:
-        """What its own machine did to a socket may make it ready."""
+        """Schedule the callbacks of a socket that its own host may have made ready."""
         reader, writer = sock.reader, sock.writer
         if reader is not None and sock.bits & READABLE:
             self.ready.append(Ready((self._reads, sock, reader), reader.context))
@@ -107,7 +106,7 @@ class SocketReadiness:
             self.ready.append(Ready((self._writes, sock, writer), writer.context))
 
     def arrived(self, sock: Any) -> None:
-        """A step begins with something for a socket: who waits for it is called at once."""
+        """Call the callbacks of a socket at once, because a step begins with a packet for it."""
         reader = sock.reader
         if reader is not None:
             self.call_now(reader.context, self._reads, sock, reader)

@@ -1,10 +1,8 @@
-"""A web application as it is, served on a host: ASGI, WSGI, or aiohttp with its own server.
+"""Serve an unmodified web application on a host: ASGI, WSGI, or aiohttp with its own server.
 
-What a server does between a request and its application decides no race, so a small one is
-enough, without a clock that wakes it and without packages that the application may not need.  A WSGI
-application gets each request in a thread, as from most servers.
-
-Not here: TLS, HTTP/2, WebSocket; who sends requests (`demi/webapp/inprocess/target.py`).
+What a server does between a request and the application decides no race, so a minimal HTTP/1.1 server
+suffices. It has no periodic timers and needs no other packages. A WSGI application gets each request
+in a thread, as it would from most servers. TLS, HTTP/2 and WebSocket are not served.
 """
 
 from __future__ import annotations
@@ -25,12 +23,12 @@ from demi.interpose.asyncio.request_scope import REQUEST_HEADER, enter_request
 
 PORT = 8000
 ASGI, WSGI, AIOHTTP = "asgi", "wsgi", "aiohttp"
-HEAD_MAX = 1 << 20  # bytes of headers
+MAX_HEADER_BYTES = 1 << 20  # bytes of headers
 _REASONS = {200: "OK", 404: "Not Found", 500: "Internal Server Error"}
 
 
 def kind_of(app: Any) -> str:
-    """The interface of an application; "" for anything else."""
+    """Return the interface of an application (`ASGI`, `WSGI` or `AIOHTTP`), or "" for other objects."""
     package = type(app).__module__.partition(".")[0]
     if package == "aiohttp" and hasattr(app, "router"):
         return AIOHTTP
@@ -48,7 +46,7 @@ def kind_of(app: Any) -> str:
 
 
 def as_served(app: Any) -> Any:
-    """The application in the form that has threads: Django's ASGI gives all requests to a single one."""
+    """Return the application to serve. Django is served through WSGI, one thread per request."""
     if type(app).__module__.startswith("django.core.handlers.asgi"):
         return importlib.import_module("django.core.wsgi").get_wsgi_application()
     return app
@@ -60,7 +58,7 @@ async def _enter_aiohttp_request(request: Any, handler: Any) -> Any:
 
 
 async def serve(host: Host, app: Any) -> None:
-    """Start the application; returns once it listens.  Raises TargetError where it refuses to start."""
+    """Start the application and return once it listens. Raise TargetError if its start-up fails."""
     kind = kind_of(app)
     if kind == AIOHTTP:
         web = importlib.import_module("aiohttp.web")
@@ -69,9 +67,9 @@ async def serve(host: Host, app: Any) -> None:
         await runner.setup()
         await web.TCPSite(runner, "0.0.0.0", PORT).start()
         return
-    answer: Any = _from_wsgi
+    answer: Any = _call_wsgi
     if kind == ASGI:
-        answer = partial(_from_asgi, await _begin(host, app))
+        answer = partial(_call_asgi, await _start_lifespan(host, app))
 
     async def connected(reader: Any, writer: Any) -> None:
         while True:
@@ -90,18 +88,17 @@ async def serve(host: Host, app: Any) -> None:
             headers = [header for header in headers if header[0] != REQUEST_HEADER]
             method, target, _ = first.split(" ")
             status, said, data = await answer(app, method, target, headers, body)
-            writer.write(_reply(status, said, data if method != "HEAD" else b""))
+            writer.write(_encode_response(status, said, data if method != "HEAD" else b""))
 
-    await asyncio.start_server(connected, "0.0.0.0", PORT, limit=HEAD_MAX)
+    await asyncio.start_server(connected, "0.0.0.0", PORT, limit=MAX_HEADER_BYTES)
 
 
 Reply = tuple[int, list[tuple[str, str]], bytes]
 
 
-def _reply(status: int, headers: list[tuple[str, str]], data: bytes) -> bytes:
-    if status >= FAILED[0] and (
-        title := _TITLE.search(data)
-    ):  # a page for developers, with addresses
+def _encode_response(status: int, headers: list[tuple[str, str]], data: bytes) -> bytes:
+    # A debug page contains memory addresses, so only its title is kept.
+    if status >= FAILED[0] and (title := _TITLE.search(data)):
         data = b" ".join(title[1].split())
     lines = [f"HTTP/1.1 {status} {_REASONS.get(status, 'Answer')}"]
     lines += [
@@ -120,8 +117,8 @@ error_listeners: list[Callable[[BaseException], None]] = []
 """Each is called with every exception that an application lets through to its server."""
 
 
-def _noted(error: BaseException) -> None:
-    """A request has failed: say so beside the step."""
+def _log_error(error: BaseException) -> None:
+    """Add the exception of a failed request to the trace."""
     for listener in error_listeners:
         listener(error)
     host = HOST.get()
@@ -132,15 +129,19 @@ def _noted(error: BaseException) -> None:
 # ---- ASGI
 
 
-async def _begin(host: Host, app: Any) -> dict[str, Any]:
-    """Its lifespan, up to where it is ready; returns the state that it gives to requests."""
+async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
+    """Run the start-up of an ASGI lifespan, and return the state that it shares with requests."""
     said: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue()
-    asked = [{"type": "lifespan.startup"}]
+    pending_events = [{"type": "lifespan.startup"}]
 
     async def receive() -> Any:
-        return asked.pop() if asked else await asyncio.get_running_loop().create_future()
+        return (
+            pending_events.pop()
+            if pending_events
+            else await asyncio.get_running_loop().create_future()
+        )
 
-    async def lives() -> None:
+    async def run_lifespan() -> None:
         try:
             await app(
                 {"type": "lifespan", "asgi": {"version": "3.0"}, "state": state}, receive, said.put
@@ -151,7 +152,7 @@ async def _begin(host: Host, app: Any) -> dict[str, Any]:
             await said.put({"type": "raised", "message": ""})
 
     state: dict[str, Any] = {}
-    host.loop.create_task(lives())
+    host.loop.create_task(run_lifespan())
     answer = await said.get()
     if answer["type"] == "lifespan.startup.failed":
         lines = str(answer.get("message", "")).strip().splitlines()
@@ -164,24 +165,36 @@ async def _begin(host: Host, app: Any) -> dict[str, Any]:
     return state
 
 
-async def _from_asgi(
+async def _call_asgi(
     state: Mapping[str, Any], app: Any, method: str, target: str, headers: Any, body: bytes
 ) -> Reply:
     path, _, query = target.partition("?")
     scope = {
-        "type": "http", "asgi": {"version": "3.0", "spec_version": "2.3"}, "http_version": "1.1",
-        "method": method, "scheme": "http", "path": unquote(path), "raw_path": path.encode(),
-        "query_string": query.encode(), "root_path": "", "client": ("10.0.0.2", 40_000),
-        "server": ("api", PORT), "headers": [(k.encode(), v.encode("latin1")) for k, v in headers],
+        "type": "http",
+        "asgi": {"version": "3.0", "spec_version": "2.3"},
+        "http_version": "1.1",
+        "method": method,
+        "scheme": "http",
+        "path": unquote(path),
+        "raw_path": path.encode(),
+        "query_string": query.encode(),
+        "root_path": "",
+        "client": ("10.0.0.2", 40_000),
+        "server": ("api", PORT),
+        "headers": [(k.encode(), v.encode("latin1")) for k, v in headers],
         "state": dict(state),
-    }  # fmt: skip
-    asked = [{"type": "http.request", "body": body, "more_body": False}]
+    }
+    pending_events = [{"type": "http.request", "body": body, "more_body": False}]
     said: dict[str, Any] = {}
     parts: list[bytes] = []
     done = asyncio.get_running_loop().create_future()
 
     async def receive() -> Any:
-        return asked.pop() if asked else await asyncio.get_running_loop().create_future()
+        return (
+            pending_events.pop()
+            if pending_events
+            else await asyncio.get_running_loop().create_future()
+        )
 
     async def send(message: Mapping[str, Any]) -> None:
         if message["type"] == "http.response.start":
@@ -191,35 +204,48 @@ async def _from_asgi(
             if not message.get("more_body") and not done.done():
                 done.set_result(None)
 
-    async def runs() -> None:
+    async def run_request() -> None:
         try:
             await app(scope, receive, send)
         except Exception as error:
-            _noted(error)
+            _log_error(error)
         if not done.done():
             done.set_result(None)
 
-    task = asyncio.get_running_loop().create_task(runs())  # what it does behind the answer goes on
+    task = asyncio.get_running_loop().create_task(run_request())  # it continues after the response
     await done
     del task
     if "status" not in said:
         return FAILED
-    told = [(k.decode("latin1"), v.decode("latin1")) for k, v in said.get("headers", ())]
-    return said["status"], told, b"".join(parts)
+    response_headers = [
+        (k.decode("latin1"), v.decode("latin1")) for k, v in said.get("headers", ())
+    ]
+    return said["status"], response_headers, b"".join(parts)
 
 
 # ---- WSGI
 
 
-async def _from_wsgi(app: Any, method: str, target: str, headers: Any, body: bytes) -> Reply:
+async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: bytes) -> Reply:
     path, _, query = target.partition("?")
     environ = {
-        "REQUEST_METHOD": method, "SCRIPT_NAME": "", "PATH_INFO": unquote(path), "QUERY_STRING": query,
-        "SERVER_NAME": "api", "SERVER_PORT": str(PORT), "SERVER_PROTOCOL": "HTTP/1.1",
-        "REMOTE_ADDR": "10.0.0.2", "CONTENT_LENGTH": str(len(body)), "wsgi.version": (1, 0),
-        "wsgi.url_scheme": "http", "wsgi.input": io.BytesIO(body), "wsgi.errors": io.StringIO(),
-        "wsgi.multithread": True, "wsgi.multiprocess": False, "wsgi.run_once": False,
-    }  # fmt: skip
+        "REQUEST_METHOD": method,
+        "SCRIPT_NAME": "",
+        "PATH_INFO": unquote(path),
+        "QUERY_STRING": query,
+        "SERVER_NAME": "api",
+        "SERVER_PORT": str(PORT),
+        "SERVER_PROTOCOL": "HTTP/1.1",
+        "REMOTE_ADDR": "10.0.0.2",
+        "CONTENT_LENGTH": str(len(body)),
+        "wsgi.version": (1, 0),
+        "wsgi.url_scheme": "http",
+        "wsgi.input": io.BytesIO(body),
+        "wsgi.errors": io.StringIO(),
+        "wsgi.multithread": True,
+        "wsgi.multiprocess": False,
+        "wsgi.run_once": False,
+    }
     for name, value in headers:
         key = name.upper().replace("-", "_")
         environ[key if key in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{key}"] = value
@@ -235,14 +261,14 @@ async def _from_wsgi(app: Any, method: str, target: str, headers: Any, body: byt
 
         written: list[bytes] = []
         try:
-            made = app(environ, start_response)
+            response_body = app(environ, start_response)
             try:
-                written.extend(made)
+                written.extend(response_body)
             finally:
-                if hasattr(made, "close"):
-                    made.close()
+                if hasattr(response_body, "close"):
+                    response_body.close()
         except Exception as error:
-            _noted(error)
+            _log_error(error)
             return FAILED
         return said[0], said[1], b"".join(written)
 

@@ -1,11 +1,8 @@
-"""Substitutes for clocks, entropy, sockets and files, which ask which host runs.
+"""Patch clocks, randomness, signals and sockets, so that they act on the running asyncio host.
 
-A substitute that does the real thing while no host runs can be everywhere, so it is
-put into every loaded module that holds the real one, and what is imported later finds it too; there is
-no order of imports to get wrong but for what was bound deeper than a module's globals (a default
-argument, a class attribute), which `bound_deeper` finds and names.
-
-Not here: what a host answers (`host.py`), the audit of what no substitute covers (`escapes.py`).
+Each replacement calls the original while no host is running, so it can be installed in every loaded
+module. Only references that were bound more deeply than a module's globals, such as default
+arguments, escape this; `bound_deeper` finds and reports them.
 """
 
 from __future__ import annotations
@@ -38,15 +35,17 @@ from demi.interpose.python.patching import PatchTable, bound_early, install, reg
 from demi.interpose.python.process_setup import CPUS
 
 
-def _dispatch(name: str, real: Callable[..., Any], held: Callable[..., Any]) -> Callable[..., Any]:
-    """`held(host, ...)` while a host runs, the real function otherwise."""
+def _dispatch(
+    name: str, real: Callable[..., Any], simulated: Callable[..., Any]
+) -> Callable[..., Any]:
+    """Return a function that calls `simulated(host, ...)` while a host runs, and `real` otherwise."""
 
-    def stand_in(*args: Any, **kwargs: Any) -> Any:
+    def replacement(*args: Any, **kwargs: Any) -> Any:
         host = HOST.get()
-        return real(*args, **kwargs) if host is None else held(host, *args, **kwargs)
+        return real(*args, **kwargs) if host is None else simulated(host, *args, **kwargs)
 
-    stand_in.__name__ = stand_in.__qualname__ = name
-    return stand_in
+    replacement.__name__ = replacement.__qualname__ = name
+    return replacement
 
 
 def _exit(host: Host, code: int = 0) -> None:
@@ -56,7 +55,7 @@ def _exit(host: Host, code: int = 0) -> None:
 
 
 def _signal(host: Host, number: Any, handler: Any) -> Any:
-    """A host gets no signals: it is stopped by a crash, which runs no handler."""
+    """Ignore a signal handler. A host receives no signals; it is stopped by a crash."""
     return signal.SIG_DFL
 
 
@@ -68,7 +67,7 @@ def _signals_itself(host: Host, number: int) -> None:
 
 
 def _alarm(host: Host, seconds: float) -> int:
-    """It can be switched off, as it never rings."""
+    """Allow an alarm to be cancelled, but not to be set."""
     if seconds:
         raise refusal(
             "an alarm: a host gets no signals",
@@ -80,7 +79,7 @@ def _alarm(host: Host, seconds: float) -> int:
 def _set_timer(
     host: Host, which: int, seconds: float, interval: float = 0.0
 ) -> tuple[float, float]:
-    """Those for processor time never ring: a host takes none."""
+    """Refuse a real-time timer. Timers of CPU time never expire, as a host uses none."""
     if which == signal.ITIMER_REAL:
         _alarm(host, seconds)
     return 0.0, 0.0
@@ -101,7 +100,7 @@ def _refused(what: str, remedy: str) -> Callable[..., Any]:
 
 
 def _at_exit(host: Host, function: Any, *args: Any, **kwargs: Any) -> Any:
-    """Nothing runs at the end of a host: it ends by a crash, or with the run."""
+    """Ignore an exit handler: a host ends by a crash or with the run."""
     return function
 
 
@@ -109,12 +108,12 @@ def _run(host: Host, main: Any, **options: Any) -> Any:
     if host_threads.running() is not None:
         return _REAL_RUN(main, **options)
     main.close()
-    raise refusal("asyncio.run() inside a host: the loop runs already", _MAIN)
+    raise refusal("asyncio.run() inside a host: the loop runs already", _USE_MAIN)
 
 
 def _new_event_loop(host: Host) -> ThreadLoop:
     if host.loop.threads is None:
-        raise refusal("another event loop inside a host", _MAIN)
+        raise refusal("another event loop inside a host", _USE_MAIN)
     return ThreadLoop(host)
 
 
@@ -123,11 +122,11 @@ def _all_tasks(host: Host, loop: Any = None) -> set[asyncio.Task[Any]]:
     return {task for task in host.tasks if not task.done() and task.get_loop() is loop}
 
 
-_MAIN = "name the coroutine function as the service's main"
+_USE_MAIN = "name the coroutine function as the service's main"
 _REAL_KILL, _REAL_RUN = os.kill, asyncio.run
 _running_host: Any = HOST.get  # these functions are called only while a host runs
 _CLOCKS = time_functions(lambda: _running_host().wall(), lambda: _running_host().monotonic(), int)
-_DRAWS = (
+_RANDOM_FUNCTIONS = (
     "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",
     "normalvariate", "lognormvariate", "expovariate", "vonmisesvariate", "gammavariate", "gauss",
     "betavariate", "paretovariate", "weibullvariate", "getrandbits", "randbytes", "seed",
@@ -143,7 +142,7 @@ def _draw(name: str) -> Callable[..., Any]:
 
 
 class HeldRandom(random.Random):
-    """`random.Random`: without a seed it takes one from its host instead of the system."""
+    """The replacement of `random.Random`, which takes its default seed from the running host."""
 
     def seed(self, a: Any = None, version: int = 2) -> None:
         host = HOST.get()
@@ -165,16 +164,16 @@ def _uuid1(host: Host, node: Any = None, clock_seq: Any = None) -> uuid.UUID:
 
 
 def _table() -> list[tuple[Any, str, Any]]:
-    """(module, name, substitute) of everything that is replaced."""
+    """Return the (module, name, replacement) of every patch."""
     rows: list[tuple[Any, str, Any]] = []
 
-    def add(module: Any, name: str, held: Callable[..., Any]) -> None:
-        rows.append((module, name, _dispatch(name, getattr(module, name), held)))
+    def add(module: Any, name: str, simulated: Callable[..., Any]) -> None:
+        rows.append((module, name, _dispatch(name, getattr(module, name), simulated)))
 
     for name, clock in _CLOCKS.items():
         add(time, name, _without_host(clock))
     add(time, "sleep", Host.sleep)
-    for name in _DRAWS:
+    for name in _RANDOM_FUNCTIONS:
         add(random, name, _draw(name))
     add(os, "urandom", Host.entropy)
     add(os, "getpid", lambda host: 1000 + 100 * host.index + host.incarnation)
@@ -182,7 +181,7 @@ def _table() -> list[tuple[Any, str, Any]]:
     add(os, "cpu_count", lambda host: CPUS)
     add(uuid, "uuid1", _uuid1)
     add(os, "kill", _kill)
-    add(os, "abort", lambda host: _exit(host, 134))  # 128 and the signal
+    add(os, "abort", lambda host: _exit(host, 134))  # 128 + SIGABRT
     add(signal, "signal", _signal)
     add(signal, "raise_signal", _signals_itself)
     add(signal, "pthread_kill", lambda host, thread, number: _signals_itself(host, number))
@@ -199,8 +198,11 @@ def _table() -> list[tuple[Any, str, Any]]:
     add(socket, "gethostbyname", lambda host, name: names.getaddrinfo(name, 0)[0][4][0])
     add(socket, "gethostbyname_ex", lambda host, name: names.by_address(name))
     add(socket, "gethostbyaddr", lambda host, name: names.by_address(name))
-    add(socket, "getnameinfo", lambda host, address, flags: (
-        names.by_address(address[0])[0], str(address[1])))  # fmt: skip
+    add(
+        socket,
+        "getnameinfo",
+        lambda host, address, flags: (names.by_address(address[0])[0], str(address[1])),
+    )
     add(socket, "socketpair", _refused("socket.socketpair() in an asyncio host", sockets.INSTEAD))
     watching = "a selector in an asyncio host"
     add(select, "select", lambda host, *args: sockets.look(*args))
@@ -219,25 +221,25 @@ _TABLE = PatchTable(_table())
 
 
 def install_patches() -> None:
-    """Install the substitutes; worlds may nest."""
+    """Install the patches. Calls may nest."""
     install(_TABLE, files.TABLE)
     patch_anyio()
 
 
 def remove_patches() -> None:
-    """Undo one `hold`; the last one takes them down."""
+    """Undo one call of `install_patches`."""
     remove(_TABLE, files.TABLE)
 
 
 def bound_deeper(roots: Iterable[str]) -> None:
-    """Raise EscapeError for a real clock or draw kept in a default argument or class attribute."""
+    """Raise EscapeError if a default argument or class attribute holds a real clock or generator."""
     real = _TABLE.real | files.TABLE.real
     tops = tuple(roots)
     found = [
         (name, where)
         for name, module in sorted(sys.modules.copy().items())
         if under(name, tops)
-        for where in _deeper(module, real)
+        for where in _deep_bindings(module, real)
     ]
     if found:
         module, where = found[0]
@@ -250,12 +252,12 @@ def bound_deeper(roots: Iterable[str]) -> None:
         )
 
 
-def _deeper(module: Any, real: set[int]) -> Iterator[str]:
+def _deep_bindings(module: Any, real: set[int]) -> Iterator[str]:
     for key, value in sorted(vars(module).items()):
         if isinstance(value, FunctionType) and value.__module__ == module.__name__:
             if any(
-                id(one) in real or bound_early(one)
-                for one in (*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values())
+                id(default) in real or bound_early(default)
+                for default in (*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values())
             ):
                 yield f"a default of {key}"
         elif isinstance(value, type) and value.__module__ == module.__name__:

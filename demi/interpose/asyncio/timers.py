@@ -1,22 +1,17 @@
-"""Timers of all hosts, armed by the loop's call_at and fired as events; and stops between turns of a loop.
+"""Keep the timers of all hosts, which fire as events, and preempt hosts between turns of their loop.
 
-A real loop fires the timers of its process in the order of their deadlines, so only the
-earliest of each host is a choice; how far it may overtake messages is the policy.
+A real loop fires its timers in deadline order, so only the earliest of each host is a choice. The
+timer policy (`network/model.py`) says how far it may overtake messages. A timer is named after the
+function that waits, as in `Shop.buy.sleep`, so its name survives the removal of other timers.
 
-A timer is named by the function that waits (`Shop.buy.sleep`), so that its name survives the removal of
-other timers.  Timers due after `life` virtual seconds are beyond the end of the run and never fire, unless a
-message is delayed for longer: then the run is longer by the delay.  A run that ends so is not at rest while a
-timer waits that would have had its time, as the end is a limit of the run and no fact of the program; but a
-server that its library wakes again and again, and that has found nothing to do, is.
+Timers that are due after `life` virtual seconds never fire, unless a delayed message extends the run.
+A run that ends with such a timer pending is not quiescent, because the limit is demi's and not the
+program's. Periodic timers of libraries that have found nothing to do are the exception.
 
-*Turns*.  An event loop looks for messages and due timers only between two turns, and puts what it finds
-behind what was ready before; so a handler that runs at once, at the end of a turn, is where the loop would
-have run it, and stopping there is all that an interruption is.  A step runs its node to rest unless the node
-has `Turns`, which come from an input `interrupt(node)` or from an exploration that bounds
-interruptions.  What then waits is an event, `node!next turn#1`, that competes with all others.  Messages and
-inputs are found before timers fire: one that comes after a timer waits for the next turn.
-
-Not here: the policies' words (`demi/interpose/network/model.py`).
+An event loop looks for messages and timers only between two turns, so these are the only points at
+which a host can be preempted. Normally a step runs its host until it is quiescent. An `interrupt`
+input, or an exploration with interruptions, gives the host `Turns`; the rest of its work then becomes
+the event `node!next turn#1`, which competes with all others.
 """
 
 from __future__ import annotations
@@ -48,17 +43,16 @@ _WAITS = {
     "_release_waiter": "timeout",
 }
 _HERE = os.path.dirname(__file__)
-_RUNS = os.path.join(_HERE, "lifecycle.py")  # calls the program
-_BETWEEN = tuple(os.path.dirname(one) + os.sep for one in (asyncio.__file__, _HERE, lanes.__file__))
+_LIFECYCLE_FILE = os.path.join(_HERE, "lifecycle.py")  # calls the program
+_LIBRARY_FOLDERS = tuple(
+    os.path.dirname(one) + os.sep for one in (asyncio.__file__, _HERE, lanes.__file__)
+)
 _INSTALLED = f"{os.sep}site-packages{os.sep}"
-_of_libraries: set[str] = set()  # names of timers
+_library_timer_names: set[str] = set()  # names of timers
 
 
 class LoopTimer:
-    """One armed timer; what asyncio calls a TimerHandle.  `Timers.make` makes it.
-
-    due, and delay from its arming on: in virtual seconds.
-    """
+    """An armed timer, like `asyncio.TimerHandle`. `due` and `delay` are in virtual seconds."""
 
     __slots__ = ("_timers", "args", "callback", "context", "delay", "due", "event", "host")
 
@@ -72,7 +66,7 @@ class LoopTimer:
     event: Event
 
     def when(self) -> float:
-        """The deadline, in the loop's time."""
+        """Return the deadline in the loop's time."""
         return self.due + self.host.ahead
 
     def cancel(self) -> None:
@@ -86,27 +80,41 @@ class LoopTimer:
 
 
 Due = tuple[float, int, Event]
-"""(deadline, number of the arming at its host, event): the order in which a loop fires."""
+"""The deadline, sequence number and event of a timer. A loop fires its timers in this order."""
 
 
 class Timers:
-    """The armed timers of a run.  step: where armings are noted.
+    """The armed timers of a run.
 
-    turns: of hosts that were stopped between two turns, by index.  durations: what timers were asked to wait,
-    in seconds.  paused: hosts whose timers do not fire.
-    calm: (host, slot) of those that have fired for nothing since anything else happened.
+    Attributes:
+        step: The step in which armed and cancelled timers are recorded.
+        turns: The event that resumes each preempted host, by host index.
+        durations: The delays that timers have been given so far, in seconds.
+        paused: The hosts whose timers do not fire.
+        calm: The (host, slot) of timers that have fired without effect since the last other event.
     """
 
     __slots__ = (
-        "_beyond", "_count", "_due", "_life", "_nth", "_policy", "armed", "calm", "durations", "names",
-        "paused", "step", "turns",
+        "_count",
+        "_due",
+        "_life",
+        "_nth",
+        "_past_limit",
+        "_policy",
+        "armed",
+        "calm",
+        "durations",
+        "names",
+        "paused",
+        "step",
+        "turns",
     )  # fmt: skip
 
     def __init__(self, policy: TimerPolicy, life: float, hosts: int) -> None:
         self._policy = policy
         self._life = life
         self._due: list[list[Due]] = [[] for _ in range(hosts)]
-        self._beyond: dict[Event, LoopTimer] = {}  # due after the end of the run
+        self._past_limit: dict[Event, LoopTimer] = {}  # due after the end of the run
         self.calm: set[tuple[int, int]] = set()
         self._count = 0
         self.armed: dict[Event, LoopTimer] = {}
@@ -118,9 +126,15 @@ class Timers:
         self.step: Step  # set when one begins
 
     def make(
-        self, host: Host, slot: int, when: float, callback: Any, args: Any, context: contextvars.Context
-    ) -> LoopTimer:  # fmt: skip
-        """The next timer of a slot of a host, not yet armed.  when: in virtual seconds."""
+        self,
+        host: Host,
+        slot: int,
+        when: float,
+        callback: Any,
+        args: Any,
+        context: contextvars.Context,
+    ) -> LoopTimer:
+        """Create the next timer of a slot without arming it. `when` is in virtual seconds."""
         key = host.index, slot
         self._nth[key] = n = self._nth.get(key, -1) + 1
         timer = LoopTimer()
@@ -130,34 +144,40 @@ class Timers:
         return timer
 
     def arm(
-        self, host: Host, name: str, when: float, callback: Any, args: Any, context: contextvars.Context
-    ) -> LoopTimer:  # fmt: skip
-        """Arm a timer of a host.  when: in virtual seconds."""
+        self,
+        host: Host,
+        name: str,
+        when: float,
+        callback: Any,
+        args: Any,
+        context: contextvars.Context,
+    ) -> LoopTimer:
+        """Arm a timer of a host. `when` is in virtual seconds."""
         slot = timer_slot(name)
         self.names[slot] = name
         timer = self.make(host, slot, when, callback, args, context)
         if len(self.durations) < DURATIONS_MAX:
             self.durations.add(timer.delay)
         if when > self._life:
-            self._beyond[timer.event] = timer
+            self._past_limit[timer.event] = timer
         else:
             self._put(timer)
         return timer
 
     def fired(self, event: Event, idle: bool) -> None:
-        """A timer has fired.  idle: that did nothing but arm it again."""
+        """Record that a timer has fired. idle: it did nothing except arm itself again."""
         if idle:
             self.calm.add(event[1:3])
         else:
             self.calm.clear()
 
     def cut_off(self) -> list[str]:
-        """The timers, as `host!name`, that only the end of the run keeps from doing something, sorted."""
+        """Return the timers (`host!name`) that only the run's time limit keeps from acting, sorted."""
         return sorted(
             f"{timer.host.name}!{self.names[event[2]]}"
-            for event, timer in self._beyond.items()
+            for event, timer in self._past_limit.items()
             if timer.delay <= self._life
-            and not (event[1:3] in self.calm and self.names[event[2]] in _of_libraries)
+            and not (event[1:3] in self.calm and self.names[event[2]] in _library_timer_names)
         )
 
     def _put(self, timer: LoopTimer) -> None:
@@ -168,37 +188,42 @@ class Timers:
         step.armed = [*step.armed, event]
 
     def last_until(self, when: float, delay: float) -> None:
-        """A message comes `delay` seconds late, at `when`: if that is after the end, the end is as late."""
+        """Extend the run's time limit by `delay` if a delayed message arrives after it, at `when`.
+
+        Timers that now fall within the limit become eligible to fire.
+        """
         if when <= self._life:
             return
         self._life += delay
-        for timer in [one for one in self._beyond.values() if one.due <= self._life]:
-            del self._beyond[timer.event]
+        for timer in [one for one in self._past_limit.values() if one.due <= self._life]:
+            del self._past_limit[timer.event]
             self._put(timer)
 
     def arm_turn(self, host: Host) -> None:
-        """What is ready at a host waits; that it goes on is an event."""
+        """Add the event that resumes a preempted host."""
         if host.index in self.turns:
             return
         self.names[TURN] = NEXT_TURN
-        timer = self.make(host, TURN, host.clock.now, _go_on, (), host.context)
+        timer = self.make(host, TURN, host.clock.now, _resume, (), host.context)
         self.armed[timer.event] = self.turns[host.index] = timer
         step = self.step
         step.armed = [*step.armed, timer.event]
 
     def disarm_turn(self, host: Host) -> None:
-        """The host has come to rest by another event."""
+        """Remove that event, because another event has run the host until it was quiescent."""
         if host.index in self.turns:
             self.disarm(self.turns[host.index])
 
     def disarm(self, timer: LoopTimer) -> None:
-        """It will not fire."""
+        """Cancel a timer."""
         if self.armed.pop(timer.event, None) is None:
-            self._beyond.pop(timer.event, None)
+            self._past_limit.pop(timer.event, None)
             return
         self._forget(timer)
         step = self.step
-        if step.armed and timer.event in step.armed:  # armed and disarmed in one step: it never was
+        if (
+            step.armed and timer.event in step.armed
+        ):  # armed in this very step, so it leaves no trace
             step.armed.remove(timer.event)
         else:
             step.cancelled = [*step.cancelled, timer.event]
@@ -208,10 +233,10 @@ class Timers:
             del self.turns[timer.host.index]
             return
         due = self._due[timer.host.index]
-        at = bisect_left(due, (timer.due, 0, timer.event))
-        while due[at][2] != timer.event:
-            at += 1
-        del due[at]
+        position = bisect_left(due, (timer.due, 0, timer.event))
+        while due[position][2] != timer.event:
+            position += 1
+        del due[position]
 
     def take(self, event: Event) -> LoopTimer:
         timer = self.armed.pop(event)
@@ -219,11 +244,11 @@ class Timers:
         return timer
 
     def shift(self, index: int, seconds: float) -> None:
-        """The clock of a host has jumped: its timers are due so much earlier."""
+        """Move the timers of a host whose clock has jumped forwards by some seconds."""
         for _, _, event in self._due[index]:
             self.armed[event].due -= seconds
         self._due[index] = [(when - seconds, n, event) for when, n, event in self._due[index]]
-        for timer in self._beyond.values():
+        for timer in self._past_limit.values():
             if timer.host.index == index:
                 timer.due -= seconds
 
@@ -232,11 +257,13 @@ class Timers:
             self.disarm(self.turns[index])
         for _, _, event in tuple(self._due[index]):
             self.disarm(self.armed[event])
-        self._beyond = {e: one for e, one in self._beyond.items() if one.host.index != index}
+        self._past_limit = {
+            e: one for e, one in self._past_limit.items() if one.host.index != index
+        }
 
     def forget(self) -> None:
-        """The run is over: who waits for a timer has it, and the timer has whom it would call."""
-        for timers in (self.armed, self._beyond):
+        """Break the reference cycles between timers and their callbacks, when the run is over."""
+        for timers in (self.armed, self._past_limit):
             if timers:
                 for timer in timers.values():
                     timer.callback, timer.args = None, ()
@@ -245,12 +272,15 @@ class Timers:
     def enabled(
         self, clocks: Sequence[HostClock], deliveries: bool, since: float | None = None
     ) -> list[Event]:
-        """The timers that may fire, sorted.  clocks: of each host, all the same one but for `free`.
+        """Return the timers that may fire, sorted.
 
-        since: when the oldest message that can arrive began to wait, where that matters.
+        Args:
+            clocks: The clock of each host. They are all the same object, except under free timers.
+            deliveries: Whether a message can be delivered.
+            since: When the oldest such message began to wait, if the policy needs to know.
         """
         if self.paused:
-            return self._awake(clocks, deliveries, since)
+            return self._enabled_without_paused(clocks, deliveries, since)
         if self._policy.word == "free":
             return sorted(self.armed)
         if not self.turns:
@@ -260,13 +290,13 @@ class Timers:
             for index in self.turns
             if self._due[index] and self._due[index][0][0] <= clocks[index].now
         ]
-        goes_on = [timer.event for timer in self.turns.values()]
-        return sorted({*self._by_deadline(clocks, True, since), *due, *goes_on})
+        resumes = [timer.event for timer in self.turns.values()]
+        return sorted({*self._by_deadline(clocks, True, since), *due, *resumes})
 
-    def _awake(
+    def _enabled_without_paused(
         self, clocks: Sequence[HostClock], deliveries: bool, since: float | None
     ) -> list[Event]:
-        """`enabled`, as if the paused hosts had no timers."""
+        """Return what `enabled` would if the paused hosts had no timers."""
         due, paused = self._due, self.paused
         self._due = [[] if host in paused else one for host, one in enumerate(due)]
         self.paused = set()
@@ -281,7 +311,7 @@ class Timers:
         word = self._policy.word
         if deliveries and word == "ordered":
             return []
-        # Where a message waits, time may pass up to the horizon; else up to the earliest timer at least.
+        # Time may pass up to the horizon, and without a waiting message to the earliest timer.
         limit = -inf
         if word == "bounded":
             limit = (clocks[0].now if since is None else since) + self._policy.horizon
@@ -310,16 +340,18 @@ class Timers:
         )
 
 
-def _go_on() -> None:
+def _resume() -> None:
     """Nothing of its own: the host goes on with what is ready."""
 
 
 def timer_name(callback: Any) -> str:
-    """`function.sleep`: the innermost function outside asyncio that waits, and how.  Asked by the loop."""
+    """Name a timer as `function.sleep`, after the innermost waiting function outside asyncio."""
     how = getattr(callback, "__name__", "") or type(callback).__name__
     frame: FrameType | None = sys._getframe(2)
     while frame is not None:
-        if frame.f_globals.get("__package__") != "asyncio":  # asking for its code would be audited
+        if (
+            frame.f_globals.get("__package__") != "asyncio"
+        ):  # reading `f_code` triggers an audit event
             code = frame.f_code
             if name := _name_of(code.co_filename, code.co_qualname, how):
                 return name
@@ -329,27 +361,40 @@ def timer_name(callback: Any) -> str:
 
 @cache
 def _name_of(file: str, function: str, how: str) -> str:
-    """What a timer is called that this function waits for; "" where its caller names it."""
+    """Return the name of a timer that a function waits for, or "" if its caller should name it."""
     how = _WAITS.get(how, how)
-    if file == _RUNS:  # nothing of the program called that
+    if file == _LIFECYCLE_FILE:  # no function of the program is on the stack
         return how
-    if file.startswith(_BETWEEN) or "async_timeout" in file:
+    if file.startswith(_LIBRARY_FOLDERS) or "async_timeout" in file:
         return ""
     name = f"{function.replace('<locals>.', '')[-48:]}.{how}"
     if _INSTALLED in file:
-        _of_libraries.add(name)
+        _library_timer_names.add(name)
     return name
 
 
 class Turns:
-    """The turns of one host.
+    """The preemption state of one host.
 
-    stops: after how many turns each of the next events stops.  budget: how often something may still come
-    between; while it lasts, every turn is an event.  left: callbacks that wait.  ran: turns since the last
-    event.  _told: it has sent something since it was last at rest.
+    Attributes:
+        stops: For each of the host's next events, the number of turns after which it is preempted.
+        budget: How often the host may still be preempted. While it is positive, every turn is an
+            event.
+        left: The callbacks that were ready when the host was preempted.
+        ran: The number of turns since its last event.
     """
 
-    __slots__ = ("_event", "_host", "_stop", "_timed", "_told", "budget", "left", "ran", "stops")
+    __slots__ = (
+        "_event",
+        "_has_sent",
+        "_host",
+        "_stop",
+        "_timed",
+        "budget",
+        "left",
+        "ran",
+        "stops",
+    )
 
     def __init__(self, host: Any, budget: int = -1) -> None:
         self._host = host
@@ -360,20 +405,20 @@ class Turns:
         self._stop = 0
         self._event: Event = (-1, -1, -1, -1)
         self._timed = False
-        self._told = False
+        self._has_sent = False
 
     def begin(self, event: Event) -> None:
-        """An event comes to the host, at rest or between two turns."""
+        """Prepare for an event that reaches the host, which may be quiescent or preempted."""
         loop, left = self._host.loop, self.left
         self._event = event
-        self._told = self._told and len(left) > 0
-        goes_on = event[0] == TIMER and event[2] == TURN
+        self._has_sent = self._has_sent and len(left) > 0
+        resumes = event[0] == TIMER and event[2] == TURN
         if left:
             loop.ready.extend(left)
             left.clear()
-            if not goes_on:
+            if not resumes:
                 self._interrupted(event)
-        if not goes_on:
+        if not resumes:
             self.ran = 0
         self._stop = self.stops.pop(0) if self.stops else int(self.budget > 0)
 
@@ -386,7 +431,7 @@ class Turns:
             host.loop.drain(len(host.loop.ready))
 
     def run(self) -> None:
-        """The handler has run: go on to rest, or to where the step stops."""
+        """Continue after the event's handler, until the host is quiescent or is preempted."""
         host, event = self._host, self._event
         loop = host.loop
         ready = loop.ready
@@ -394,10 +439,10 @@ class Turns:
             if self.budget == 0 and ready:
                 loop.timers.step.hurried = True
             loop.drain()
-        goes_on = event[0] == TIMER and event[2] == TURN
-        self._timed = event[0] == TIMER and not goes_on and self._stop == 1
-        self.ran += not goes_on
-        for _ in range(self._stop - (not goes_on)):
+        resumes = event[0] == TIMER and event[2] == TURN
+        self._timed = event[0] == TIMER and not resumes and self._stop == 1
+        self.ran += not resumes
+        for _ in range(self._stop - (not resumes)):
             if not ready:
                 break
             loop.drain(len(ready))
@@ -412,11 +457,11 @@ class Turns:
             loop.timers.disarm_turn(host)
 
     def told(self, step: Step) -> bool:
-        """Can others know what the host has done since it was last at rest?"""
-        self._told = self._told or len(step.sent) > 0
-        return self._told
+        """Return whether the host has sent anything since it was last quiescent."""
+        self._has_sent = self._has_sent or len(step.sent) > 0
+        return self._has_sent
 
     def text(self) -> str:
-        """For digests: where the host is, empty at rest with nothing ahead."""
+        """Describe the preemption state for digests; "" if there is none."""
         ahead = f"~{self.stops}" if self.stops else ""
         return f"{ahead}~{self.ran}" if self.left else ahead

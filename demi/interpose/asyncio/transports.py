@@ -1,10 +1,8 @@
-"""The transports of asyncio itself over simulated sockets, with a shorter way for what happens most.
+"""Run asyncio's own transports over simulated sockets, with fast paths for the common cases.
 
-Flow control, half-closed connections, errors and who is told of them are asyncio's own code;
-only writing where there is room, and reading where nothing waits to be read, are so frequent that they go
-directly.
-
-The names with an underscore are asyncio's; they are the same from Python 3.11 to 3.14.
+Flow control, half-closed connections and error handling are asyncio's code. Only two operations take
+a shortcut: writing when there is room, and reading when nothing is buffered. The private names of
+asyncio that are used here are the same from Python 3.11 to 3.14.
 """
 
 from __future__ import annotations
@@ -18,12 +16,12 @@ from demi.machine.tcp import ESTABLISHED
 if TYPE_CHECKING:
     from demi.interpose.asyncio.sockets import HeldSocket
 
-_own: Any = asyncio.selector_events
-_Stream = _own._SelectorSocketTransport
+_selector_events: Any = asyncio.selector_events
+_Stream = _selector_events._SelectorSocketTransport
 
 
-class _Unnumbered(_own.trsock.TransportSocket):  # type: ignore[misc]
-    """What a program sees of the socket in runs of machine 1."""
+class _Unnumbered(_selector_events.trsock.TransportSocket):  # type: ignore[misc]
+    """The socket that a program sees under machine version 1, which has no descriptor."""
 
     __slots__ = ()
 
@@ -32,7 +30,10 @@ class _Unnumbered(_own.trsock.TransportSocket):  # type: ignore[misc]
 
 
 class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
-    """That of a TCP connection.  end: its simulated socket.  buffered: its protocol has its own buffer."""
+    """The transport of a TCP connection.
+
+    `end` is its simulated socket, and `buffered` says whether its protocol has a buffer of its own.
+    """
 
     buffered = False
     _closing: bool
@@ -40,7 +41,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
     def __init__(
         self, loop: Any, sock: HeldSocket, protocol: Any, waiter: Any, extra: Any, server: Any
     ) -> None:
-        # Here and below not `super()`, which takes long before Python 3.12: many runs are many connections.
+        # The hot paths avoid `super()`, which is slow before Python 3.12.
         self.end: Any = sock.end
         self.silent: bool = loop.wires.rules.silent
         _Stream.__init__(self, loop, sock, protocol, waiter, extra, server)
@@ -51,12 +52,12 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         _Stream.set_protocol(self, protocol)
         self.buffered = isinstance(protocol, asyncio.BufferedProtocol)
         if self.end.reader is not None:
-            self._shorten()
+            self._update_fast_path()
 
     def _add_reader(self, fd: int, *call: Any) -> None:
         if not (self._closing or self._paused):
             self._loop.reads(self.end, call)
-            self._shorten()
+            self._update_fast_path()
 
     def close(self) -> None:
         end = self.end
@@ -70,12 +71,12 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
             end.reader = end.plain = None
         self._loop.call_soon(self._call_connection_lost, None)
 
-    def _shorten(self) -> None:
+    def _update_fast_path(self) -> None:
         end = self.end
-        end.plain = None if self.buffered or end.reader is None else self.hears
+        end.plain = None if self.buffered or end.reader is None else self._pass_to_protocol
 
-    def hears(self, data: bytes) -> None:
-        """What `_read_ready` does with bytes that it has read."""
+    def _pass_to_protocol(self, data: bytes) -> None:
+        """Pass received bytes to the protocol, as `_read_ready` does."""
         try:
             self._protocol.data_received(data)
         except (SystemExit, KeyboardInterrupt):
@@ -103,9 +104,9 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
 
     def _call_connection_lost(self, error: Any) -> None:
         _Stream._call_connection_lost(self, error)
-        self._read_ready_cb = None  # a circle, which only the collector would find
+        self._read_ready_cb = None  # break a reference cycle
 
-    # ---- as machine 1 had it: see `Rules`
+    # ---- the behaviour of machine version 1; see `Rules.silent`
 
     def abort(self) -> None:
         self.end.abrupt = self.silent
@@ -122,8 +123,8 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
             self.close()
 
 
-class DatagramTransport(_own._SelectorDatagramTransport):  # type: ignore[misc]
-    """That of a UDP socket.  end: its simulated socket."""
+class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: ignore[misc]
+    """The transport of a UDP socket. `end` is its simulated socket."""
 
     def __init__(self, loop: Any, sock: HeldSocket, *args: Any) -> None:
         self.end: Any = sock.end
@@ -131,14 +132,14 @@ class DatagramTransport(_own._SelectorDatagramTransport):  # type: ignore[misc]
 
     def set_protocol(self, protocol: Any) -> None:
         super().set_protocol(protocol)
-        self._shorten()
+        self._update_fast_path()
 
     def _add_reader(self, fd: int, *call: Any) -> None:
         if not (self._closing or self._paused):
             self._loop.reads(self.end, call)
-            self._shorten()
+            self._update_fast_path()
 
-    def _shorten(self) -> None:
+    def _update_fast_path(self) -> None:
         self.end.plain = None if self.end.reader is None else self._protocol.datagram_received
 
     def sendto(self, data: Any, addr: Any = None) -> None:

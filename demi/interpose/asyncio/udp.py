@@ -1,4 +1,4 @@
-"""The UDP sockets of asyncio hosts; see `network/datagrams.py`."""
+"""Define the UDP sockets of asyncio hosts, on top of `network/datagrams.py`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from demi.machine.tcp import Address
 
 
 class ServiceDatagrams(DatagramSocket):
-    """A UDP socket of an asyncio host.  number, reader, writer, plain: see `ServiceSocket`."""
+    """A UDP socket of an asyncio host. Its own fields are those of `ServiceSocket`."""
 
     __slots__ = ("number", "plain", "reader", "writer")
 
@@ -32,19 +32,19 @@ class ServiceDatagrams(DatagramSocket):
             self.host.forgets(self)
 
     def forget(self) -> None:
-        """The run is over."""
+        """Drop all references to the run, which is over."""
         end: Any = self
         end.gone = True
         end.ports = end.host = end.wires = end.reader = end.writer = end.plain = None
 
     def hears(self, data: bytes, sender: Address) -> None:
         host, plain = self.host, self.plain
-        host.digest = crc32(data, host.digest)  # as `mix`
+        host.digest = crc32(data, host.digest)  # `Host.mix`, inlined
         if plain is None or self.buffer:
             super().hears(data, sender)
             return
         context = self.reader.context
-        try:  # `call_now` without its call
+        try:  # `call_now`, inlined
             context.run(plain, data, sender)
         except BaseException as error:
             host.loop.raised(context, plain, error)

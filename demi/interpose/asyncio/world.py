@@ -44,29 +44,39 @@ from demi.machine.rules import NEWEST, Rules
 
 BOOT: Event = (int(Kind.START), -1, -1, 0)
 
-CLOCK_STEP = 0.001  # seconds: passing time is told in thousandths
+CLOCK_STEP = 0.001  # seconds; passing time is given in milliseconds
 
 LIFE_SECONDS = 60.0
 
 STEP_SECONDS = 10.0
 
-RUN_SECONDS = 300.0  # by the wall: more is a run that nobody waits for
+RUN_SECONDS = 300.0  # of wall time
 
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
 
 
 class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
-    """A World of asyncio services, by host name.
+    """A world of asyncio services, given by host name.
 
-    inputs: label -> what an INJECT does.  framing: port -> how its streams are cut (HTTP/1.1 is
-    recognized).  codec: names of datagrams.  timers: a policy, `bounded(1)` where none is given; life:
-    virtual seconds after which no timer fires.  isolate: packages of which every host has its own copy.
-    packages: the program's, to be searched for clocks bound before demi.  prepare(host): runs in the host
-    before its packages are imported.  escapes: kinds of real things that are allowed (socket, subprocess,
-    thread, file).  step_seconds: how long a step may take before it counts as blocked; run_seconds: how
-    long a run may, before it ends in an error.
+    Args:
+        inputs: The function that handles each input label.
+        framing: The decoder for each port. Known protocols are recognized without one.
+        codec: Labels and decodes datagrams.
+        timers: The timer policy; `bounded(1)` by default.
+        life: The virtual seconds after which no timer fires.
+        isolate: The packages of which each host has its own copy.
+        packages: The program's packages, which are checked for clocks that were bound too early.
+        prepare: Runs in each host before its packages are imported.
+        escapes: The real resources that are allowed: socket, subprocess, thread or file.
+        step_seconds: The wall time after which a step counts as blocked.
+        run_seconds: The wall time after which a run ends with an error.
+        threads: Give hosts simulated threads and SQLite files.
+        databases: The initial content of SQLite files, by path.
+        clients: The hosts that need no copies of the isolated packages.
 
-    Raises TargetError for a bad name, EscapeError for a program bound to real clocks.
+    Raises:
+        TargetError: A name is invalid.
+        EscapeError: The program holds a reference to a real clock.
     """
 
     def __init__(
@@ -111,19 +121,19 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         confine_connections(escapes)
         self.notices = Notices()
         self._guard = HostGuard(escapes, self.notices)
-        self._watch = HandlerWatch(step_seconds, run_seconds, self._late)
+        self._watch = HandlerWatch(step_seconds, run_seconds, self._report_slow_run)
         self._run_seconds = run_seconds
-        # closes_too: worlds that only serve this one, such as the one that judges an application
+        # `closes_too` closes helper worlds, such as that of an application's sequential runs.
         self._closed, self.closes_too = False, list[Callable[[], None]]()
-        own = [one for one in self._calls() if one.split(".")[0] != "demi"]
+        own = [one for one in self._program_modules() if one.split(".")[0] != "demi"]
         for name in own:
-            if name in sys.modules:  # not where a program loads a file itself
+            if name in sys.modules:  # it is missing if the program loaded the file itself
                 import_late(sys.modules[name])
         watch()
         substitutes.install_patches()
         process_setup.open_for_runs()
         self._threaded: Any = None
-        if threads:  # what few services need
+        if threads:  # few services need them, so they are imported late
             from demi.interpose.asyncio.sqlite import ThreadedHosts
 
             self._threaded = ThreadedHosts(databases or {})
@@ -135,7 +145,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self._dead: list[Host] = []
         self._graves: list[object] = []
         self._freezer = Freezer()
-        atexit.register(self.close)  # else the interpreter's last collection runs dead programs
+        atexit.register(self.close)  # or else the final collection would run dead programs
         try:
             substitutes.bound_deeper((*packages, *isolate, *own))
             self.reset(0)
@@ -144,22 +154,22 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             raise
 
     def follow(self, rules: Rules) -> None:
-        """Have the machine of these rules, from the next reset on."""
+        """Apply these machine rules from the next reset on."""
         self.rules, timers = rules, self._timers or rules.timers
         self._policy = parse_policy(timers)
         self.capabilities = replace(
             self.capabilities, timers=timers, clocks=timers == "free", machine=rules.machine
         )
 
-    def _calls(self) -> list[str]:
-        """Modules of what is run and put in."""
+    def _program_modules(self) -> list[str]:
+        """Return the modules that define the services and inputs."""
         made = [*(one.main for one in self._services), *self._inputs.values()]
         return sorted({one.__module__ for one in made if hasattr(one, "__module__")} - {"__main__"})
 
     # ---- the life of a run
 
     def reset(self, seed: int) -> Step:
-        """Start over: every host starts; returns what that did."""
+        """Start a new run, and return the effects of starting all hosts."""
         count = len(self.names)
         self._bury(False)
         self.hosts = [None] * count
@@ -221,7 +231,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self._watch.start_after_fork()
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
-        """For the rest of the run each turn of a node is an event, until so many events came between them."""
+        """Make each turn an event, until a host has been preempted as often as its entry allows."""
         self._interruptions = interruptions
         for host in self.hosts:
             if host is not None:
@@ -230,14 +240,17 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
     def _begin(self, event: Event) -> Step:
         step = Step(event)
         self.current = self.net.step = self.timers.step = step
-        if not self.timers.turns:  # what a host between two turns did is seen later
+        if not self.timers.turns:  # the step of a preempted host is not over yet
             self.loop.steps += 1
             if self.loop.ran:
                 self.loop.ran = []
         return step
 
     def _working(self, node: int) -> list[tuple[str, int]]:
-        """See `CallTree`.  From the first question on, contexts are kept, each of which knows its request."""
+        """Return the calls that the callbacks of this step have served; see `CallTree`.
+
+        Tracking their contexts costs time, so it begins with the first call of this method.
+        """
         ran = self.loop.ran
         if ran is None:
             ran = self.loop.ran = []
@@ -260,7 +273,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         return events[:middle] + timers + events[middle:] if timers else events
 
     def due(self, event: Event) -> float:
-        """When an armed timer is due, in virtual seconds."""
+        """Return the virtual time in seconds at which an armed timer is due."""
         return self.timers.armed[event].due
 
     def allowed(self, event: Event) -> bool:
@@ -269,18 +282,20 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         return at < len(events) and events[at] == event
 
     def late(self, node: int, seconds: float | None) -> None:
-        """So much time has passed for a host that did nothing, or None: as much as for the others."""
+        """Advance the clock of a host that was paused: by some seconds, or for None to the latest
+        clock.
+        """
         self.net.wakes(node)
         clock = self.clocks[node]
         latest = max(one.now for one in self.clocks)
         clock.now = latest if seconds is None else clock.now + seconds
 
     def durations(self) -> Sequence[float]:
-        """What timers were asked to wait so far, in seconds, sorted."""
+        """Return the delays that timers have been given so far, in seconds, sorted."""
         return sorted(self.timers.durations)
 
     def take(self, event: Event) -> Step:
-        """`step` for an event known to be enabled."""
+        """Execute an event that is known to be enabled."""
         step = self._begin(event)
         kind, node, _, _ = event
         if kind == TIMER:
@@ -296,7 +311,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
                 lane, packet = net.take(event)
                 self._last = (event, packet)
                 if net.sent_at and (sent_at := net.sent_at.pop(event, 0.0)) > clock.now:
-                    clock.now = sent_at  # it is never behind its causes
+                    clock.now = sent_at  # a clock is never behind the sender of a message
                 clock.now += DELIVERY_SECONDS
                 if self.run(node, self.wires.arrive, lane, packet) is False:
                     step.received = False
@@ -322,10 +337,10 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         return self.clocks[node].now
 
     def pass_time(self, node: int, seconds: float) -> None:
-        """The timers due within so many seconds fire one after another, as far as the policy lets them.
+        """Fire the timers that are due within some seconds, in order, as far as the policy allows.
 
-        Where all hosts have one clock, these are the timers of all.  It ends early where a message must
-        arrive first, or a program fails.
+        If the hosts share a clock, this includes the timers of all hosts. It stops early if a message
+        must be delivered first, or if a program fails.
         """
         step, until = self.current, self.clocks[node].now + seconds + CLOCK_STEP
         step.wide = True
@@ -335,7 +350,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             if due is None or due[0] > until or not self.allowed(due[2]):
                 return
             event = due[2]
-            if event in step.armed:  # armed and fired in one step: it never was
+            if event in step.armed:  # armed in this very step, so it leaves no trace
                 step.armed = [one for one in step.armed if one != event]
             else:
                 step.cancelled = [*step.cancelled, event]
@@ -346,7 +361,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             self.timers.fired(event, said == len(step.sent) + len(step.log))
 
     def _finish(self, node: int) -> None:
-        """The host is at rest: what it began to write is sent, and the step is in canonical order."""
+        """Complete a step: send partial messages, and sort the step's effects into canonical order."""
         wires = self.wires
         if wires.unfinished or wires.opening:
             wires.flush()
@@ -372,7 +387,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         if step.cancelled:
             step.cancelled.sort()
         if host is not None and host.turns is not None and host.between_turns:
-            self._view.touched = ()  # invariants see a node at rest, or else no older than its messages
+            self._view.touched = ()  # invariants see a preempted host only if it has sent something
             if host.state is not None and host.turns.told(step):
                 self._view.forget(node)
             return
@@ -381,18 +396,18 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         view._cache[node] = UNREAD
 
     def _touch(self, node: int) -> None:
-        """A step of another host changed this one."""
+        """Record that a step of another host has changed this one."""
         self._passed.add(node)
         self._view.forget(node)
 
     def _returned(self, node: int, result: Any) -> None:
-        """What a service returns is its state, unless it named another."""
+        """Use the result of a service's main function as its state, unless it has set one."""
         host = self.hosts[node]
         if host is not None and host.state is None:
             host.state = result
 
-    def _late(self, place: str) -> None:
-        """The run has been at work for too long: it ends with this step."""
+    def _report_slow_run(self, place: str) -> None:
+        """End the run after this step, because it has taken too much wall time."""
         self.loop.refusals.append(
             ContractError(
                 f"a run takes more than {self._run_seconds:g} s",
@@ -408,7 +423,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         return None if self._starting(host) else service.observe(host.state)
 
     def _starting(self, host: Host) -> bool:
-        """Has it nothing to show yet: no state, and its function still runs?"""
+        """Return whether a host has no state yet and its main function is still running."""
         return host.state is None and self._mains[host.index] is not None
 
     def diagnostics(self) -> RunDiagnostics:
@@ -422,7 +437,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         )
 
     def close(self) -> None:
-        """Remove the substitutes."""
+        """Free all hosts and remove the patches."""
         if not self._closed:
             self._closed = True
             for close in self.closes_too:
@@ -439,7 +454,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             process_setup.close_for_runs()
             substitutes.remove_patches()
 
-    # ---- what the outside does
+    # ---- external events
 
     def input(self, external: External) -> Any:
         """Check an input.  Raises TargetError for one that the target does not have."""

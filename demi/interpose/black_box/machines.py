@@ -20,7 +20,7 @@ import struct
 import subprocess
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import IO, Any
 
@@ -41,7 +41,6 @@ from demi.interpose.processes.clock import ProcessClock
 from demi.interpose.processes.fork_server import Copies
 from demi.interpose.processes.launch import Command
 from demi.interpose.processes.node import ProcessNode
-from demi.interpose.processes.supervisor import OneCore
 from demi.machine.tcp import CLOSED, OPEN, WRITE
 
 REST_SECONDS = 1.0  # the longest wait for programs to rest: some never do, and `tell` hears of them
@@ -172,6 +171,12 @@ class BoxWire:
             self.end.shutdown(WRITE)
 
 
+class _AllCores(nullcontext[None]):
+    """Takes the place of `OneCore`: black boxes are not pinned, which macOS could not do anyway."""
+
+    entered = 1
+
+
 class BoxMachines:
     """All nodes of a run: what `Supervisor` is for intercepted processes.
 
@@ -186,7 +191,7 @@ class BoxMachines:
     ) -> None:
         self.clock = RealTime()
         self.copies = Copies()  # of no program
-        self.core = OneCore()  # none is chosen, so programs run on all
+        self.core = _AllCores()
         self.hosts: list[Any] = [Computer(i, name, self.clock) for i, name in enumerate(names)]
         self.by_address = {key: host for host in self.hosts for key in (host.name, host.address)}
         self.selector = selectors.DefaultSelector()

@@ -1,9 +1,7 @@
-"""Errors of an intercepted program, each with its call site; and a handler that raised, as a fact.
+"""Locate errors in the user's program, and describe the exceptions of its handlers.
 
-The standard library and demi are between a program and whatever it reaches, and neither is
-what its author can change; so a call site is the nearest frame that is in neither.
-
-Not here: what is refused (`escapes.py`, `substitutes.py`).
+Users can change neither demi nor the standard library, so a call site is the innermost frame that
+belongs to neither.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ from typing import Any
 from demi.core.errors import ContractError, line_mark
 from demi.core.invariant import Failure
 
-_HERE = re.compile(r"[/\\]demi[/\\](interpose|machine)[/\\]").search
+_is_runtime_file = re.compile(r"[/\\]demi[/\\](interpose|machine)[/\\]").search
 _LIBRARY = os.path.dirname(os.__file__) + os.sep
 _PACKAGES = os.path.join(_LIBRARY, "site-packages")
 REMEDIES = {
@@ -34,30 +32,29 @@ REMEDIES = {
 
 
 class EscapeError(ContractError):
-    """The program reached something real.  what: the thing; where: the call site."""
+    """The program has reached something real, such as a socket or a child process."""
 
 
 class MissingError(EscapeError, AttributeError):
-    """A substitute lacks an attribute that the real module has; `hasattr` sees an AttributeError."""
+    """A replacement lacks an attribute that the real module has. `hasattr` returns False."""
 
 
 def call_site(depth: int = 1) -> str:
-    """`module.function:line` of the nearest caller in the program; names no path.
+    """Return the innermost caller in the program as `module.function:line`, without any path.
 
-    The standard library's own functions are not what a user can change: they count only when nothing else
-    called.
+    A function of the standard library is named only if no code of the program is on the stack.
     """
     return place_in_program(sys._getframe(depth))
 
 
 def place_in_program(frame: types.FrameType | None) -> str:
-    """`call_site` of a frame."""
+    """Return the call site for the stack that ends in a frame; see `call_site`."""
     nearest = None
     while frame is not None:
         file = frame.f_code.co_filename
-        if _HERE(file):
+        if _is_runtime_file(file):
             if nearest is not None:
-                break  # what runs the program
+                break  # this frame and its callers are the runtime itself
         elif not file.startswith("<frozen"):
             nearest = nearest or frame
             if _in_program(file):
@@ -76,7 +73,7 @@ def application_line() -> str:
     while frame is not None:
         if file := _application_file(frame.f_code.co_filename, folder):
             return f"{file}:{frame.f_lineno}"
-        if frame.f_code.co_name in _RUNS_PROGRAM and _HERE(frame.f_code.co_filename):
+        if frame.f_code.co_name in _RUNS_PROGRAM and _is_runtime_file(frame.f_code.co_filename):
             break
         frame = frame.f_back
     return ""
@@ -96,7 +93,7 @@ def _application_file(file: str, folder: str) -> str:
 
 
 def first_in_program(frame: types.FrameType) -> types.FrameType:
-    """The oldest of a frame's callers in the program: where its thread began."""
+    """Return the outermost caller of a frame that belongs to the program."""
     first, caller = frame, frame.f_back
     while caller is not None:
         if _in_program(caller.f_code.co_filename):
@@ -106,37 +103,37 @@ def first_in_program(frame: types.FrameType) -> types.FrameType:
 
 
 def _in_program(file: str) -> bool:
-    """Is it neither demi's nor the standard library's?"""
+    """Return whether a file belongs to neither demi's runtimes nor the standard library."""
     library = file.startswith(("<frozen", _LIBRARY)) and not file.startswith(_PACKAGES)
-    return not library and not _HERE(file)
+    return not library and not _is_runtime_file(file)
 
 
 def site_of(frame: types.FrameType) -> str:
-    """`module.function:line` of a frame."""
+    """Return `module.function:line` of a frame."""
     module = str(frame.f_globals.get("__name__", "?")).removeprefix("demi_target_")
     return f"{module}.{frame.f_code.co_qualname}:{frame.f_lineno}"
 
 
 def escape(kind: str, what: str, *, remedy: str = "") -> EscapeError:
-    """The error for a real thing of a kind: socket, subprocess, thread, file, clock."""
+    """Return the error for reaching a real socket, subprocess, thread, file or clock."""
     return EscapeError(
         f"a real {kind} escaped: {what}", where=call_site(2), remedy=remedy or REMEDIES[kind]
     )
 
 
-TEXT_MAX = 200  # characters of an exception's text that a trace keeps
+MAX_ERROR_LENGTH = 200  # characters of an exception's text that a trace keeps
 _ADDRESS = re.compile(r"0x[0-9a-fA-F]{6,}")  # differs from process to process
 
 
 def without_addresses(text: str) -> str:
-    """A text that is the same in every process."""
+    """Remove memory addresses from a text, so that it is the same in every process."""
     return _ADDRESS.sub("0x...", text) if "0x" in text else text
 
 
 def failure_of(node: str, error: BaseException) -> Failure:
-    """The failure of a node's handler, by the function it raised in.  Names no path.
+    """Describe an exception of a node's handler by the function that raised it.
 
-    Raises MissingError where the program is right, and what stands for the standard library lacks something.
+    Raises MissingError if the program is right and one of demi's replacements is incomplete.
     """
     where = place_of(error.__traceback__)
     lacking = _lacking(error)
@@ -144,33 +141,33 @@ def failure_of(node: str, error: BaseException) -> Failure:
         remedy = "report what you need it for; demi has no substitute for it yet"
         raise MissingError(f"{lacking} is not supported", where=where, remedy=remedy) from error
     function = where.rsplit(":", 1)[0].rsplit(".", 1)[-1]
-    text = without_addresses(" ".join(_said(error).split()))[:TEXT_MAX]
+    text = without_addresses(" ".join(_text_of(error).split()))[:MAX_ERROR_LENGTH]
     return Failure(node, type(error).__name__, where, text, function, line_mark(error))
 
 
 def _lacking(error: BaseException) -> str:
-    """The attribute that was not found, if the real module or class of the standard library has it."""
+    """Return the name of a missing attribute that the real standard library has, or ""."""
     if not isinstance(error, AttributeError) or isinstance(error, MissingError) or not error.name:
         return ""
-    thing: Any = error.obj
-    if isinstance(thing, types.ModuleType):
-        real = sys.modules.get(thing.__name__)
-        known = thing.__name__.partition(".")[0] in sys.stdlib_module_names
-        return f"{thing.__name__}.{error.name}" if known and hasattr(real, error.name) else ""
-    kinds = (thing if isinstance(thing, type) else type(thing)).__mro__
+    owner: Any = error.obj
+    if isinstance(owner, types.ModuleType):
+        real = sys.modules.get(owner.__name__)
+        known = owner.__name__.partition(".")[0] in sys.stdlib_module_names
+        return f"{owner.__name__}.{error.name}" if known and hasattr(real, error.name) else ""
+    kinds = (owner if isinstance(owner, type) else type(owner)).__mro__
     if any(error.name in vars(kind) for kind in kinds):
-        return ""  # it is there, and has no value yet
+        return ""  # it is declared, but has no value yet
     for kind in kinds:
         module, name = kind.__module__, kind.__qualname__
         known = module.partition(".")[0] in sys.stdlib_module_names
         real = getattr(sys.modules.get(module), name, None) if known else None
-        if isinstance(real, type) and any(error.name in vars(one) for one in real.__mro__):
-            return f"{module}.{name}.{error.name}"  # no attribute of classes, as `__name__`
+        if isinstance(real, type) and any(error.name in vars(base) for base in real.__mro__):
+            return f"{module}.{name}.{error.name}"  # `vars` leaves out those of `type`
     return ""
 
 
 def place_of(trace: TracebackType | None) -> str:
-    """`Class.function:line` of the innermost frame of the program, as in `call_site`; `?:0` without one."""
+    """Return the innermost frame of the program in a traceback as `Class.function:line`."""
     last = inner = trace
     while trace is not None:
         inner = trace
@@ -184,7 +181,7 @@ def place_of(trace: TracebackType | None) -> str:
     return f"{last.tb_frame.f_code.co_qualname}:{last.tb_lineno}"
 
 
-def _said(error: BaseException) -> str:
+def _text_of(error: BaseException) -> str:
     try:
         return str(error)
     except Exception as second:
@@ -192,5 +189,5 @@ def _said(error: BaseException) -> str:
 
 
 def under(name: str, roots: Iterable[str]) -> bool:
-    """Is a dotted module name one of `roots` or inside one?"""
+    """Return whether a dotted module name is one of `roots` or inside one of them."""
     return any(name == root or name.startswith(root + ".") for root in roots)

@@ -1,8 +1,8 @@
-"""What was found in a dict, for as long as the dict does not change.
+"""Cache a function of a dictionary until that dictionary changes.
 
-A program holds hundreds of modules with tens of thousands of names, and each world looks through all of them.
-Up to Python 3.11, the interpreter gives each dict another number whenever it changes, which no other dict has
-had (PEP 509).  With a later one, everything is looked at each time.
+Installing patches searches hundreds of modules with tens of thousands of names. Up to Python 3.11,
+every change gives a dictionary a new, unique version number (PEP 509), which makes caching the search
+possible. On later versions nothing is cached.
 """
 
 from __future__ import annotations
@@ -14,37 +14,40 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 T = TypeVar("T")
-_COUNTED = sys.version_info < (3, 12)
-_TAG = dict.__basicsize__ - 3 * ctypes.sizeof(ctypes.c_void_p)  # where a dict has its version
+_HAS_VERSIONS = sys.version_info < (3, 12)
+_VERSION_OFFSET = dict.__basicsize__ - 3 * ctypes.sizeof(
+    ctypes.c_void_p
+)  # the offset of a dict's version
 _number_at = ctypes.c_uint64.from_address
 
 
-def versioned(found: dict[Any, Any]) -> bool:
-    """Does a change of a dict count up its version?  Not one of the order that some dicts keep."""
-    return _COUNTED and type(found) in (dict, defaultdict)
+def versioned(mapping: dict[Any, Any]) -> bool:
+    """Return whether every change of a dictionary changes its version. Reordering does not."""
+    return _HAS_VERSIONS and type(mapping) in (dict, defaultdict)
 
 
-def version_of(found: dict[Any, Any]) -> Any:
-    """Its `value` is the version that a dict has then; the dict has to live as long."""
-    return _number_at(id(found) + _TAG)
+def version_of(mapping: dict[Any, Any]) -> Any:
+    """Return an object whose `value` is a dictionary's current version, as long as that exists."""
+    return _number_at(id(mapping) + _VERSION_OFFSET)
 
 
-def remembered(look: Callable[[dict[str, Any]], T]) -> Callable[[dict[str, Any]], T]:
-    """A function of a dict that looks again only where it has changed.  Its answer must not be."""
-    if not _COUNTED:
-        return look
-    known: dict[
-        int, tuple[int, T]
-    ] = {}  # by the place in memory, which another dict may have later
+def remembered(compute: Callable[[dict[str, Any]], T]) -> Callable[[dict[str, Any]], T]:
+    """Wrap a function so that it runs again only when its argument has changed.
 
-    def ask(found: dict[str, Any]) -> T:
-        if type(found) is not dict:
-            return look(found)
-        place = id(found)
-        version = _number_at(place + _TAG).value
-        last = known.get(place)
+    Callers must not modify the result.
+    """
+    if not _HAS_VERSIONS:
+        return compute
+    known: dict[int, tuple[int, T]] = {}  # by address, which is safe because versions are unique
+
+    def cached(mapping: dict[str, Any]) -> T:
+        if type(mapping) is not dict:
+            return compute(mapping)
+        address = id(mapping)
+        version = _number_at(address + _VERSION_OFFSET).value
+        last = known.get(address)
         if last is None or last[0] != version:
-            last = known[place] = version, look(found)
+            last = known[address] = version, compute(mapping)
         return last[1]
 
-    return ask
+    return cached

@@ -1,10 +1,8 @@
-"""Nodes of Python for somebody who looks at them: what they hold, where they wait, and the machine meanwhile.
+"""Let a debugger inspect Python nodes: their variables, and where their threads and tasks wait.
 
-While a node runs, the terminal, files, clocks, threads and modules of this process are the
-node's, so a debugger that stops it there would be part of it.  All substitutes sleep while somebody reads and
-types (`asleep`), and those of one node wake for an expression of its program (`Inside.looking`).
-
-Each adapter says how its own part falls asleep (`register`), and has the methods of `Inside`.
+While a node runs, the process's terminal, files, clocks, threads and modules are the node's, and a
+debugger that stopped there would be intercepted too. `asleep` therefore suspends all patches while
+the user types, and `Inside.looking` re-enables those of one node to evaluate an expression.
 """
 
 from __future__ import annotations
@@ -21,25 +19,22 @@ from demi.core.world import World
 from demi.interpose.python.sandbox import unguarded
 
 Wake = Callable[[], object]
-_sleepers: list[Callable[[], Wake]] = []
+_suspenders: list[Callable[[], Wake]] = []
 
 
 def register(sleep: Callable[[], Wake]) -> None:
-    """From now on `asleep` calls this; what it returns undoes it."""
-    _sleepers.append(sleep)
+    """Add a runtime's function that suspends its patches and returns the function that resumes them."""
+    _suspenders.append(sleep)
 
 
 @contextmanager
 def asleep() -> Iterator[None]:
-    """No node runs for as long as this lasts, also within a step of one: what is done now is done for real.
-
-    Ctrl-C raises KeyboardInterrupt where it comes, as in any program.
-    """
+    """Suspend all interception, even in the middle of a step. Ctrl-C raises as in any program."""
     in_main = threading.current_thread() is threading.main_thread()
     before = signal.signal(signal.SIGINT, signal.default_int_handler) if in_main else None
     wakes: list[Wake] = []
     try:
-        wakes += [sleep() for sleep in _sleepers]
+        wakes += [sleep() for sleep in _suspenders]
         with unguarded():
             yield
     finally:
@@ -50,7 +45,7 @@ def asleep() -> Iterator[None]:
 
 
 class Resting(NamedTuple):
-    """A thread or task that waits.  title: its name, and what for, if known.  frames: outermost first."""
+    """A suspended thread or task: its name with what it waits for, and its frames, outermost first."""
 
     title: str
     frames: tuple[FrameType, ...]
@@ -58,29 +53,29 @@ class Resting(NamedTuple):
 
 @runtime_checkable
 class Inside(Protocol):
-    """A world whose nodes are Python in this process."""
+    """A world whose nodes are Python code in this process."""
 
     def inside(self, node: int) -> Any:
-        """The node for expressions: its object, or its state and modules by name; None while it is down."""
+        """Return the object that expressions see for a node, or None if the node is down."""
 
     def resting(self, node: int) -> Sequence[Resting]:
-        """Where its threads or tasks wait; none for a node that is only called."""
+        """Return the suspended threads and tasks of a node."""
 
     def files(self) -> list[str]:
-        """Of the modules that nodes have imported."""
+        """Return the source files of the modules that nodes have imported."""
 
     def packages(self) -> Sequence[str]:
-        """The packages that nodes run, of which each has a copy, installed or not."""
+        """Return the packages of which each node has its own copy."""
 
     def running(self) -> bool:
-        """Is it the program of a node that runs now, and not what demi does around it?"""
+        """Return whether a node's own code is running, as opposed to demi's."""
 
     def looking(self, node: int) -> AbstractContextManager[None]:
-        """While an expression of its program is evaluated: it has its clock and files, and may not wait."""
+        """Return a context in which expressions see a node's clock and files. They must not block."""
 
 
 class WithoutTasks:
-    """Nodes that are this process's own objects: nothing of them waits anywhere."""
+    """Implements most of `Inside` for nodes that are plain objects and are never suspended."""
 
     __slots__ = ()
 
@@ -101,7 +96,7 @@ class WithoutTasks:
 
 
 class ObservedNodes(WithoutTasks):
-    """A world that runs nodes in its own way: of them is known what invariants see."""
+    """Implements `Inside` for a custom world, by showing what invariants see of its nodes."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -111,14 +106,14 @@ class ObservedNodes(WithoutTasks):
 
 
 def inside(world: World) -> Inside | None:
-    """How to look into the nodes of a world; None where they are no Python of this process."""
+    """Return the way to inspect a world's nodes, or None if they do not run in this process."""
     if isinstance(world, Inside):
         return world
     return ObservedNodes(world) if world.capabilities.how == "in process" else None
 
 
 def stack_from(frame: FrameType | None) -> tuple[FrameType, ...]:
-    """A frame and its callers, the outermost first."""
+    """Return a frame and its callers, outermost first."""
     frames: list[FrameType] = []
     while frame is not None:
         frames.append(frame)
@@ -127,15 +122,15 @@ def stack_from(frame: FrameType | None) -> tuple[FrameType, ...]:
 
 
 def files_of(modules: Mapping[str, Any]) -> list[str]:
-    """The files of some modules."""
+    """Return the source files of modules."""
     found = [getattr(module, "__file__", None) for module in tuple(modules.values())]
     return [file for file in found if file]
 
 
 class NodeNames:
-    """What a program has under its names, for expressions such as `n1.balance`: the first place that has it.
+    """The namespace of a node for expressions such as `n1.balance`.
 
-    places: objects, or mappings of names.
+    A name is looked up in each of `places` in turn. These are objects or mappings.
     """
 
     def __init__(self, node: str, *places: Any) -> None:

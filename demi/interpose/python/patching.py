@@ -1,17 +1,14 @@
-"""What stands in the place of real modules, functions and clocks.
+"""Replace modules, functions and clocks of the standard library while worlds are open.
 
-A substitute that does the real thing while no node runs can stand everywhere, so it does not
-matter which module imported the real function, or when.  One that is silent about what it does not do is
-worse than none, so a missing attribute is an error with its place, and is noted as well, for programs that
-catch everything.
+A replacement does what the original does whenever no node is running. It can therefore be installed
+in every module that has imported the original, and the order of imports does not matter. References
+that were bound more deeply, such as default arguments, are found by `asyncio/substitutes.py`.
 
-`datetime` and `date` stay the types that they are, since programs and compiled extensions compare them by
-identity; only their methods that read a clock change.  These are entries of the type's own dict, which can be
-reached behind its read-only view; the interpreter is told, as it caches what it finds there.
+A stub module never passes a call through silently. Using something that it lacks is an error with a
+call site, which is also recorded in case the program catches it.
 
-Programs that bound a real module, function or class before the substitutes were in force are found by
-identity.  Not here: what was bound deeper than a module's globals, such as a default argument
-(`asyncio/substitutes.py` finds it); what a node's clock shows (each adapter registers a `Clock`).
+`datetime` and `date` remain the same types, because programs and compiled extensions compare them by
+identity. Only their methods that read the clock are replaced, inside the types' own dictionaries.
 """
 
 from __future__ import annotations
@@ -31,13 +28,17 @@ from demi.interpose.python.call_sites import EscapeError, MissingError, call_sit
 
 
 class StubModule(types.ModuleType):
-    """A module that stands for a real one; what it lacks is refused by name, never passed through.
+    """A replacement for a module, which refuses by name whatever it does not implement.
 
-    offers: what it has.  absent: names of the real module that this platform might not have either
-    (`epoll`), so that programs probing for them get a plain AttributeError.  Constants and exception
-    classes of the real module are passed through: they do nothing.  Its other functions and classes may be
-    imported and named, as in annotations, and are refused when they are called: many programs import what
-    they never use.  why: the reason that a refusal gives.  missed: what was refused, also what was caught.
+    Constants and exception classes of the real module are passed through. Its other functions and
+    classes can be imported, as many programs do without using them, but calling them raises
+    `MissingError`. `missed` collects these errors, including those that the program has caught.
+
+    Args:
+        offers: The implemented attributes.
+        real: The module that is replaced.
+        absent: Names that raise a plain AttributeError, for programs that probe for them.
+        why: The reason that a refusal gives.
     """
 
     def __init__(
@@ -54,10 +55,12 @@ class StubModule(types.ModuleType):
         self._reals = (
             {} if real is None else {k: v for k, v in vars(real).items() if k not in absent}
         )
-        self._open = real is None  # nobody knows what it has
-        self._says = f"is refused: {why}" if why else "is not supported"
+        self._open = real is None  # without a real module, any name may exist
+        self._reason = f"is refused: {why}" if why else "is not supported"
         self._remedy = remedy or "report what you need it for; demi has no substitute for it yet"
-        vars(self).update({key: value for key, value in self._reals.items() if _inert(key, value)})
+        vars(self).update(
+            {key: value for key, value in self._reals.items() if _is_inert(key, value)}
+        )
         vars(self).update(offers)
 
     def __getattr__(self, name: str) -> Any:
@@ -73,21 +76,21 @@ class StubModule(types.ModuleType):
         refuse.__name__ = refuse.__qualname__ = name
         found: Any = refuse
         if isinstance(real, type):
-            fixed = {key: value for key, value in vars(real).items() if _inert(key, value)}
+            fixed = {key: value for key, value in vars(real).items() if _is_inert(key, value)}
             found = type(name, (), {**fixed, "__new__": refuse})
         vars(self)[name] = found
         return found
 
     def _refusal(self, name: str) -> MissingError:
         error = MissingError(
-            f"{self.__name__}.{name} {self._says}", where=call_site(3), remedy=self._remedy
+            f"{self.__name__}.{name} {self._reason}", where=call_site(3), remedy=self._remedy
         )
         self.missed.append(error)
         return error
 
 
-def _inert(key: str, value: Any) -> bool:
-    """Constants, enumerations and exception classes."""
+def _is_inert(key: str, value: Any) -> bool:
+    """Return whether an attribute is a constant, an enumeration or an exception class."""
     if key.startswith("__"):
         return False
     if isinstance(value, type):
@@ -96,21 +99,21 @@ def _inert(key: str, value: Any) -> bool:
 
 
 def refused(name: str, why: str, remedy: str, real: types.ModuleType | None = None) -> StubModule:
-    """A module that may be imported, for programs that import it without need, and not used."""
+    """Return a module that can be imported but not used."""
     return StubModule(name, {}, real, remedy=remedy, why=why)
 
 
 importlib.import_module("_strptime")  # C code keeps the first copy that is imported, for all nodes
 
 Clock = Callable[[], float | None]
-"""Seconds since 1970 at the node that runs; None while none does."""
+"""Returns the running node's seconds since 1970, or None if no node of its runtime is running."""
 
 _clocks: list[Clock] = []
 _holders: list[None] = []
 
 
 def register_clock(clock: Clock) -> None:
-    """Ask this clock from now on."""
+    """Add a runtime's clock to those that `datetime` reads."""
     _clocks.append(clock)
 
 
@@ -123,30 +126,36 @@ def _node_seconds() -> float | None:
 
 
 def node_runs() -> bool:
-    """Is it the code of a node that runs now?"""
+    """Return whether the code of a node is running."""
     return _node_seconds() is not None
 
 
 def _now(cls: Any, tz: Any = None) -> Any:
-    """The current date and time of the node that runs, by default in its time zone, which is UTC."""
-    at = _node_seconds()
+    """Return the running node's date and time, by default in its time zone, which is UTC."""
+    seconds = _node_seconds()
     return (
-        _REAL[datetime, "now"].__get__(None, cls)(tz) if at is None else cls.fromtimestamp(at, tz)
+        _REAL[datetime, "now"].__get__(None, cls)(tz)
+        if seconds is None
+        else cls.fromtimestamp(seconds, tz)
     )
 
 
 def _utcnow(cls: Any) -> Any:
-    """The current date and time in UTC, without a time zone."""
-    at = _node_seconds()
+    """Return the current date and time in UTC, without a time zone."""
+    seconds = _node_seconds()
     return (
-        _REAL[datetime, "utcnow"].__get__(None, cls)() if at is None else cls.utcfromtimestamp(at)
+        _REAL[datetime, "utcnow"].__get__(None, cls)()
+        if seconds is None
+        else cls.utcfromtimestamp(seconds)
     )
 
 
 def _today(cls: Any) -> Any:
-    """The current date of the node that runs."""
-    at = _node_seconds()
-    return _REAL[date, "today"].__get__(None, cls)() if at is None else cls.fromtimestamp(at)
+    """Return the running node's date."""
+    seconds = _node_seconds()
+    return (
+        _REAL[date, "today"].__get__(None, cls)() if seconds is None else cls.fromtimestamp(seconds)
+    )
 
 
 _METHODS: dict[tuple[type, str], Callable[..., Any]] = {
@@ -158,41 +167,41 @@ _REAL: dict[tuple[type, str], Any] = {key: vars(key[0])[key[1]] for key in _METH
 
 
 def install_datetime() -> None:
-    """Let the types ask the nodes; worlds may nest."""
+    """Make `datetime` and `date` read the running node's clock. Calls may nest."""
     _holders.append(None)
     if len(_holders) == 1:
         for (kind, name), method in _METHODS.items():
             method.__name__, method.__qualname__ = name, f"{kind.__name__}.{name}"
-            _put(kind, name, classmethod(method))
+            _set_type_attribute(kind, name, classmethod(method))
 
 
 def remove_datetime() -> None:
-    """Undo one `install_datetime`."""
+    """Undo one call of `install_datetime`."""
     _holders.pop()
     if not _holders:
         for (kind, name), real in _REAL.items():
-            _put(kind, name, real)
+            _set_type_attribute(kind, name, real)
 
 
-def _put(kind: type, name: str, method: Any) -> None:
+def _set_type_attribute(kind: type, name: str, method: Any) -> None:
     (entries,) = gc.get_referents(vars(kind))  # the dict behind the read-only view
     entries[name] = method
-    import ctypes  # not for commands that run nothing
+    import ctypes  # imported late to keep start-up fast
 
     ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))
 
 
-def bound_early(thing: object) -> bool:
-    """Is it a method of the real types that reads the real clock, taken before `install_datetime`?"""
+def bound_early(candidate: object) -> bool:
+    """Return whether a value is a real clock method that was bound before `install_datetime`."""
     return (
-        isinstance(thing, BuiltinMethodType)
-        and isinstance(thing.__self__, type)
-        and issubclass(thing.__self__, date)
-        and thing.__name__ in ("now", "utcnow", "today")
+        isinstance(candidate, BuiltinMethodType)
+        and isinstance(candidate.__self__, type)
+        and issubclass(candidate.__self__, date)
+        and candidate.__name__ in ("now", "utcnow", "today")
     )
 
 
-_SPARED = (
+_UNPATCHED_PACKAGES = (
     "demi",
     "demi.interpose",
     "typing",
@@ -203,74 +212,81 @@ _SPARED = (
     "zipimport",
 )
 _OS_MODULES = ("posix", "genericpath", "_io", "_socket", "_random", "_thread")
-_DEEPER = ("glob",)  # of the standard library: holds functions in classes, from 3.13 on
+_PATCHED_CLASSES_IN = ("glob",)  # from Python 3.13 on, it keeps functions of `os` in classes
 
 
 class PatchTable:
-    """rows: (module, name, what stands for it).  real: the identities of what they replace."""
+    """A set of patches, given as (module or class, attribute name, replacement).
+
+    `real` holds the ids of the originals, and `holders` counts the nested installations.
+    """
 
     def __init__(self, rows: Iterable[tuple[Any, str, Any]]) -> None:
-        self.rows = [(module, name, getattr(module, name), held) for module, name, held in rows]
+        self.rows = [
+            (module, name, getattr(module, name), replacement) for module, name, replacement in rows
+        ]
         self.real = {id(real) for _, _, real, _ in self.rows}
         self.holders = 0
 
 
 def install(*tables: PatchTable) -> bool:
-    """Put them in place of what they replace; nests.  True where the first was not in place yet.
+    """Install tables of patches, and return whether the first was new. Calls may nest.
 
-    All at once: looking through the modules of a process takes longer than anything else here.
+    Several tables are taken at once because searching all modules is the expensive part.
     """
-    for one in tables:
-        one.holders += 1
-    new = [row for one in tables if one.holders == 1 for row in one.rows]
-    _rebind([(module, name, real, held) for module, name, real, held in new])
+    for table in tables:
+        table.holders += 1
+    new = [row for table in tables if table.holders == 1 for row in table.rows]
+    _rebind([(module, name, real, replacement) for module, name, real, replacement in new])
     return tables[0].holders == 1
 
 
 def remove(*tables: PatchTable) -> None:
-    """Undo one `install`; the last one takes them away."""
-    for one in tables:
-        one.holders -= 1
-    old = [row for one in tables if not one.holders for row in one.rows]
-    _rebind([(module, name, held, real) for module, name, real, held in old])
+    """Undo one call of `install`. The last one restores the originals."""
+    for table in tables:
+        table.holders -= 1
+    old = [row for table in tables if not table.holders for row in table.rows]
+    _rebind([(module, name, replacement, real) for module, name, real, replacement in old])
 
 
 _FINDERS: dict[tuple[int, ...], Callable[[dict[str, Any]], bool]] = {}
-"""By the identities that are looked for: does a dict have one of them?"""
+"""For each set of ids, a cached test of whether a namespace holds one of those objects."""
 
 
 def _finder(wanted: tuple[int, ...]) -> Callable[[dict[str, Any]], bool]:
-    from demi.interpose.python.dict_cache import remembered  # not for commands that run nothing
+    from demi.interpose.python.dict_cache import remembered  # imported late to keep start-up fast
 
     known = frozenset(wanted)
     return _FINDERS.setdefault(
-        wanted, remembered(lambda space: not known.isdisjoint(map(id, space.values())))
+        wanted, remembered(lambda namespace: not known.isdisjoint(map(id, namespace.values())))
     )
 
 
 def _rebind(rows: list[tuple[Any, str, Any, Any]]) -> None:
-    """rows: (module, name, what is there, what takes its place), there and wherever it was imported."""
+    """Apply (module, name, old, new) rows, also in every module that has imported an old value."""
     if not rows:
         return
     swap = {id(old): new for _, _, old, new in rows}
-    has_one = _finder(tuple(swap))  # hardly any module does
+    has_one = _finder(tuple(swap))  # which is false for nearly all modules
     for module, name, _, new in rows:
         setattr(module, name, new)
     for name, module in sys.modules.copy().items():
-        space = getattr(module, "__dict__", None)
-        if not isinstance(space, dict) or (name not in _DEEPER and not has_one(space)):
+        namespace = getattr(module, "__dict__", None)
+        if not isinstance(namespace, dict) or (
+            name not in _PATCHED_CLASSES_IN and not has_one(namespace)
+        ):
             continue
-        if name.split(".")[0] in _SPARED or name in _OS_MODULES:
+        if name.split(".")[0] in _UNPATCHED_PACKAGES or name in _OS_MODULES:
             continue
-        held = map(swap.__contains__, map(id, space.values()))
-        for key in list(compress(space, held)):
-            space[key] = swap[id(space[key])]
-        if name in _DEEPER:
-            _rebind_classes(space, swap)
+        replacement = map(swap.__contains__, map(id, namespace.values()))
+        for key in list(compress(namespace, replacement)):
+            namespace[key] = swap[id(namespace[key])]
+        if name in _PATCHED_CLASSES_IN:
+            _rebind_classes(namespace, swap)
 
 
-def _rebind_classes(space: dict[str, Any], swap: dict[int, Any]) -> None:
-    for kind in [value for value in space.values() if isinstance(value, type)]:
+def _rebind_classes(namespace: dict[str, Any], swap: dict[int, Any]) -> None:
+    for kind in [value for value in namespace.values() if isinstance(value, type)]:
         for key, value in list(vars(kind).items()):
             other = swap.get(id(value.__func__ if isinstance(value, staticmethod) else value))
             if other is not None:
@@ -280,11 +296,8 @@ def _rebind_classes(space: dict[str, Any], swap: dict[int, Any]) -> None:
 def real_names(
     modules: Mapping[str, types.ModuleType], real: Iterable[object], roots: Iterable[str]
 ) -> list[tuple[str, str]]:
-    """(module, name) of every global of a module under `roots` that still is one of `real`.
-
-    real: the real modules, functions and classes that substitutes replace; compared by identity.
-    """
-    known = {id(thing) for thing in real}
+    """Return (module, name) of each global under `roots` that is still one of the originals."""
+    known = {id(candidate) for candidate in real}
     tops = tuple(roots)
     return [
         (name, key)
@@ -296,7 +309,7 @@ def real_names(
 
 
 def too_early(program: str, found: list[tuple[str, str]]) -> EscapeError:
-    """The error for a program that was imported before the substitutes were in place."""
+    """Return the error for a program that was imported before the patches were installed."""
     shown = ", ".join(f"{module}.{name}" for module, name in found[:5])
     more = f" and {len(found) - 5} more" if len(found) > 5 else ""
     return EscapeError(

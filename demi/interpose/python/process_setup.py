@@ -1,22 +1,19 @@
-"""The process that runs worlds: its hash seed, its time zone, its garbage collector, its modules, its end.
+"""Prepare the Python process in which worlds run, so that runs are deterministic.
 
-*The hash seed*.  `PYTHONHASHSEED` is read when Python starts, so the only way to pin it is to start again
-with the same words.  Only targets that ask for it are pinned (`Target.hash_seed`); all others give the same
-bytes under any seed, and `demi check` tests it.
+Hash seed: `PYTHONHASHSEED` is read when Python starts, so pinning it means restarting the process.
+Only targets with a `Target.hash_seed` are pinned, and `demi check` verifies that the others do not
+depend on it.
 
-*Time*.  While a world is open, the time zone is UTC and `datetime` reads the clock of the node that runs.
+Time: while a world is open, the time zone is UTC and `datetime` reads the running node's clock.
 
-*Garbage*.  Collecting it runs code of the program (`finally`, `__del__`, callbacks of weak references) at
-points that depend on how much was made before, so the collector is off during a run and works between runs,
-only among what the runs made.
+Garbage collection runs finalizers of the program at unpredictable points, so the collector is off
+during runs. Between runs it examines only the objects that runs have created.
 
-*Modules*.  One is executed once in a process.  If that happens within a run, this run draws random numbers,
-reads clocks and waits for locks that no later run does, so what a program imports inside its functions is
-imported before the first run.  Imports that libraries make inside their own functions stay where they are.
-A module that never ends, such as a server that starts when it is imported, is an error that names its line.
+Imports: a module that was first executed during a run would make that run differ from later ones, so
+modules that a program imports inside functions are imported before the first run.
 
-*Its end*.  Only the coordinator of a campaign knows what is worth keeping, so a worker answers no signal of
-the terminal, ends when it is told to, and never outlives its coordinator.
+Workers ignore the terminal's signals and never outlive their coordinator, which alone knows what has
+to be saved.
 """
 
 from __future__ import annotations
@@ -47,12 +44,15 @@ SEED_MAX = 4294967295  # Python's own limit
 
 
 def pin(seed: str) -> None:
-    """Go on under this hash seed; "" asks for none.  Raises UsageError for what cannot be one."""
+    """Restart the process under a hash seed, unless it has that seed or the seed is "".
+
+    Raises UsageError for an invalid seed.
+    """
     if not seed or os.environ.get(VARIABLE) == seed:
         return
     if not (seed.isascii() and seed.isdigit() and int(seed[:18]) <= SEED_MAX):
         raise UsageError(
-            f"{seed[:20]!r} is no hash seed", remedy=f"a number from 0 to {SEED_MAX}, as text"
+            f"{seed[:20]!r} is not a hash seed", remedy=f"a number from 0 to {SEED_MAX}, as text"
         )
     if sys.flags.ignore_environment:
         require(seed)
@@ -63,7 +63,7 @@ def pin(seed: str) -> None:
 
 
 def require(seed: str) -> None:
-    """Where the process is not ours to start again.  Raises UsageError when it has another hash seed."""
+    """Raise UsageError if the process, which demi may not restart, has another hash seed."""
     here = "none" if sys.flags.ignore_environment else os.environ.get(VARIABLE, "none")
     if seed and here != seed:
         raise UsageError(
@@ -72,22 +72,22 @@ def require(seed: str) -> None:
         )
 
 
-CPUS = 4  # of a node: pools of threads are as large on every machine
-YOUNG_MAX = 15_000  # objects made and not freed since the last collection
-_frozen: list[bool] = []  # not empty: what outlives runs is not looked at
+CPUS = 4  # what every node reports, so that thread pools have the same size on all machines
+MAX_YOUNG_OBJECTS = 15_000  # new live objects, above which garbage is collected between runs
+_frozen: list[bool] = []  # not empty while long-lived objects are frozen
 _open: list[bool] = []  # one per world: was the collector on before?
-_zone: list[str | None] = []  # the time zone of the process before the first
+_zone: list[str | None] = []  # the process's time zone before the first world was opened
 
 
 def open_for_runs() -> None:
-    """Switch the collector off, and give `datetime` and files to the nodes; worlds may nest."""
+    """Disable garbage collection and patch `datetime`, files and `ssl`. Calls may nest."""
     from demi.interpose.python import filesystem, tls  # not for commands that run nothing
 
     if not _open:
         refuse_compiled()
         _zone[:] = [os.environ.get("TZ")]
         _set_zone("UTC")
-        gc.freeze()  # a program's framework has more objects than all its runs
+        gc.freeze()  # a framework has more objects than all runs create
         _frozen[:] = [True]
     _open.append(gc.isenabled())
     gc.disable()
@@ -96,18 +96,18 @@ def open_for_runs() -> None:
 
 
 def random_bits(count: int) -> int:
-    """Entropy of the machine, or of the node whose substitute for `os.urandom` is in place."""
+    """Return random bits from `os.urandom`, which are the node's own while a node runs."""
     return int.from_bytes(os.urandom(-(-count // 8)), "little") >> (-count % 8)
 
 
-_BITS = "numpy.random.bit_generator"
+_NUMPY_BIT_GENERATOR = "numpy.random.bit_generator"
 _numpy_seed: list[tuple[int, Callable[[int], int]]] = []  # of the run that began last
 
 
 def seed_numpy(seed: int, entropy: Callable[[int], int] = random_bits) -> None:
-    """A run begins: numpy is compiled and exists once for all nodes, and so does its shared generator.
+    """Seed numpy for a new run. It is a compiled module, so all nodes share its generator.
 
-    entropy(bits): for its other generators.
+    entropy: returns the given number of bits, to seed generators that the program creates.
     """
     _numpy_seed[:] = [(seed, entropy)]
     if "numpy" in sys.modules:
@@ -116,13 +116,15 @@ def seed_numpy(seed: int, entropy: Callable[[int], int] = random_bits) -> None:
 
 def _seed_loaded(generators: Any, seed: int, entropy: Callable[[int], int]) -> None:
     generators.seed(seed % 2**32)
-    vars(sys.modules[_BITS])["randbits"] = entropy
+    vars(sys.modules[_NUMPY_BIT_GENERATOR])["randbits"] = entropy
 
 
 def _numpy_loaded(module: Any) -> None:
-    """Generators that are loaded during a run are as if it had begun with them."""
-    if _numpy_seed and module.__name__ == _BITS:
-        vars(module)["randbits"] = lambda count: 0  # loading the rest draws, in this run only
+    """Seed numpy's generators if they are loaded in the middle of a run."""
+    if _numpy_seed and module.__name__ == _NUMPY_BIT_GENERATOR:
+        vars(module)["randbits"] = lambda count: (
+            0
+        )  # or else only this run would draw for the import
     if _numpy_seed and module.__name__ == "numpy.random.mtrand":
         _seed_loaded(module, *_numpy_seed[0])
 
@@ -131,7 +133,7 @@ LOADED.append(_numpy_loaded)
 
 
 def close_for_runs() -> None:
-    """Undo one `open_for_runs`."""
+    """Undo one call of `open_for_runs`."""
     from demi.interpose.python import filesystem, tls
 
     remove(filesystem.TABLE, tls.PATCHES)
@@ -140,9 +142,8 @@ def close_for_runs() -> None:
     if not _open:
         _unfreeze()
         _set_zone(_zone.pop())
-        for forget in vars(typing)[
-            "_cleanups"
-        ]:  # generic classes of a world's own modules are kept there
+        # The caches of `typing` would keep the classes of the world's modules alive.
+        for forget in vars(typing)["_cleanups"]:
             forget()
     if enabled and not any(_open):
         gc.enable()
@@ -157,39 +158,40 @@ def _set_zone(name: str | None) -> None:
 
 
 def should_collect_garbage() -> bool:
-    return gc.get_count()[0] > YOUNG_MAX
+    return gc.get_count()[0] > MAX_YOUNG_OBJECTS
 
 
 def sweep() -> None:
-    """Collect, and look no more at what is left: it outlives runs (modules, above all)."""
+    """Collect garbage, and exclude the survivors from later collections: they outlive runs."""
     gc.collect()
     gc.freeze()
     _frozen[:] = [True]
 
 
 def _unfreeze() -> None:
-    """Look again at what was there before the runs, and what a `sweep` has left out."""
+    """Let the collector examine all objects again."""
     if _frozen:
         gc.unfreeze()
         _frozen.clear()
 
 
 def sweep_all() -> None:
-    """Collect all there is, when a world is closed."""
+    """Collect all garbage, when a world is closed."""
     if len(_open) > 1:
         _unfreeze()  # another world may have frozen what was alive here
     gc.collect()
 
 
 class SilentFinalizers:
-    """A dead program's last words are not printed: `warnings.catch_warnings` in a third of the time.
+    """A context that hides the warnings and errors of finalizers of a finished run.
 
-    Warnings that are shown once are shown once in every run, since leaving this forgets them.
+    It is three times as fast as `warnings.catch_warnings`. Leaving it resets the warnings that are
+    shown only once, so every run shows them.
     """
 
     def __enter__(self) -> None:
         self._before = _warnings.filters, sys.unraisablehook
-        _warnings.filters, sys.unraisablehook = [_IGNORE], _nothing
+        _warnings.filters, sys.unraisablehook = [_IGNORE], _ignore_unraisable
         _warnings._filters_mutated()
 
     def __exit__(self, *error: Any) -> None:
@@ -201,19 +203,19 @@ _warnings: Any = warnings
 _IGNORE = ("ignore", None, Warning, None, 0)
 
 
-def _nothing(unraisable: Any) -> None:
-    """Nobody listens."""
+def _ignore_unraisable(unraisable: Any) -> None:
+    """Ignore an exception that could not be raised."""
 
 
 IMPORT_SECONDS = 60.0  # large libraries take ten on a busy machine
-_AGAIN_SECONDS = 1.0  # until a program that has caught the error gets it once more
+_RETRY_SECONDS = 1.0  # after which a program that has caught the error gets it again
 
 
 class ImportLimit:
-    """With this, an import that takes too long raises TargetError.  what: is imported, for the message.
+    """A context that raises TargetError if an import takes too long. what: names the import.
 
-    An alarm that ticks waits meanwhile.  Where somebody else waits for one that comes once, as timeouts of
-    tests do, and outside of the main thread, there is no limit.
+    A repeating alarm is suspended meanwhile. There is no limit outside the main thread, or while a
+    one-time alarm is set, such as the timeout of a test.
     """
 
     __slots__ = ("_before", "_kept", "_what")
@@ -226,9 +228,9 @@ class ImportLimit:
     def __enter__(self) -> None:
         left, interval = signal.getitimer(signal.ITIMER_REAL)
         if threading.current_thread() is threading.main_thread() and (interval or not left):
-            self._kept = signal.setitimer(signal.ITIMER_REAL, 0)  # none comes in the middle of this
+            self._kept = signal.setitimer(signal.ITIMER_REAL, 0)  # no alarm may interrupt the swap
             self._before = signal.signal(signal.SIGALRM, self._stop)
-            signal.setitimer(signal.ITIMER_REAL, IMPORT_SECONDS, _AGAIN_SECONDS)
+            signal.setitimer(signal.ITIMER_REAL, IMPORT_SECONDS, _RETRY_SECONDS)
 
     def __exit__(self, *_: object) -> None:
         if self._kept is not None:
@@ -241,55 +243,54 @@ class ImportLimit:
         if frame is not None and frame.f_code is ImportLimit.__exit__.__code__:
             return  # it has just ended
         raise TargetError(
-            f"{self._what} has not ended after {IMPORT_SECONDS:g} seconds",
+            f"{self._what} did not finish within {IMPORT_SECONDS:g} seconds",
             where=place_in_program(frame),
             remedy="start servers and loops in the function that a node runs, not when the file is imported",
         )
 
 
-OPTIMIZED = 1  # flag of the code of a function, and not of the body of a module or class
+OPTIMIZED = 1  # the code flag that functions have, but not the bodies of modules and classes
 
 
 def import_late(module: types.ModuleType) -> None:
-    """Import what the functions of a module import; what fails is left for the run to report."""
+    """Import the modules that a module's functions import. Errors are left for the run to report."""
     find = getattr(getattr(module.__spec__, "loader", None), "get_code", None)
     code = find(module.__name__) if find is not None else None
     if code is None:
         return
-    for name in dict.fromkeys(_inside(code)):
+    for name in dict.fromkeys(_imports_in_functions(code)):
         with contextlib.suppress(Exception):
             importlib.import_module(resolve_name(name, module.__package__ or ""))
 
 
-def _inside(code: types.CodeType) -> Iterator[str]:
-    """The modules that functions import, in the order of the text; relative ones begin with dots."""
+def _imports_in_functions(code: types.CodeType) -> Iterator[str]:
+    """Yield the modules that functions import, in source order. Relative names start with dots."""
     import dis  # not for commands that run nothing
 
     if code.co_flags & OPTIMIZED:
         level: int = 0
         names: tuple[str, ...] = ()
-        for one in dis.get_instructions(code):
-            if one.opname == "IMPORT_NAME":
-                base = "." * level + one.argval
+        for instruction in dis.get_instructions(code):
+            if instruction.opname == "IMPORT_NAME":
+                base = "." * level + instruction.argval
                 yield base
                 dot = "" if base.endswith(".") else "."
                 yield from (f"{base}{dot}{name}" for name in names or ())
-            elif one.opname != "EXTENDED_ARG":
-                level, names = names, one.argval  # type: ignore[assignment]  # the last two constants
+            elif instruction.opname != "EXTENDED_ARG":
+                level, names = names, instruction.argval  # type: ignore[assignment]  # the last two constants
     for part in code.co_consts:
         if isinstance(part, types.CodeType):
-            yield from _inside(part)
+            yield from _imports_in_functions(part)
 
 
 PR_SET_PDEATHSIG = 1  # <sys/prctl.h>
 
 
 def begin_worker(coordinator: int) -> None:
-    """To be called first in a forked worker.  coordinator: the process id of its parent.
+    """Set up a freshly forked worker. coordinator: the process id of its parent.
 
-    Ctrl-C reaches the whole group of a terminal: it is the coordinator's.  Where the system offers it
-    (Linux), a coordinator that is killed takes its workers along; elsewhere they end when the pipe to it
-    breaks.
+    Ctrl-C reaches the terminal's whole process group, but only the coordinator handles it. On Linux,
+    workers die with their coordinator; elsewhere they exit when the pipe to it breaks.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     for number in (signal.SIGTERM, signal.SIGHUP):  # the coordinator turns them into Ctrl-C
@@ -298,5 +299,5 @@ def begin_worker(coordinator: int) -> None:
         import ctypes  # not needed by most who import this
 
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != coordinator:  # it went before the line above
+        if os.getppid() != coordinator:  # it died before the call above
             os._exit(1)

@@ -349,6 +349,6 @@ def test_the_shorter_ways_of_transports_change_nothing(monkeypatch: pytest.Monke
 
     short = events()
     monkeypatch.delattr(StreamTransport, "write")
-    monkeypatch.setattr(StreamTransport, "_shorten", lambda self: None)
+    monkeypatch.setattr(StreamTransport, "_update_fast_path", lambda self: None)
     assert events() == short
     assert short[2] == b"one\nagain\ntwo\nagain\n"

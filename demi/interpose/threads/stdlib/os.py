@@ -1,10 +1,8 @@
-"""The substitutes for `os`, `atexit` and randomness, and what a program logs.
+"""Replace `os`, `fcntl` and `atexit`, and patch a node's `random` and `logging`.
 
-`os` is mostly pure, so its substitute is a copy with a few functions replaced (entropy,
-pipes, process identity, leaving); what is left and real is stopped by the audit hook.  What a server
-prints for each of thousands of requests belongs to the run it prints it in, where a trace keeps it.
-
-Not here: files (`interpose/files.py`), signals (`signals.py`).
+Most of `os` is harmless, so its replacement is a copy in which only entropy, pipes, process ids and
+exiting are simulated. The audit hook stops whatever else would reach the real machine. Files are
+handled by `python/filesystem.py`.
 """
 
 from __future__ import annotations
@@ -38,13 +36,13 @@ FIRST_PID = 1000
 
 
 def entropy(count: int) -> int:
-    """Bits for libraries that all nodes share, and that may be used outside of them."""
+    """Return random bits for a library that all nodes share, and that may also run outside of them."""
     host = CURRENT.host
     return random_bits(count) if host is None else host.random.getrandbits(count)
 
 
 def urandom(size: int) -> bytes:
-    """Bytes of the running node's stream."""
+    """Return bytes from the running node's random stream."""
     return here().random.getrandbits(8 * size).to_bytes(size, "big") if size else b""
 
 
@@ -62,14 +60,16 @@ def _pipe2(flags: int) -> tuple[int, int]:
 
 
 class DescriptorFile(io.RawIOBase):
-    """One end of a pipe, or a socket, opened as a file."""
+    """A file object for one end of a pipe, or for a socket."""
 
     def __init__(self, host: ThreadHost, fd: int) -> None:
-        self._host, self._fd, self._thing = host, fd, host.fds[fd]
+        self._host, self._fd, self._target = host, fd, host.fds[fd]
 
     def _open(self) -> bool:
-        """Is it still the node's, and does the node run?  Garbage may be closed at any time."""
-        return CURRENT.host is self._host and self._host.fds.get(self._fd) is self._thing
+        """Return whether the descriptor is still valid. The collector may close this file at any
+        time.
+        """
+        return CURRENT.host is self._host and self._host.fds.get(self._fd) is self._target
 
     def readable(self) -> bool:
         return True
@@ -80,10 +80,10 @@ class DescriptorFile(io.RawIOBase):
         return self._fd
 
     def readinto(self, buffer: Any) -> int:
-        return _wrap(self._fd).recv_into(buffer)
+        return _as_socket(self._fd).recv_into(buffer)
 
     def write(self, data: Any) -> int:
-        return _wrap(self._fd).send(data) if self._open() else len(data)
+        return _as_socket(self._fd).send(data) if self._open() else len(data)
 
     def close(self) -> None:
         if not self.closed and self._open():
@@ -101,10 +101,10 @@ def _opened(fd: int) -> Any:
 files.register_descriptors(_opened)
 
 
-def _wrap(fd: int) -> Socket:
-    found = Socket(fileno=fd)
-    found.settimeout(here().fds[fd].timeout)
-    return found
+def _as_socket(fd: int) -> Socket:
+    sock = Socket(fileno=fd)
+    sock.settimeout(here().fds[fd].timeout)
+    return sock
 
 
 def _fcntl(fd: Any, command: int, argument: Any = 0) -> Any:
@@ -113,11 +113,11 @@ def _fcntl(fd: Any, command: int, argument: Any = 0) -> Any:
         return real_fcntl.fcntl(number, command, argument)
     if number >= disk.FIRST_FD:
         return 0
-    thing = here().fds[number]
+    target = here().fds[number]
     if command == real_fcntl.F_SETFL:
-        thing.timeout = 0.0 if argument & real_os.O_NONBLOCK else None
+        target.timeout = 0.0 if argument & real_os.O_NONBLOCK else None
     if command == real_fcntl.F_GETFL:
-        return real_os.O_NONBLOCK if thing.timeout == 0 else 0
+        return real_os.O_NONBLOCK if target.timeout == 0 else 0
     return 0
 
 
@@ -131,7 +131,7 @@ def _get_blocking(fd: int) -> bool:
 
 
 def fcntl_module() -> StubModule:
-    """The substitute for `fcntl`."""
+    """Return a node's replacement for `fcntl`."""
     return StubModule(
         "fcntl", {"fcntl": _fcntl, "ioctl": _ioctl, "flock": _lock, "lockf": _no_lock}, real_fcntl
     )
@@ -145,16 +145,16 @@ def _ioctl(fd: Any, request: int, *argument: Any) -> Any:
 
 
 def _is_file(fd: int) -> bool:
-    """No socket or pipe of a node."""
+    """Return whether a descriptor is a file, as opposed to a simulated socket or pipe."""
     return fd < FIRST_FD or fd >= disk.FIRST_FD
 
 
 def _no_lock(fd: Any, *args: Any) -> None:
-    """A lock of a process: nobody else has the disk of a node."""
+    """Implement `lockf`, which excludes other processes only; a node's disk has none."""
 
 
 def _lock(fd: Any, operation: int) -> None:
-    """`flock`: open files exclude one another, also those of one program."""
+    """Implement `flock`, under which open files exclude each other even within one program."""
     wakes, task = kernel().wake, CURRENT.task
     assert task is not None
     while not files.take_lock(fd, operation):
@@ -169,13 +169,13 @@ def _lock(fd: Any, operation: int) -> None:
 
 
 def _read(fd: int, size: int) -> bytes:
-    return real_os.read(fd, size) if _is_file(fd) else _wrap(fd).recv(size)
+    return real_os.read(fd, size) if _is_file(fd) else _as_socket(fd).recv(size)
 
 
 def _write(fd: int, data: bytes) -> int:
     if fd in (1, 2):
         return int(here().streams[fd - 1].buffer.write(data))
-    return real_os.write(fd, data) if _is_file(fd) else _wrap(fd).send(data)
+    return real_os.write(fd, data) if _is_file(fd) else _as_socket(fd).send(data)
 
 
 def _write_many(fd: int, buffers: Any) -> int:
@@ -186,11 +186,10 @@ def _duplicate(fd: int, *second: Any, **options: Any) -> int:
     if _is_file(fd) and not second:
         return real_os.dup(fd)
     raise MissingError(
-        "a second descriptor of a socket or pipe is not supported", where=call_site(), remedy=_ONE
+        "a second descriptor of a socket or pipe is not supported",
+        where=call_site(),
+        remedy="use the first one",
     )
-
-
-_ONE = "use the first one"
 
 
 def _close(fd: int) -> None:
@@ -200,28 +199,28 @@ def _close(fd: int) -> None:
         close_fd(here(), fd)
 
 
-def _leave(code: int = 134) -> None:  # of `abort`: 128 and the signal
+def _exit(code: int = 134) -> None:  # the default is for `abort`: 128 + SIGABRT
     end_program(f"code {code}")
 
 
 def _kill(pid: int, number: int) -> None:
-    """A signal to itself; to others it escapes."""
+    """Deliver a signal to the program itself. A signal to another process is an escape."""
     if pid != FIRST_PID + here().index:
         real_os.kill(pid, number)
     signals_itself(number)
 
 
 def _missing(name: str) -> Callable[..., Any]:
-    """What would make something on this machine that no node has."""
+    """Return a function that refuses to create a kernel object which is not simulated."""
 
     def refuse(*args: Any, **kwargs: Any) -> Any:
-        raise MissingError(f"os.{name} is not supported", where=call_site(), remedy=_PIPE)
+        raise MissingError(f"os.{name} is not supported", where=call_site(), remedy=_USE_PIPE)
 
     return refuse
 
 
-_PIPE = "use os.pipe, or a socket"
-_MISSING = [
+_USE_PIPE = "use os.pipe, or a socket"
+_UNSUPPORTED = [
     "mkfifo",
     "mknod",
     "openpty",
@@ -235,25 +234,25 @@ _MISSING = [
 
 
 def os_module(environ: Mapping[str, str]) -> types.ModuleType:
-    """The substitute for `os`, with an environment of its own."""
+    """Return a node's replacement for `os`, with an environment of its own."""
     module = types.ModuleType("os", real_os.__doc__)
     vars(module).update(vars(real_os))
     own = {**real_os.environ, **environ}
     vars(module).update(
         environ=own, getenv=own.get, urandom=urandom, pipe=_pipe, pipe2=_pipe2, read=_read,
         write=_write, close=_close, writev=_write_many, dup=_duplicate, dup2=_duplicate,
-        getpid=lambda: FIRST_PID + here().index, kill=_kill, getppid=lambda: 1, _exit=_leave, abort=_leave,
+        getpid=lambda: FIRST_PID + here().index, kill=_kill, getppid=lambda: 1, _exit=_exit, abort=_exit,
         register_at_fork=lambda **hooks: None, set_blocking=_set_blocking, get_blocking=_get_blocking,
         set_inheritable=lambda fd, flag: None, get_inheritable=lambda fd: False,
         getrandom=lambda size, flags=0: urandom(size), sched_yield=lambda: kernel().pause(),
         cpu_count=lambda: CPUS, sched_getaffinity=lambda pid: set(range(CPUS)),
-        **{name: _missing(name) for name in _MISSING if hasattr(real_os, name)},
+        **{name: _missing(name) for name in _UNSUPPORTED if hasattr(real_os, name)},
     )  # fmt: skip
     return module
 
 
 def atexit_module() -> StubModule:
-    """The substitute for `atexit`: a crash runs nothing, and a run ends by a crash."""
+    """Return a replacement for `atexit` that runs nothing, since nodes end by crashing."""
     offers = {"register": lambda func, *args, **kwargs: func, "unregister": lambda func: None}
     return StubModule("atexit", offers, real_atexit)
 
@@ -267,25 +266,25 @@ def refusals() -> dict[str, types.ModuleType]:
 
 
 def hold_random(module: types.ModuleType) -> None:
-    """A freshly imported `random` whose unseeded generators draw their seed from the node's stream."""
+    """Patch a node's `random`, so that unseeded generators take their seed from the node."""
     kind = module.Random
-    plain = kind.seed
+    original = kind.seed
 
     def seed(self: Any, a: Any = None, version: int = 2) -> None:
         if a is None and CURRENT.host is not None:
             a = here().random.getrandbits(64)
-        plain(self, a, version)
+        original(self, a, version)
 
     kind.seed = seed
 
 
 def reseed(module: types.ModuleType) -> None:
-    """The module-level generator of a node that starts."""
+    """Seed the module-level generator of a node that is starting."""
     module.seed(here().random.getrandbits(64))
 
 
 class OutputLine(NamedTuple):
-    """What a program logged: level number and name, logger, text; where: function and line."""
+    """A log record: its level as a number and a name, logger, text, and `function:line`."""
 
     number: int
     level: str
@@ -299,7 +298,7 @@ class OutputLine(NamedTuple):
 
 
 def hold_logging(module: Any, lines: list[OutputLine]) -> None:
-    """A freshly imported `logging` whose root logger writes to `lines`, and to no stream."""
+    """Patch a node's `logging`, so that its root logger appends to `lines`."""
 
     def emit(handler: Any, record: Any) -> None:
         if not CURRENT.dying:
@@ -310,11 +309,11 @@ def hold_logging(module: Any, lines: list[OutputLine]) -> None:
                 OutputLine(record.levelno, record.levelname, record.name, text, name, trace)
             )
 
-    plain = module.Logger._log
+    original = module.Logger._log
 
     def log(logger: Any, *args: Any, **kwargs: Any) -> None:
-        if not CURRENT.dying:  # what ends threads when a run is over is not the program's
-            plain(logger, *args, **{**kwargs, "stacklevel": kwargs.get("stacklevel", 1) + 1})
+        if not CURRENT.dying:  # errors during the teardown of a run are not the program's
+            original(logger, *args, **{**kwargs, "stacklevel": kwargs.get("stacklevel", 1) + 1})
 
     module.Logger._log = log
     keep = type("Keep", (module.Handler,), {"emit": emit})

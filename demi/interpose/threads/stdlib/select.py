@@ -20,89 +20,91 @@ TEXTS = {code: os.strerror(code) for code in errno.errorcode}
 
 
 def net() -> NodePorts:
-    """The network of the running node."""
+    """Return the network of the running node."""
     found: NodePorts = kernel().network
     return found
 
 
 def fail(code: int) -> OSError:
-    """The OSError of a code, as its subclass."""
+    """Return the OSError subclass for an error number."""
     return OSError(code, TEXTS.get(code) or os.strerror(code))
 
 
-def keep(host: ThreadHost, thing: Any) -> int:
-    """A descriptor for something that threads may wait for."""
+def keep(host: ThreadHost, target: Any) -> int:
+    """Allocate a descriptor for a socket or pipe."""
     fd = host.next_fd
     host.next_fd += 1
-    host.fds[fd] = thing
+    host.fds[fd] = target
     host.changes += 1
     return fd
 
 
 def close_fd(host: ThreadHost, fd: int) -> None:
-    thing = host.fds.pop(fd, None)
+    """Close a descriptor, and wake the threads that wait for it."""
+    target = host.fds.pop(fd, None)
     host.changes += 1
-    if thing is not None and not CURRENT.dying:
-        if getattr(thing, "state", CLOSED) == LISTEN:
-            net().net.step.wide = True  # others may find nobody now
-        thing.close()
-    held = CURRENT.kernel
-    if thing is not None and isinstance(held, Kernel):
-        held.notify_waiters(thing)
+    if target is not None and not CURRENT.dying:
+        if getattr(target, "state", CLOSED) == LISTEN:
+            net().net.step.wide = True  # other nodes' connections will now be refused
+        target.close()
+    threads = CURRENT.kernel
+    if target is not None and isinstance(threads, Kernel):
+        threads.notify_waiters(target)
 
 
-def _fd(thing: Any) -> int:
-    fd = thing if isinstance(thing, int) else thing.fileno()
+def _fd(target: Any) -> int:
+    fd = target if isinstance(target, int) else target.fileno()
     if fd < 0:
         raise ValueError(f"Invalid file descriptor: {fd}")
     return int(fd)
 
 
 class Poll:
-    """`select.poll`; timeouts in milliseconds.
+    """The replacement of `select.poll`, with timeouts in milliseconds.
 
-    What the descriptors stand for is looked up once and kept until one of either changes.
+    The objects behind the descriptors are cached until the registrations or the node's descriptors
+    change.
     """
 
     def __init__(self, units: int = 1000) -> None:
         self._units = units  # of a timeout, in a second
         self._masks: dict[int, int] = {}
-        self._known = -1  # `changes` of the host when they were looked up
+        self._known = -1  # the host's `changes` at the last lookup
         self._wanted: list[tuple[int, Any, int]] = []
         self._seat = WaitSlot()
-        self._waits = 0  # for these; from the second one on it has a seat
+        self._waits = 0  # since the last lookup; from the second wait on it is registered
 
-    def register(self, thing: Any, mask: int = IN | OUT | 2) -> None:
-        fd = _fd(thing)
-        if self._masks.get(fd) != mask:  # some set the same one after each message
+    def register(self, target: Any, mask: int = IN | OUT | 2) -> None:
+        fd = _fd(target)
+        if self._masks.get(fd) != mask:  # some programs register again after every message
             self._masks[fd] = mask
             self._known = -1
 
-    def modify(self, thing: Any, mask: int) -> None:
-        if _fd(thing) not in self._masks:
+    def modify(self, target: Any, mask: int) -> None:
+        if _fd(target) not in self._masks:
             raise fail(errno.ENOENT)
-        self._masks[_fd(thing)] = mask
+        self._masks[_fd(target)] = mask
         self._known = -1
 
-    def unregister(self, thing: Any) -> None:
-        del self._masks[_fd(thing)]
+    def unregister(self, target: Any) -> None:
+        del self._masks[_fd(target)]
         self._known = -1
 
     def poll(  # noqa: PLR0912 - hot: most programs of this kind end each step here
         self, timeout: float | None = None
     ) -> list[tuple[int, int]]:
-        held, host = CURRENT.kernel or kernel(), CURRENT.host or here()
+        threads, host = CURRENT.kernel or kernel(), CURRENT.host or here()
         if self._known != host.changes:
-            self._look(host)
+            self._look_up(host)
         found = []
-        for fd, thing, mask in self._wanted:
-            if thing.bits & mask:
-                found.append((fd, thing.bits & mask))
+        for fd, target, mask in self._wanted:
+            if target.bits & mask:
+                found.append((fd, target.bits & mask))
         if found or timeout == 0:
             if not found:
-                monotonic()  # it counts as a look at the clock
+                monotonic()  # polling counts as a read of the clock, to detect spinning
             return found
-        clocks, clock, seat = held.clocks, host.clock, self._seat
+        clocks, clock, seat = threads.clocks, host.clock, self._seat
         wait = timeout is not None and timeout >= 0
         end = clocks[clock] + timeout / self._units if wait else None  # type: ignore[operator]
         while True:
@@ -110,35 +112,35 @@ class Poll:
             if self._waits > 1 and seat.task is None:
                 seat.task = CURRENT.task
                 try:
-                    woken = held.block(left, "a descriptor")
+                    woken = threads.block(left, "a descriptor")
                 finally:
                     seat.task = None
             else:
-                woken = self._first(held, left)
+                woken = self._wait_once(threads, left)
             if self._known != host.changes:
-                self._look(host)
+                self._look_up(host)
             elif not woken:
-                return found  # what arrives wakes
-            for fd, thing, mask in self._wanted:
-                if thing.bits & mask:
-                    found.append((fd, thing.bits & mask))
+                return found  # a timeout: anything that arrived would have woken it
+            for fd, target, mask in self._wanted:
+                if target.bits & mask:
+                    found.append((fd, target.bits & mask))
             if found or not woken:
                 return found
 
-    def _first(self, held: Threadlets, left: float | None) -> bool:
-        """Wait without a seat: most that wait once are used once."""
-        woken = held.watch([thing.watch for _, thing, _ in self._wanted], left, "a descriptor")
+    def _wait_once(self, threads: Threadlets, left: float | None) -> bool:
+        """Wait without registering permanently, since most poll objects are used only once."""
+        woken = threads.watch([target.watch for _, target, _ in self._wanted], left, "a descriptor")
         self._waits += 1
         if self._waits == 2:
-            for _, thing, _ in self._wanted:
-                thing.seats.append(self._seat)
+            for _, target, _ in self._wanted:
+                target.seats.append(self._seat)
         return woken
 
-    def _look(self, host: ThreadHost) -> None:
-        """What do the descriptors stand for now?"""
+    def _look_up(self, host: ThreadHost) -> None:
+        """Look up the objects behind the registered descriptors again."""
         if self._waits > 1:
-            for _, thing, _ in self._wanted:
-                thing.seats.remove(self._seat)
+            for _, target, _ in self._wanted:
+                target.seats.remove(self._seat)
         fds, closed = host.fds, ClosedThing(host)
         self._wanted = [
             (fd, fds.get(fd, closed), mask | ERR | HUP | NVAL) for fd, mask in self._masks.items()
@@ -157,76 +159,74 @@ _EPOLL_FLAGS = {
     "EPOLLET": 1 << 31,
 }
 """Linux's values. Nodes have `epoll` on every system, so a trace replays on all of them."""
-_ONCE, _EDGE = _EPOLL_FLAGS["EPOLLONESHOT"], _EPOLL_FLAGS["EPOLLET"]
+_ONE_SHOT, _EDGE = _EPOLL_FLAGS["EPOLLONESHOT"], _EPOLL_FLAGS["EPOLLET"]
 
 
 class _Edge:
-    """A thing of which an epoll tells once for each change (EPOLLET)."""
+    """A wrapper that is ready only once per change of its object, for `EPOLLET`."""
 
-    __slots__ = ("seat", "thing")
+    __slots__ = ("seat", "target")
 
-    def __init__(self, thing: Waitable) -> None:
-        self.thing, self.seat = thing, WaitSlot()
-        thing.seats.append(self.seat)
+    def __init__(self, target: Waitable) -> None:
+        self.target, self.seat = target, WaitSlot()
+        target.seats.append(self.seat)
 
     @property
     def bits(self) -> int:
-        return self.thing.bits if self.seat.fresh else 0
+        return self.target.bits if self.seat.fresh else 0
 
     @property
     def watch(self) -> list[Any]:
-        return self.thing.watch
+        return self.target.watch
 
     @property
     def seats(self) -> list[WaitSlot]:
-        return self.thing.seats
+        return self.target.seats
 
     def close(self) -> None:
-        self.thing.seats.remove(self.seat)
+        self.target.seats.remove(self.seat)
 
 
 class Epoll(Poll):
-    """`select.epoll`; timeouts in seconds."""
+    """The replacement of `select.epoll`, with timeouts in seconds."""
 
     def __init__(self, sizehint: int = -1, flags: int = 0) -> None:
         super().__init__(1)
         self.closed = False
-        self._told: set[int] = (
-            set()
-        )  # with EPOLLONESHOT, which are not asked for until they are set again
+        self._disabled: set[int] = set()  # one-shot descriptors that have been reported
         self._edges: dict[int, _Edge] = {}
 
-    def register(self, thing: Any, mask: int = IN | OUT | 2) -> None:
-        if _fd(thing) in self._masks:
+    def register(self, target: Any, mask: int = IN | OUT | 2) -> None:
+        if _fd(target) in self._masks:
             raise fail(errno.EEXIST)
-        super().register(thing, mask)
+        super().register(target, mask)
 
-    def unregister(self, thing: Any) -> None:
-        if self._masks.pop(_fd(thing), None) is None:
+    def unregister(self, target: Any) -> None:
+        if self._masks.pop(_fd(target), None) is None:
             raise fail(errno.ENOENT)
-        self._told.discard(_fd(thing))
-        self._forget_edge(_fd(thing))
+        self._disabled.discard(_fd(target))
+        self._forget_edge(_fd(target))
 
-    def modify(self, thing: Any, mask: int) -> None:
-        self._told.discard(_fd(thing))
-        self._forget_edge(_fd(thing))
-        super().modify(thing, mask)
+    def modify(self, target: Any, mask: int) -> None:
+        self._disabled.discard(_fd(target))
+        self._forget_edge(_fd(target))
+        super().modify(target, mask)
 
     def _forget_edge(self, fd: int) -> None:
         if fd in self._edges:
             self._edges.pop(fd).close()
         self._known = -1
 
-    def _look(self, host: ThreadHost) -> None:
-        super()._look(host)
-        self._wanted = [one for one in self._wanted if one[0] not in self._told]
-        for at, (fd, thing, mask) in enumerate(self._wanted):
+    def _look_up(self, host: ThreadHost) -> None:
+        super()._look_up(host)
+        self._wanted = [entry for entry in self._wanted if entry[0] not in self._disabled]
+        for index, (fd, target, mask) in enumerate(self._wanted):
             if mask & _EDGE:
-                if fd not in self._edges or self._edges[fd].thing is not thing:
+                if fd not in self._edges or self._edges[fd].target is not target:
                     self._forget_edge(fd)
-                    self._edges[fd] = _Edge(thing)
+                    self._edges[fd] = _Edge(target)
                     self._known = host.changes
-                self._wanted[at] = fd, self._edges[fd], mask
+                self._wanted[index] = fd, self._edges[fd], mask
 
     def poll(self, timeout: float | None = None, maxevents: int = -1) -> list[tuple[int, int]]:
         fds = here().fds
@@ -238,9 +238,9 @@ class Epoll(Poll):
             found = found[:maxevents]
         for fd in self._edges.keys() & {fd for fd, _ in found} if self._edges else ():
             self._edges[fd].seat.fresh = False
-        once = {fd for fd, _ in found if self._masks.get(fd, 0) & _ONCE}
+        once = {fd for fd, _ in found if self._masks.get(fd, 0) & _ONE_SHOT}
         if once:
-            self._told |= once
+            self._disabled |= once
             self._known = -1
         return found
 
@@ -262,11 +262,11 @@ class Epoll(Poll):
 def select(
     rlist: Sequence[Any], wlist: Sequence[Any], xlist: Sequence[Any], timeout: float | None = None
 ) -> tuple[list[Any], list[Any], list[Any]]:
-    """`select.select`."""
+    """Implement `select.select`."""
     masks: dict[int, int] = {}
-    for things, bit in ((rlist, IN), (wlist, OUT)):
-        for thing in things:
-            fd = _fd(thing)
+    for targets, bit in ((rlist, IN), (wlist, OUT)):
+        for target in targets:
+            fd = _fd(target)
             if fd not in here().fds:
                 raise fail(errno.EBADF)
             masks[fd] = masks.get(fd, 0) | bit
@@ -277,13 +277,13 @@ def select(
     once._masks = masks
     found = dict(once.poll(timeout))
     return (
-        [thing for thing in rlist if found.get(_fd(thing), 0) & (IN | ERR | HUP)],
-        [thing for thing in wlist if found.get(_fd(thing), 0) & (OUT | ERR)],
+        [target for target in rlist if found.get(_fd(target), 0) & (IN | ERR | HUP)],
+        [target for target in wlist if found.get(_fd(target), 0) & (OUT | ERR)],
         [],
     )
 
 
 def select_module() -> StubModule:
-    """The substitute for `select`."""
+    """Return a node's replacement for `select`."""
     offers = {"select": select, "poll": Poll, "epoll": Epoll, "error": OSError, **_EPOLL_FLAGS}
     return StubModule("select", offers, real_select, absent=["kqueue", "kevent", "devpoll"])

@@ -1,10 +1,8 @@
-"""The substitute for `signal`: what a program sends to itself, and its alarm clock.
+"""Replace `signal`: the signals that a program sends to itself, and its alarms.
 
-As in CPython, a handler runs in the main thread, which it interrupts where that waits; if the handler
-raises, the wait ends with the exception, and otherwise it goes on for the rest of its time (PEP 475).
-
-An alarm is a waiting thread, `alarm`, so it is an event like every other wait that ends by time.  Not
-here: signals from outside, which are the hunt's faults.
+As in CPython, a handler runs in the main thread and interrupts its wait. If the handler raises, the
+wait ends with that exception; otherwise it continues for the remaining time (PEP 475). An alarm is a
+thread named `alarm`, so it is a timer event like any other timed wait.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ _SIGNAL = "a signal"
 
 
 def end_program(how: str) -> None:
-    """The whole process is over: nothing of it runs any more, and whoever holds it is told."""
+    """End the node's whole process. how: the reason, such as `signal 15`."""
     if CURRENT.task is None:
         raise SystemExit(how)
     here().ended = how
@@ -30,16 +28,16 @@ def end_program(how: str) -> None:
 
 
 def _wait_for_signal(numbers: Any = ()) -> int:
-    """`signal.sigwait` and `pause`: whatever comes first ends them."""
+    """Implement `signal.sigwait` and `signal.pause`, which return on any signal."""
     kernel().block(None, _SIGNAL)
     return here().signal
 
 
 def signals_itself(number: int, *, to: int | None = None) -> None:
-    """A signal from a program to itself: to a thread that waits for one, or else to its handler.
+    """Deliver a signal that a program sends to itself, to a waiting thread or to its handler.
 
-    to: the thread that gets it.  The kernel disturbs no other one, so the main thread calls the handler
-    once it wakes by itself.  None: the process, which is its main thread.
+    to: the thread that receives it; None for the process. A signal for another thread does not wake
+    the main thread, which then calls the handler only when it wakes for another reason.
     """
     host = here()
     waits = [task for task in host.tasks if task.waits == _SIGNAL and not task.ready]
@@ -49,7 +47,7 @@ def signals_itself(number: int, *, to: int | None = None) -> None:
         return
     handler = host.handlers.get(int(number), real_signal.SIG_DFL)
     if callable(handler) and not isinstance(handler, real_signal.Handlers):
-        main = _main(host)
+        main = _main_thread(host)
         if main is None or main is CURRENT.task or host.machine.lax:
             handler(number, None)
         else:
@@ -64,13 +62,13 @@ def _raise_signal(number: int) -> None:
     signals_itself(number, to=None if task is None else task.ident)
 
 
-def _main(host: ThreadHost) -> Task | None:
-    """The main thread, if it has not ended."""
+def _main_thread(host: ThreadHost) -> Task | None:
+    """Return the main thread, or None if it has ended."""
     return next((task for task in host.tasks if task.ident == host.main_ident), None)
 
 
 class AlarmClock:
-    """`ITIMER_REAL` of a program.  at: when it rings, by its node's clock; every: seconds between rings."""
+    """A program's `ITIMER_REAL`. It expires at the time `at`, and then `every` so many seconds."""
 
     def __init__(self) -> None:
         self.at: float | None = None
@@ -79,23 +77,23 @@ class AlarmClock:
         self.waits = False
 
     def set(self, seconds: float, every: float) -> tuple[float, float]:
-        """Ring in so many seconds, 0: never; returns what `left` did."""
+        """Set the timer, or stop it if `seconds` is 0. Return its previous setting."""
         before, threads = self.left(), kernel()
         self.at, self.every = (threads.now(here()) + seconds if seconds else None), every
         if self.waits:
             threads.notify(self.changed)
         elif seconds:
             self.waits = True
-            threads.spawn(here(), self._ring, name="alarm")
+            threads.spawn(here(), self._expire, name="alarm")
         return before
 
     def left(self) -> tuple[float, float]:
-        """(seconds until it rings or 0.0, seconds between rings)."""
+        """Return the seconds until it expires (0.0 if it is off) and its interval."""
         if self.at is None:
             return 0.0, 0.0
         return max(self.at - kernel().now(here()), 0.0), self.every
 
-    def _ring(self) -> None:
+    def _expire(self) -> None:
         threads, host = kernel(), here()
         while self.at is not None:
             if self.at > threads.now(host):
@@ -108,20 +106,20 @@ class AlarmClock:
 
 def _alarm() -> AlarmClock:
     host = here()
-    found: AlarmClock = host.alarm or AlarmClock()
-    host.alarm = found
-    return found
+    clock: AlarmClock = host.alarm or AlarmClock()
+    host.alarm = clock
+    return clock
 
 
-def _rings_in(seconds: int) -> int:
-    """`signal.alarm`."""
+def _set_alarm(seconds: int) -> int:
+    """Implement `signal.alarm`."""
     if here().machine.lax:
         return 0
     return math.ceil(_alarm().set(seconds, 0.0)[0])
 
 
 def _set_timer(which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
-    """`signal.setitimer`.  Those for processor time never ring: a program takes none of its node's time."""
+    """Implement `signal.setitimer`. Timers of CPU time never expire, as programs use none."""
     if which != real_signal.ITIMER_REAL or here().machine.lax:
         return 0.0, 0.0
     if seconds < 0 or interval < 0:
@@ -129,7 +127,7 @@ def _set_timer(which: int, seconds: float, interval: float = 0.0) -> tuple[float
     return _alarm().set(seconds, interval)
 
 
-def _timer(which: int) -> tuple[float, float]:
+def _get_timer(which: int) -> tuple[float, float]:
     return _alarm().left() if which == real_signal.ITIMER_REAL else (0.0, 0.0)
 
 
@@ -140,7 +138,7 @@ def _signal(number: int, handler: Any) -> Any:
 
 
 def signal_module() -> types.ModuleType:
-    """The substitute for `signal`: handlers are kept and called by whoever holds the program."""
+    """Return a node's replacement for `signal`."""
     module = types.ModuleType("signal", real_signal.__doc__)
     vars(module).update(vars(real_signal))
     vars(module).update(
@@ -153,8 +151,8 @@ def signal_module() -> types.ModuleType:
         pause=_wait_for_signal,
         sigwait=_wait_for_signal,
         pthread_sigmask=lambda how, mask: set(),
-        alarm=_rings_in,
+        alarm=_set_alarm,
         setitimer=_set_timer,
-        getitimer=_timer,
+        getitimer=_get_timer,
     )
     return module
