@@ -249,30 +249,38 @@ def first_violation(subject, plan, runs):
 @pytest.mark.parametrize(
     ("source", "key", "last"),
     [
-        (SHOP.replace("LOCK:", "asyncio.Lock():"), "answers: POST /items/{item_id}/buy", "410"),
-        (COUPONS.replace("LOCK:", "asyncio.Lock():"), "answers: POST /redeem/{code}", "410"),
-        (BANK.replace("LATE", "True"), "wrong state: POST /deposits", "table accounts"),
+        (SHOP.replace("LOCK:", "asyncio.Lock():"), "wrong state: memory shop.main.items", "410"),
+        (
+            COUPONS.replace("LOCK:", "asyncio.Lock():"),
+            "wrong state: memory shop.main.coupons",
+            "410",
+        ),
+        (
+            BANK.replace("LATE", "True"),
+            "wrong state: table accounts in deposit:713a",
+            "table accounts",
+        ),
         (
             USERS.replace("BETWEEN", "uuid.uuid4()"),
-            "answers: POST /users",
+            "extra success: POST /users",
             "400",
         ),
         (  # between two blocks with a lock
             SEATS.replace("    BETWEEN", "if not taken:\n        with gate:"),
-            "answers: POST /seats",
+            "extra success: POST /seats",
             "true",
         ),
         (
             CARDS.replace("BETWEEN", "again = gate\n    if again:"),
-            "answers: POST /cards",
+            "extra success: POST /cards",
             "empty",
         ),
-        (COUNTER, "wrong state: POST /counters", "table counters"),
-        (INVOICES, "answers: POST /invoices", "serial"),
-        (VOUCHERS.replace("UNIQUE", ""), "answers: POST /vouchers", "409"),
+        (COUNTER, "wrong state: table counters in add:5ccc", "table counters"),
+        (INVOICES, "wrong state: table invoices in add:c38c", "serial"),
+        (VOUCHERS.replace("UNIQUE", ""), "wrong state: table vouchers in add:b62b", "409"),
         (
             TRANSFERS.replace("ORDER", "one.source, one.target"),
-            "error: POST /transfers",
+            "error: status of POST /transfers",
             "200 moved",
         ),
     ],
@@ -283,8 +291,9 @@ def test_a_planted_race_is_found_and_repeats(source, key, last, tmp_path, monkey
         assert found is not None
         number, violation = found
         assert violation.detail.key == key
-        assert violation.detail.rows[-1][0] == "but"
-        assert last in " ".join(violation.detail.rows[-1])
+        rows = violation.detail.rows
+        sequential = rows[[label for label, _, _ in rows].index("sequential") :]
+        assert any(last in " ".join(row) for row in sequential if row[0] != "race")
         assert record_run(subject, plan, number).violation == violation  # which replays it as well
     assert not list(tmp_path.glob("*.db"))
 
@@ -327,7 +336,8 @@ def test_a_run_begins_with_the_tables_of_the_project_and_leaves_them(tmp_path, m
     before = (tmp_path / "bank.db").read_bytes()
     with subject_of(BANK.replace("LATE", "True"), tmp_path, monkeypatch) as (subject, plan):
         _, violation = first_violation(subject, plan, 50)
-        assert '"balance": 101' in violation.detail.rows[-2][2]
+        left = next(text for _, part, text in violation.detail.rows if part == "table accounts")
+        assert '"balance": 101' in left
     assert (tmp_path / "bank.db").read_bytes() == before
 
 
@@ -436,7 +446,7 @@ class Open:
 
 
 @pytest.mark.parametrize(
-    ("right", "key"), [(False, "answers: POST /items/{item_id}/buy"), (True, "")]
+    ("right", "key"), [(False, "wrong state: memory market_app.items"), (True, "")]
 )
 def test_a_target_grows_around_an_application(right, key, tmp_path, monkeypatch):
     (tmp_path / "market_app.py").write_text(SHOP + OPEN)

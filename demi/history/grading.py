@@ -248,6 +248,7 @@ class _RunGrader:
             if name.startswith(OUTGOING) or not (seen or other) or not fields:
                 seen, other = comparison.changed_rows(name)
             values = describe_rows(name, seen, fields), describe_rows(name, other, fields)
+            fields = _key_patterns(comparison.unmatched_rows(name)) or fields
         if name.startswith(OUTGOING):
             text = (
                 f"The concurrent requests send other messages ({name}) than any sequential order."
@@ -371,6 +372,16 @@ class _RunGrader:
                     part = f"response of {self._operations[first]}"
                     found.append(Difference(Grade.SUCCESSES, part, text, field, first))
         return found
+
+
+def _key_patterns(sides: Sequence[Sequence[Any]]) -> list[str]:
+    """Return the kinds of keys in the rows of a key-value store, which play the part of columns there."""
+    rows = [row for side in sides for row in side]
+    if not all(isinstance(row, Mapping) and {"key", "value"} <= row.keys() for row in rows):
+        return []
+    return sorted(
+        {re.sub(r"(?<=:).*|[\w-]*\d[\w-]*", "*", str(row["key"]), flags=re.S) for row in rows}
+    )
 
 
 def _compare_identifiers(run: ServiceRun, first: int, second: int) -> dict[str, bool]:

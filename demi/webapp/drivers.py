@@ -11,6 +11,7 @@ from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.fuzzer.plan import FuzzPlan
 from demi.scheduler.execute import Subject
 from demi.webapp.funnel import Funnel
+from demi.webapp.unused_entries import describe_unused_entries
 
 if TYPE_CHECKING:
     from demi.fuzzer.results import Block, HuntResult
@@ -32,7 +33,7 @@ class WebDriver(DefaultDriver):
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
         funnel = Funnel.of(result.activity.funnel)
-        return funnel.describe_operations() if funnel else ()
+        return [*(funnel.describe_operations() if funnel else ()), *describe_unused_entries(result)]
 
 
 class InProcessDriver(WebDriver):

@@ -6,12 +6,17 @@ from collections.abc import Mapping, Sequence
 from hashlib import sha256
 from typing import Any
 
-from demi.history.serial import FILES, OUTGOING, TABLE, HttpResult
+from demi.history.serial import FILES, OUTGOING, TABLE, HttpResult, ServiceRequest
 
 FILE_TEXT_MAX = 1 << 20
 """Larger files are compared by their digest."""
 _NOT_STATE = ".log", ".pyc", ".lock", ".pid"
 """Files with these endings are not compared: a log always shows the order of its writers."""
+
+
+def positions_of(requests: Sequence[ServiceRequest]) -> list[int]:
+    """Return the positions that requests had before any of them was removed."""
+    return [request.get("at", position) for position, request in enumerate(requests)]
 
 
 def describe_request(method: str, path: str, body: str) -> str:

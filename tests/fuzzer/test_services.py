@@ -55,10 +55,10 @@ def test_a_lost_update_is_found_and_a_right_form_is_not(
     assert len(result.found) == found
     assert result.activity.response_counts["200 POST /items/{name}/buy"] > 1
     for one in result.found:
-        assert one.violation.fingerprint.startswith("Serial/answers: POST /items/{name}/buy")
+        assert one.violation.fingerprint.endswith("POST /items/{name}/buy")
         assert one.trace is not None
         words = [word for word, _, _ in one.violation.detail.rows]
-        assert words == ["at once", "at once", "but"]
+        assert words.count("concurrent") == words.count("sequential") == 2
         with Subject(target, dict(one.trace.header.config)) as own:
             assert replay(own, one.trace, exact=True).divergence is None
 

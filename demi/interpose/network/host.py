@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from hashlib import blake2b
 from typing import Any
 
@@ -16,6 +17,9 @@ NVAL = 32
 
 class NodeHost:
     """The address, random stream and history of one node. clock: the index of its clock."""
+
+    runnable: Collection[object] = ()
+    """The threads that could run now. A node of processes has none between two steps."""
 
     def __init__(self, index: int, name: str, clock: int = 0) -> None:
         self.index, self.name, self.clock = index, name, clock

@@ -17,11 +17,12 @@ from demi.history.serial import (
 from demi.webapp.accesses import sql_accesses
 from demi.webapp.config import AT_ONCE, CLIENTS, FIRST
 from demi.webapp.exceptions import collect_exceptions
-from demi.webapp.inprocess.clients import positions_of, sequential_outcome
+from demi.webapp.inprocess.clients import sequential_outcome
 from demi.webapp.inprocess.discovery import run_until_quiescent
 from demi.webapp.inprocess.effects import select_variant
 from demi.webapp.inprocess.preemption_points import CallSite
 from demi.webapp.probing import Observation
+from demi.webapp.results import positions_of
 
 
 class InProcessBackend:

@@ -6,7 +6,7 @@ The functions `ask`, `read` and `hurry` are inputs: their names and parameters a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -28,7 +28,7 @@ from demi.interpose.asyncio.serving import PORT
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST, THEN
 from demi.webapp.inprocess.effects import graded_run, request_headers, with_state, with_statements
-from demi.webapp.results import describe_request, with_location
+from demi.webapp.results import describe_request, positions_of, with_location
 from demi.webapp.verdict import WebChecker
 
 
@@ -222,11 +222,6 @@ def sequential_outcome(host: Host, scenario: Scenario) -> ServiceRun:
         tuple(reads.values()),
     )
     return with_state(responses, host, positions)
-
-
-def positions_of(requests: Sequence[ServiceRequest]) -> list[int]:
-    """Return the positions that requests had before any of them was removed."""
-    return [request.get("at", position) for position, request in enumerate(requests)]
 
 
 def observed_run(view: View) -> tuple[Scenario, ServiceRun] | None:

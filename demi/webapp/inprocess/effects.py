@@ -39,7 +39,7 @@ class GradedRun:
     api: Host
     stub: Stub
     started: float
-    """The application's wall clock when it started."""
+    """The virtual time at which the application started."""
     variant: int = PLAIN
 
     def __call__(self, host: str, port: int, label: str) -> OutsidePeer | None:
@@ -109,7 +109,7 @@ def with_statements(responses: ServiceRun, host: Host, positions: Sequence[int])
     """Add to the responses of a run the SQL statements of the concurrent requests at some positions."""
     indexes = {f"{AT_ONCE} {position}": index for index, position in enumerate(positions)}
     statements = (
-        Statement(indexes[entry.request], entry.sql, entry.source)
+        Statement(indexes[entry.request], entry.sql, entry.source, entry.changed)
         for entry in host.loop.threads.databases.statements
         if entry.request in indexes
     )

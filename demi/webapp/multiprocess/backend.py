@@ -12,19 +12,24 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from copy import deepcopy
+from dataclasses import replace
 from functools import partial
-from typing import Any
+from http import HTTPStatus
+from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind
 from demi.core.world import Step
+from demi.history.operations import Journal
 from demi.history.serial import (
     BACK_TO_BACK,
     CLOCK_SHIFT_SECONDS,
     PLAIN,
     HttpResult,
+    Order,
     Scenario,
     ServiceRequest,
     ServiceRun,
@@ -36,42 +41,67 @@ from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.switch import Switch
 from demi.servers.databases import database_kind
-from demi.servers.rows.base import DONE, KEPT, StoredRows, shown
+from demi.servers.rows.base import DONE, KEPT, StoredRows, is_error_line, shown
 from demi.webapp.config import CLIENTS
 from demi.webapp.multiprocess.deployment import Deployment
-from demi.webapp.multiprocess.recorded import asked_text, looks_into, tables_of
+from demi.webapp.multiprocess.recorded import client_result, looks_into, state_results
+from demi.webapp.results import positions_of
 
 MAX_EVENTS_PER_RESPONSE = (
     3000  # events without an answer: five virtual minutes of a server that looks at its clock
 )
 WORKERS_SECONDS = 1.0  # virtual: gunicorn starts its workers one after the other
-TOO_MANY, LATER = 429, 3700.0  # a status, and the seconds after which no limiter remembers
+RATE_LIMIT_SECONDS = 3700.0
+"""After this time, most rate limiters have forgotten earlier requests."""
 
 
 class NoAnswerError(TargetError):
     """Nobody answers, or a program has ended."""
 
 
-class ProcessBackend:
-    """A system of servers that runs.
+class _Login(NamedTuple):
+    """The state after a login, which is saved because hashing a password costs more than a run."""
 
-    observer: sees every event.  subject: its own, or the one of a recorded run, whose invariants then judge.
-    rows: of each database, to which each run comes back.  looks_into: those of which runs tell, None for all.
+    session: HttpSession
+    results: tuple[HttpResult, ...]
+    rows: dict[str, StoredRows]
+
+
+class ProcessBackend:
+    """A running deployment.
+
+    Args:
+        deployment: The application and its servers.
+        subject: The world to run it in. The invariants of a recorded run's subject check that run.
+        rules: The version of the rules; see `demi.webapp.config`.
+        observer: Sees every event.
     """
 
     def __init__(
-        self, stack: Deployment, subject: Subject, observer: Observer | None = None
+        self, deployment: Deployment, subject: Subject, rules: int, observer: Observer | None = None
     ) -> None:
-        self._stack, self.subject, self._observer = stack, subject, observer
+        self.deployment, self.subject, self._observer = deployment, subject, observer
         self.world: Any = subject.world
-        self._numbers = Counter[str]()
         self.rows: dict[str, StoredRows] = {}
-        self.looks_into: Sequence[str] | None = None
-        self._kept = False
-        self._entered = dict[
-            str, tuple[HttpSession, tuple[HttpResult, ...], dict[str, StoredRows]]
-        ]()
+        """For each store, its contents and the saved copy that every run begins with."""
         self.steps = 0
+        """How many events have happened in all starts together."""
+        self.steps_at_start = 0
+        """The value of `steps` when the latest start was complete."""
+        self._rules = rules
+        self._numbers = Counter[str]()
+        self._read_stores: Sequence[str] | None = None
+        self._saved: dict[str, Any] | None = None
+        """What each store showed when it was saved; None until then."""
+        self._verified_tables: set[tuple[str, str]] = set()
+        self._logins: dict[str, _Login] = {}
+        self._skew = 0.0
+
+    def restart(self) -> None:
+        """Start all servers anew, and save their contents again if they had been saved."""
+        self.start()
+        if self._saved is not None:
+            self.keep()
 
     def start(self, seed: int = 0) -> None:
         """Start all servers, and wait until the application listens.  Raises TargetError if it never does."""
@@ -86,7 +116,8 @@ class ProcessBackend:
         if self.session.violation is not None:
             raise TargetError(self.session.violation.detail.text)
         self._numbers.clear()
-        self._entered.clear()
+        self._logins.clear()
+        self._skew = 0.0
         self._last: Step | None = None
         self._choose_as(Switch(), boot)
         try:
@@ -95,11 +126,12 @@ class ProcessBackend:
             self._until(lambda: self.world.now >= ready)
             self._settle()
         except NoAnswerError as error:
-            said = " / ".join(self._lines(self._stack.service)[-8:]) or "nothing"
+            said = " / ".join(self._lines(self.deployment.service)[-8:]) or "nothing"
             raise TargetError(
                 f"the application does not listen at any port: {error}"[:300],
                 where=f"its last lines: {said}"[:1000],
             ) from None
+        self.steps_at_start = self.steps
 
     def close(self) -> None:
         self.subject.world.close()
@@ -146,7 +178,7 @@ class ProcessBackend:
 
     def service_output(self) -> Sequence[str]:
         """Return the lines that the application has printed, as a list that grows."""
-        return self._lines(self._stack.service)
+        return self._lines(self.deployment.service)
 
     def _lines(self, node: str) -> list[str]:
         lines: list[str] = self.world.speech[self.world.index[node]].lines
@@ -154,64 +186,84 @@ class ProcessBackend:
 
     def _ports(self) -> list[int]:
         """Where the application listens."""
-        host = self.world.kernel.hosts[self.world.index[self._stack.service]]
+        host = self.world.kernel.hosts[self.world.index[self.deployment.service]]
         return [*host.machine.listening]
 
-    # ---- databases
+    # ---- stored state
 
     def keep(self) -> None:
-        """Note the rows of all databases, to which each run comes back."""
-        for name, stored in self._stack.databases.items():
-            self.rows[name] = database_kind(stored.kind).rows(partial(self.look, looks_into(name)))
-            self.rows[name].keep()
-        self._kept = True
+        """Save the contents of all stores, so that every run begins with them."""
+        self.rows = self._save(KEPT)
+        self._saved = {name: self._show(name) for name in self.rows}
 
-    def _keep_entrance(self, key: str, talk: HttpSession, told: Sequence[HttpResult]) -> None:
-        """Note the rows behind a login, since hashes of passwords cost more than all else of a run."""
-        kinds = {name: database_kind(one.kind) for name, one in self._stack.databases.items()}
-        if self._kept:
-            place = f"{KEPT}_{len(self._entered) + 1}"
-            rows = {
-                name: kind.rows(partial(self.look, looks_into(name)), place)
-                for name, kind in kinds.items()
-            }
-            for one in rows.values():
-                one.keep()
-            self._entered[key] = deepcopy(talk), tuple(told), rows
+    def _save(self, place: str) -> dict[str, StoredRows]:
+        saved = {
+            name: database_kind(node.kind).rows(partial(self.look, looks_into(name)), place)
+            for name, node in self.deployment.databases.items()
+        }
+        for rows in saved.values():
+            rows.keep()
+        return saved
 
-    def restore(self) -> None:
-        """Begin anew; a recorded run is over instead."""
-        for rows in self.rows.values() if self._kept else ():
-            rows.restore()
+    @contextmanager
+    def reading_only(self, stores: Sequence[str]) -> Iterator[None]:
+        """Leave the other stores out of the outcomes of runs."""
+        self._read_stores = stores
+        try:
+            yield
+        finally:
+            self._read_stores = None
 
     def look(self, node: str, line: str) -> Sequence[str]:
-        """Ask a database.  Raises TargetError for an error."""
+        """Send a query to the client of a store. Raises TargetError if it reports an error."""
         lines = self._lines(node)
         before = len(lines)
         self._offer((node, "look", {"line": line}))
         self._until(
-            lambda: lines[before:][-1:] == [DONE] or any("ERR" in one for one in lines[before:])
+            lambda: lines[before:][-1:] == [DONE] or any(map(is_error_line, lines[before:]))
         )
-        said = lines[before:]
-        if said[-1:] != [DONE]:
-            raise TargetError(f"{node}: {' / '.join(said)}"[:300])
+        output = lines[before:]
+        if output[-1:] != [DONE]:
+            if self.session.violation is not None:  # a recorded run ends as soon as it is violated
+                return ()
+            raise TargetError(f"{node}: {' / '.join(output)}"[:300])
         del lines[before:]
-        return said[:-1]
+        return output[:-1]
 
-    def _tables(self) -> list[HttpResult]:
-        found = [
-            shown(rows, partial(self.look, looks_into(name)))
-            for name, rows in self.rows.items()
-            if self.looks_into is None or name in self.looks_into
-        ]
-        return [answer for rows in found for answer in tables_of(rows)]
+    def _show(self, store: str) -> dict[str, Any]:
+        return shown(self.rows[store], partial(self.look, looks_into(store)))
+
+    def _read_and_restore(self) -> list[HttpResult]:
+        """Return the state that a run has left, and go back to the saved one."""
+        wanted = (
+            name for name in self.rows if self._read_stores is None or name in self._read_stores
+        )
+        contents = {name: self._show(name) for name in wanted}
+        for name, rows in self.rows.items() if self._saved is not None else ():
+            rows.restore()
+            self.world.notices.add(*rows.limits)
+            if name in contents:
+                self._verify_restore(name, contents[name])
+        return [result for content in contents.values() for result in state_results(content)]
+
+    def _verify_restore(self, store: str, left_by_run: Mapping[str, Any]) -> None:
+        """Compare a store with its saved state, after the first restore of each table that had changed."""
+        saved = (self._saved or {})[store]
+        changed = {(store, table) for table in _differing_tables(saved, left_by_run)}
+        if changed - self._verified_tables:
+            self._verified_tables |= changed
+            for table in _differing_tables(saved, self._show(store)):
+                self.world.notices.add(
+                    f"The table {table} of {store} differs from its saved state after a restore, so"
+                    " races in it may be missed. Findings are still confirmed from a fresh start."
+                )
 
     # ---- requests
 
     def get(self, path: str) -> HttpResult:
         """Send one GET request outside of any scenario."""
         request = {"operation": path, "method": "GET", "path": path}
-        return self._talk(HttpSession(), [(0, request, None)])[0]
+        return self._send(HttpSession(), request)
 
     def run_command(self, node: str, command: Sequence[str]) -> list[str] | None:
         """Run a command on a node and return its output lines, or None if it never ends."""
@@ -225,144 +277,157 @@ class ProcessBackend:
             return None
         return lines
 
-    def serial(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        """A `SerialRun`."""
-        return self._patiently(lambda: self._serial(program, order, how))
+    def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        """Run a scenario sequentially; this is a `SerialRun`."""
+        return self._retry_if_rate_limited(lambda: self._serial(scenario, order, variant))
 
-    def _patiently(self, run: Callable[[], ServiceRun]) -> ServiceRun:
-        """A run; once more an hour later where a limiter refuses so many requests."""
-        told = run()
-        if all(one is None or one.status != TOO_MANY for one in (*told.first, *told.at_once)):
-            return told
-        self._jump(LATER)
-        self._entered.clear()  # tokens may have an end
-        return run()
+    def at_once(self, scenario: Scenario, strategy: Strategy) -> ServiceRun:
+        """Run a scenario with its concurrent requests scheduled by a strategy.
 
-    def _serial(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        days = max(how, PLAIN)
-        self._jump(days * CLOCK_SHIFT_SECONDS)
-        try:
-            talk, first = self._first(program, anew=days > 0)
-            told = {}
-            for at in order:
-                (told[at],) = self._talk(talk, [(0, program.at_once[at], None)])
-                if how != BACK_TO_BACK:
-                    self._settle()
-            at_once = tuple(told.get(at) for at in range(len(program.at_once)))
-            return ServiceRun(first, at_once, self._then(program, talk))
-        finally:
-            self._jump(-days * CLOCK_SHIFT_SECONDS)
-
-    def at_once(self, program: Scenario, strategy: Strategy) -> ServiceRun:
-        """The requests of a program at once, in the order of a strategy.
-
-        Where one has no answer, nothing is looked at, and the system has to be started anew.
+        If a request gets no response, no state is read and the system must be restarted.
         """
-        return self._patiently(lambda: self._at_once(program, strategy))
+        return self._retry_if_rate_limited(lambda: self._at_once(scenario, strategy))
 
-    def _at_once(self, program: Scenario, strategy: Strategy) -> ServiceRun:
-        talk, first = self._first(program)
-        self._choose_as(strategy)
+    def _retry_if_rate_limited(self, run: Callable[[], ServiceRun]) -> ServiceRun:
+        """Make a run, and repeat it an hour later if a limiter has counted the earlier runs against it."""
+        started = self.world.now + self._skew
+        outcome = run()
+        responses = (*outcome.first, *outcome.at_once)
+        if any(result and result.status == HTTPStatus.TOO_MANY_REQUESTS for result in responses):
+            self._shift_clocks(RATE_LIMIT_SECONDS)
+            self._logins.clear()  # their tokens may have expired
+            outcome = run()
+        # The rows of a saved login have the times of an earlier run, so the span begins at the start.
+        return replace(
+            outcome, clock=(0.0 if self._logins else started, self.world.now + self._skew)
+        )
+
+    def _serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        shift = max(variant, PLAIN) * CLOCK_SHIFT_SECONDS
+        self._shift_clocks(shift)
         try:
-            asked = [(at, one, None) for at, one in enumerate(program.at_once)]
-            at_once = self._talk(talk, asked, may_end=True)
+            session, setup = self._set_up(scenario, log_in_again=shift > 0)
+            results = {}
+            for position in order:
+                results[position] = self._send(session, scenario.at_once[position])
+                if variant != BACK_TO_BACK:
+                    self._settle()
+            concurrent = tuple(map(results.get, range(len(scenario.at_once))))
+            return ServiceRun(setup, concurrent, self._finish(scenario, session))
+        finally:
+            self._shift_clocks(-shift)
+
+    def _at_once(self, scenario: Scenario, strategy: Strategy) -> ServiceRun:
+        session, setup = self._set_up(scenario)
+        self._choose_as(strategy)
+        pending = self._begin_requests(session, scenario.at_once)
+        try:
+            with suppress(NoAnswerError):
+                self._await_responses(pending)
         finally:
             self._choose_as(Switch())
-        if any(one.status == 0 for one in at_once):
-            return ServiceRun(first, tuple(at_once), ())
-        return ServiceRun(first, tuple(at_once), self._then(program, talk))
+        concurrent = tuple(request.result(session, None, self._rules) for request in pending)
+        if not all(result.status for result in concurrent):
+            return ServiceRun(setup, concurrent, ())
+        return ServiceRun(setup, concurrent, self._finish(scenario, session))
 
-    def _first(
-        self, program: Scenario, anew: bool = False
+    def _set_up(
+        self, scenario: Scenario, log_in_again: bool = False
     ) -> tuple[HttpSession, tuple[HttpResult, ...]]:
-        """The first requests.  anew: who has logged in before does so again."""
-        talk, told = HttpSession(), list[HttpResult]()
-        entrance = max(
-            (at for at, one in enumerate(program.first, 1) if one.get("login")), default=0
-        )
-        key = json.dumps([dict(one) for one in program.first[:entrance]])
-        if key in self._entered and not anew:
-            known, before, rows = self._entered[key]
-            talk, told = deepcopy(known), [*before]
-            for stored in rows.values():
-                stored.restore()
-        for at, one in [*enumerate(program.first)][len(told) :]:
-            told += self._talk(talk, [(0, one, one.get("at", at))])
+        """Send the setup requests, or those after the last login if its state has been saved."""
+        session, results = HttpSession(), list[HttpResult]()
+        logins = (count for count, request in enumerate(scenario.first, 1) if request.get("login"))
+        login_count = max(logins, default=0)
+        key = json.dumps([dict(request) for request in scenario.first[:login_count]])
+        if key in self._logins and not log_in_again:
+            login = self._logins[key]
+            session, results = deepcopy(login.session), [*login.results]
+            for rows in login.rows.values():
+                rows.restore()
+        remaining = [*zip(scenario.first, positions_of(scenario.first), strict=True)][
+            len(results) :
+        ]
+        for request, position in remaining:
+            results.append(self._send(session, request, position))
             self._settle()
-            if at + 1 == entrance and not anew:
-                self._keep_entrance(key, talk, told)
-        return talk, tuple(told)
+            if len(results) == login_count and not log_in_again and self._saved is not None:
+                saved = self._save(f"{KEPT}_{len(self._logins) + 1}")
+                self._logins[key] = _Login(deepcopy(session), tuple(results), saved)
+        return session, tuple(results)
 
-    def _then(self, program: Scenario, talk: HttpSession) -> tuple[HttpResult, ...]:
+    def _finish(self, scenario: Scenario, session: HttpSession) -> tuple[HttpResult, ...]:
+        """Send the final reads, and return their results followed by the state."""
         self._settle()
-        reads = [self._talk(talk, [(0, one, None)])[0] for one in program.then]
-        tables = self._tables()
-        self.restore()
-        return (*reads, *tables)
+        reads = [self._send(session, request) for request in scenario.then]
+        return (*reads, *self._read_and_restore())
 
-    def _jump(self, seconds: float) -> None:
-        if seconds:
-            for name in self._stack.servers:
-                self._offer((name, "skew", {"seconds": seconds}))
-                self._step()
+    def _shift_clocks(self, seconds: float) -> None:
+        self._skew += seconds
+        for name in self.deployment.servers if seconds else ():
+            self._offer((name, "skew", {"seconds": seconds}))
+            self._step()
 
-    def _talk(
-        self,
-        talk: HttpSession,
-        requests: Sequence[tuple[int, ServiceRequest, int | None]],
-        may_end: bool = False,
-    ) -> list[HttpResult]:
-        """Requests at once: the client, the request, its number among the first ones.
+    def _send(
+        self, session: HttpSession, request: ServiceRequest, setup_position: int | None = None
+    ) -> HttpResult:
+        """Send one request and wait for its response. Raises NoAnswerError if none comes."""
+        (pending,) = self._begin_requests(session, [request])
+        self._await_responses([pending])
+        return pending.result(session, setup_position, self._rules)
 
-        may_end: a program that ends leaves them without an answer.
-        """
-        port = self._ports()[0]
-        sent = [
-            _Sent(self.world, CLIENTS[client], talk.ask(one), port) for client, one, _ in requests
-        ]
+    def _begin_requests(
+        self, session: HttpSession, requests: Sequence[ServiceRequest]
+    ) -> list[_PendingRequest]:
+        """Offer each request to a client of its own."""
+        inputs, pending = [], []
+        for client, request in zip(CLIENTS, requests, strict=False):
+            method, path, headers, body = session.ask(request)
+            message = {"method": method, "path": path, "headers": headers, "body": body.decode()}
+            inputs.append((client, "ask", {"request": {**message, "port": self._ports()[0]}}))
+            pending.append(
+                _PendingRequest(request, self.world.speech[self.world.index[client]].journal)
+            )
+        self._offer(*inputs)
+        return pending
 
-        def answered() -> bool:
-            waiting = [one for one in sent if not one.answered(self.steps + 1)]
-            return not waiting
+    def _await_responses(self, pending: Sequence[_PendingRequest]) -> None:
+        def all_answered() -> bool:
+            for request in pending:
+                request.note_progress(self.steps + 1)
+            return all(request.is_answered for request in pending)
 
-        self._offer(*((one.client, "ask", {"request": one.asked}) for one in sent))
-        try:
-            self._until(answered)
-        except NoAnswerError:
-            if not may_end:
-                raise
-        return [
-            one.answer(talk, request, number)
-            for one, (_, request, number) in zip(sent, requests, strict=True)
-        ]
+        self._until(all_answered)
 
 
-class _Sent:
-    """A request of a client.  moments: when it was sent and answered, in steps."""
+class _PendingRequest:
+    """A request that has been offered to a client, whose journal records its sending and its response."""
 
-    def __init__(
-        self, world: Any, client: str, told: tuple[str, str, dict[str, str], bytes], port: int
-    ) -> None:
-        self.client = client
-        method, path, headers, body = told
-        self.asked = {
-            "method": method, "path": path, "headers": headers, "body": body.decode(), "port": port,
-        }  # fmt: skip
-        self._journal = world.speech[world.index[client]].journal
-        self._before = len(self._journal.events)
+    def __init__(self, request: ServiceRequest, journal: Journal) -> None:
+        self._request, self._journal = request, journal
+        self._start = len(journal.events)
         self._moments = [0, 0]
 
-    def answered(self, now: int) -> bool:
-        for end, moment in enumerate(self._moments):
-            if not moment and len(self._journal.events) > self._before + end:
-                self._moments[end] = now
+    @property
+    def is_answered(self) -> bool:
         return self._moments[1] > 0
 
-    def answer(self, talk: HttpSession, request: ServiceRequest, number: int | None) -> HttpResult:
-        """What it came to."""
-        name, (sent, back) = request["operation"], self._moments
-        if not back:
-            return HttpResult(name, 0, None, sent, 0, asked_text(self.asked))
-        status, headers, text = self._journal.events[self._before + 1].value
-        body = talk.heard(request, status, dict(headers), text.encode(), number)
-        return HttpResult(name, status, body, sent, back, asked_text(self.asked))
+    def note_progress(self, now: int) -> None:
+        for index, moment in enumerate(self._moments):
+            if not moment and len(self._journal.events) > self._start + index:
+                self._moments[index] = now
+
+    def result(self, session: HttpSession, setup_position: int | None, rules: int) -> HttpResult:
+        exchange = self._journal.events[self._start : self._start + 1 + self.is_answered]
+        return client_result(
+            session,
+            self._request,
+            exchange,
+            self._moments,
+            setup_position=setup_position,
+            rules=rules,
+        )
+
+
+def _differing_tables(first: Mapping[str, Any], second: Mapping[str, Any]) -> list[str]:
+    names = sorted(first.keys() | second.keys())
+    return [name for name in names if first.get(name, []) != second.get(name, [])]

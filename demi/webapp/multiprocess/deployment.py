@@ -187,7 +187,7 @@ def deployment_target(
         name,
         "a service and its databases",
         make=lambda config: stack_of(config).world(config),
-        invariants=lambda config: [RecordedSerialCheck(config.get(ORDERS, ""))],
+        invariants=lambda config: [RecordedSerialCheck(config)],
         profile=lambda config: profile,
         defaults={**SETTINGS, **settings},
         since=SINCE,

@@ -4,40 +4,87 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from demi.core.invariant import Detail, Memory, View
+from demi.core.target import Config
 from demi.history.operations import INVOKE
-from demi.history.serial import TABLE, HttpResult, Scenario, ServiceRun
-from demi.history.serial_checker import SerialChecker
+from demi.history.serial import OUTGOING, HttpResult, Scenario, ServiceRequest, ServiceRun
+from demi.history.serial_invariant import Serial
 from demi.importers.http_session import HttpSession
-from demi.webapp.config import CLIENTS
+from demi.webapp.accepted import AcceptedList
+from demi.webapp.config import CLIENTS, GRADED_RULES, RULES
+from demi.webapp.results import describe_request, positions_of, table_results, with_location
+from demi.webapp.verdict import WebChecker
 
 ORDERS = "orders"
+"""The setting that holds a recorded run's scenario and its sequential runs, as JSON."""
 
 
 def looks_into(database: str) -> str:
-    """The node of the client that looks into a database."""
+    """Return the node of the client that queries a database."""
     return f"{database}-rows"
 
 
-class RecordedSerialCheck:
-    """What requests at once are answered, and what is stored then, is what some order of them gives.
+def state_results(shown: Mapping[str, Any]) -> list[HttpResult]:
+    """Return what the query of one store has printed as pieces of state."""
+    tables = {name: rows for name, rows in shown.items() if not name.startswith(OUTGOING)}
+    effects = (HttpResult(name, 200, shown[name]) for name in sorted(shown.keys() - tables.keys()))
+    return [*table_results(tables), *effects]
 
-    recorded: the requests, and what each order gave; without them nothing is judged.  The memory: for each
-    client, at which check it had said so much.
+
+def client_result(
+    session: HttpSession,
+    request: ServiceRequest,
+    exchange: Sequence[Any],
+    moments: Sequence[int],
+    *,
+    setup_position: int | None,
+    rules: int,
+) -> HttpResult:
+    """Return the result of a request from the two events in its client's history.
+
+    Args:
+        session: Learns from the responses to setup requests.
+        request: The request of the scenario.
+        exchange: The event of sending it, and that of its response if there was one.
+        moments: When these happened; 0 for never.
+        setup_position: The position of a setup request, and None for any other.
+        rules: The version of the rules.
+    """
+    sent = dict(exchange[0].value) if exchange and exchange[0].type == INVOKE else {}
+    text = describe_request(*(str(sent.get(name, "")) for name in ("method", "path", "body")))
+    if len(exchange) < 2:
+        return HttpResult(request["operation"], 0, None, moments[0], 0, text)
+    status, headers, content = exchange[1].value
+    body = session.heard(request, status, dict(headers), content.encode(), setup_position)
+    body = with_location(body, dict(headers)) if rules >= GRADED_RULES else body
+    return HttpResult(request["operation"], status, body, moments[0], moments[1], text)
+
+
+class RecordedSerialCheck:
+    """The invariant of a deployment's recorded runs. Without the setting `orders` it checks nothing.
+
+    Its memory is a count of the checks so far, and for each client the count at each of its events.
     """
 
     name = "Serial"
-    doc = "some order of the same requests, one after the other, gives the same answers and state"
+    doc = Serial().doc
     local = False
 
-    def __init__(self, recorded: str) -> None:
-        known = json.loads(recorded or "{}")
-        self.program = Scenario.of(known.get("program", {}))
-        self._orders = known.get("gave", {})
-        self._clients = CLIENTS[: known.get("clients", 0)]
-        self._databases = known.get("databases", ())
+    def __init__(self, config: Config) -> None:
+        recorded = json.loads(config.get(ORDERS) or "{}")
+        self._scenario = Scenario.of(recorded.get("program", {}))
+        self._clients = CLIENTS[: recorded.get("clients", 0)]
+        self._stores = recorded.get("databases", ())
+        self._rules = config[RULES]
+        evidence = recorded.get("gave", {})
+        self._checker = WebChecker(None, self._rules, AcceptedList.load(Path.cwd()), evidence)
+        # The recorded run began with a fresh start, like the sequential ones, and lasts about as long.
+        clocks = [ServiceRun.of(data).clock for runs in evidence.values() for data in runs.values()]
+        self._clock = min(filter(None, clocks), default=None)
 
     def start(self) -> Memory:
         return 0, ((),) * len(self._clients)
@@ -45,70 +92,56 @@ class RecordedSerialCheck:
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         if not self._clients:
             return memory, None
-        moment, before = memory[0] + 1, memory[1]
+        count = memory[0] + 1
         histories = [view[name].history if view[name] else () for name in self._clients]
         moments = tuple(
-            known + (moment,) * (len(events) - len(known))
-            for known, events in zip(before, histories, strict=True)
+            known + (count,) * (len(events) - len(known))
+            for known, events in zip(memory[1], histories, strict=True)
         )
-        told = None
-        rows = [view[looks_into(name)].rows for name in self._databases]
-        if all(rows):
-            tables = [tables_of(json.loads(one)) for one in rows]
-            told = run_of(
-                self.program, histories, moments, [one for part in tables for one in part]
+        shown = [view[looks_into(name)].rows for name in self._stores]
+        run = self._read_responses(histories, moments) if all(shown) else None
+        if run is None:
+            return (count, moments), None
+        state = [result for text in shown for result in state_results(json.loads(text))]
+        try:
+            detail = self._checker.verdict(self._scenario, replace(run, then=(*run.then, *state)))
+        except KeyError:  # another run than the recorded one, whose sequential runs are not known
+            detail = None
+        return (count, moments), detail and replace(detail, nodes=self._clients)
+
+    def _read_responses(
+        self, histories: Sequence[Any], moments: Sequence[Sequence[int]]
+    ) -> ServiceRun | None:
+        """Return the responses that the clients have received, or None while some are missing.
+
+        The first client sends the setup, then one of the concurrent requests, then the final reads.
+        """
+        scenario, session = self._scenario, HttpSession()
+        setup_count = len(scenario.first)
+        due = [setup_count + 1 + len(scenario.then), *(1 for _ in scenario.at_once[1:])]
+        if any(len(events) // 2 < count for events, count in zip(histories, due, strict=True)):
+            return None
+
+        def result(
+            client: int, index: int, request: ServiceRequest, position: int | None = None
+        ) -> HttpResult:
+            pair = slice(2 * index, 2 * index + 2)
+            exchange, times = histories[client][pair], moments[client][pair]
+            return client_result(
+                session, request, exchange, times, setup_position=position, rules=self._rules
             )
-        found = None
-        if told is not None:
-            try:
-                found = SerialChecker(None, self._orders).explain(self.program, told)
-            except KeyError:  # another run, of which no order is known
-                found = None
-        if found is None:
-            return (moment, moments), None
-        detail = Detail(self._clients, found.text, found.key, rows=tuple(found.rows))
-        return (moment, moments), detail
 
-
-def run_of(
-    program: Scenario,
-    histories: Sequence[Any],
-    moments: Sequence[Sequence[int]],
-    tables: Sequence[HttpResult],
-) -> ServiceRun | None:
-    """What clients were answered; None while answers are missing.
-
-    The first client asks what comes first, then one request at once, then what is read at the end.
-    """
-    count, talk = len(program.first), HttpSession()
-    ends = [len(events) // 2 for events in histories]
-    wanted = [count + 1 + len(program.then), *(1 for _ in program.at_once[1:])]
-    if any(end < want for end, want in zip(ends, wanted, strict=True)):
-        return None
-
-    def answer(client: int, nth: int, request: Any, number: int | None = None) -> HttpResult:
-        status, headers, body = histories[client][2 * nth + 1].value
-        asked = (
-            dict(histories[client][2 * nth].value)
-            if histories[client][2 * nth].type == INVOKE
-            else {}
-        )
-        said = talk.heard(request, status, dict(headers), body.encode(), number)
-        sent, answered = moments[client][2 * nth : 2 * nth + 2]
-        return HttpResult(request["operation"], status, said, sent, answered, asked_text(asked))
-
-    first = [answer(0, at, one, one.get("at", at)) for at, one in enumerate(program.first)]
-    at_once = [answer(0, count, program.at_once[0])]
-    at_once += [answer(at, 0, one) for at, one in enumerate(program.at_once[1:], 1)]
-    then = [answer(0, count + 1 + at, one) for at, one in enumerate(program.then)]
-    return ServiceRun(tuple(first), tuple(at_once), (*then, *tables))
-
-
-def tables_of(rows: Mapping[str, Any]) -> list[HttpResult]:
-    """What is stored, as answers."""
-    return [HttpResult(f"{TABLE}{name}", 200, rows[name]) for name in sorted(rows)]
-
-
-def asked_text(asked: Mapping[str, Any]) -> str:
-    """`POST /items {"left": 1}`."""
-    return " ".join(str(asked[name]) for name in ("method", "path", "body") if asked.get(name))
+        positions = positions_of(scenario.first)
+        setup = [
+            result(0, index, request, positions[index])
+            for index, request in enumerate(scenario.first)
+        ]
+        concurrent = [
+            result(client, 0 if client else setup_count, request)
+            for client, request in enumerate(scenario.at_once)
+        ]
+        reads = [
+            result(0, index, request)
+            for index, request in enumerate(scenario.then, setup_count + 1)
+        ]
+        return ServiceRun(tuple(setup), tuple(concurrent), tuple(reads), clock=self._clock)
