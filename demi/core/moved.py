@@ -688,7 +688,6 @@ NAMES: dict[str, dict[str, str]] = {
         "FAR_TIMES": "demi.minimizer.pipelines.default:FAR_TIMES",
         "bounded_search": "demi.minimizer.pipelines.default:bounded_search",
         "early_search": "demi.minimizer.pipelines.default:early_search",
-        "early_delay": "demi.minimizer.pipelines.default:early_delay",
         "searched": "demi.minimizer.pipelines.default:searched",
         "proof": "demi.minimizer.pipelines.default:proof",
         "DELETE": "demi.minimizer.pipelines.default:DELETE",

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 from baselines.cdd import cdd
-from systems import Relay as TableRelay
 from systems import field_is, inject, never, program, subject_of
 
 from demi.core.events import External, Kind
@@ -25,7 +24,6 @@ from demi.minimizer.passes.clusters import (
     cut_tails,
     exchange_nodes,
     remove_clocks,
-    replace_trees,
     trees,
 )
 from demi.minimizer.passes.forward_search import races, search
@@ -293,27 +291,6 @@ def test_a_message_that_nobody_asks_for_arrives_where_it_is_in_the_way() -> None
     found = problem.test(behind(ending))
     assert found is not None
     assert [want.label for want in found.plan] == ["tick", "hello", "line", "end"]
-
-
-def test_a_tree_is_replaced_by_a_message_that_never_arrived() -> None:
-    """`c` has to hear twice; `a` has said it twice, but the second came from `b`, who had to be asked."""
-
-    class Counter(Node):
-        def on_start(self, ctx: Context) -> None:
-            self.heard = 0
-
-        def on_message(self, ctx: Context, sender: str, msg: str) -> None:
-            self.heard += 1
-
-    nodes = {
-        "a": lambda: TableRelay([("c", "word"), ("c", "word"), ("b", "ask")], None),
-        "b": lambda: TableRelay([], {"ask": [("c", "word")]}),
-        "c": Counter,
-    }
-    subject = subject_of(lambda: ActorWorld(nodes), never(field_is(2, "heard", 2)))
-    problem = by_hand(subject, (2, 0), (1, 0), (2, 1))
-    found = Engine(problem).run(replace_trees, problem.best)
-    assert [want.choice for want in found.plan] == [(Kind.DELIVER, 2, 0, nth) for nth in (0, 1)]
 
 
 def test_trees_in_a_row_leave_in_few_replays() -> None:

@@ -2,8 +2,7 @@
 
 *Trees*: an election that leads nowhere is a timer and its tree of messages; no part of the tree can go alone
 without another being missed, and all of it can go at once.  Of a tree that is needed, what comes after the
-part that matters is its end, found by halving.  Where a tree is needed only for what its messages do in
-passing, such as ending a term, messages of these types that never arrived may do it as well.
+part that matters is its end, found by halving.
 
 *Clock clusters* (DEMi's ClockClusterizer): everything that carries some values of a logical clock goes;
 later values are renamed, and by cause the rest still finds its messages.  The target names its clock
@@ -31,24 +30,21 @@ from dataclasses import replace
 from demi.core.errors import TargetError
 from demi.core.events import Event, External
 from demi.core.target import Parts
-from demi.core.world import Step, World
 from demi.minimizer.engine import (
     Asking,
     Plans,
     Way,
-    by_cause,
     exact,
     halves,
     newest,
     singles,
-    smaller_than,
     smallest,
 )
 from demi.minimizer.model import Candidate, ShorterRun, homes_of
 from demi.minimizer.passes.internals import starts, sweep
 from demi.minimizer.problem import Problem, whole
-from demi.scheduler.candidate import Match, RequestedEvent, sent_messages
-from demi.scheduler.execute import Scripted, Subject, execute, invariants_of
+from demi.scheduler.candidate import Match, RequestedEvent
+from demi.scheduler.execute import Subject, invariants_of
 
 LENGTH_MAX = 200  # longer runs have too many beginnings: chunks pay better
 LONG = 8  # events; the ends of shorter trees are chunks
@@ -107,69 +103,6 @@ def trees(run: ShorterRun) -> list[list[int]]:
         if want.external is None:
             found.setdefault(mine, []).append(at)
     return list(found.values())
-
-
-REPLACED_MAX = 64  # events
-COMBINATIONS_MAX = 16  # of other messages, for one tree
-
-
-class SentMessages:
-    """An Observer that keeps a request for each message that is sent."""
-
-    def __init__(self, world: World) -> None:
-        self._world, self._place = world, -1
-        self.requests: list[RequestedEvent] = []
-
-    def began(self, boot: Step) -> None:
-        self.after(boot)
-
-    def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        self._place += 1
-
-    def after(self, step: Step) -> None:
-        for node, nth, event in sent_messages(step):
-            if event in self._world.in_flight(node, event[2]):
-                label = self._world.label(event)
-                self.requests.append(RequestedEvent("", event, label, source=(self._place, nth)))
-
-
-def replace_trees(problem: Problem, run: ShorterRun) -> Asking:
-    """Each tree, the last first, by messages that never arrived."""
-    while len(run.plan) <= REPLACED_MAX and problem.subject.world.capabilities.exact:
-        sent, choices = SentMessages(problem.subject.world), [want.choice for want in run.plan]
-        execute(problem.subject, Scripted(choices), problem.seed, observer=sent)
-        spare = [one for one in sent.requests if one.choice not in choices]
-        if not (first := (yield Plans(_replaced(run, spare), fits=smaller_than(run)))):
-            break
-        run = first.run
-    return run
-
-
-def _replaced(run: ShorterRun, spare: Sequence[RequestedEvent]) -> Iterator[tuple[None, Candidate]]:
-    """The plans without a tree in which some of its messages are replaced."""
-    for tree in reversed(trees(run)):
-        kept = [(want.place, want) for want in _less(run, tree)]
-        free = [one for one in spare if one.source[0] not in tree]
-        options = [[None, *_in_place_of(run, run.plan[at], free)] for at in tree[1:]]
-        for others in itertools.islice(itertools.product(*options), 1, COMBINATIONS_MAX):
-            placed = sorted([*kept, *filter(None, others)], key=lambda pair: pair[0])
-            yield None, by_cause(tuple([want for _, want in placed]))
-
-
-def _in_place_of(
-    run: ShorterRun, lost: RequestedEvent, spare: Sequence[RequestedEvent]
-) -> Iterator[tuple[int, RequestedEvent]]:
-    """Messages of its type to its node, each at the place of the lost one, or the first it can have."""
-    for other in spare:
-        link = _link(other)
-        if (link[:2], other.label) == (_link(lost)[:2], lost.label):
-            ahead = [w.place for w in run.plan if _link(w) == link and w.source < other.source]
-            yield max(lost.place, other.source[0], *ahead), replace(other, place=lost.place)
-
-
-def _link(want: RequestedEvent) -> tuple[int, ...]:
-    """Kind, node and sender; nothing of an input."""
-    return () if isinstance(want.choice, External) else want.choice[:3]
 
 
 DENSE = 7  # values: 28 ranges

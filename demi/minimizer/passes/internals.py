@@ -1,4 +1,4 @@
-"""Removing deliveries and timers: prefixes, chunks, windows, stretches, and rows of timers.
+"""Removing deliveries and timers: prefixes, chunks, stretches, and rows of timers.
 
 *Prefixes*: a random run wanders for long before the part that matters, so the first k internal events are
 dropped, for every k, the largest first; sizes of what is kept grow by a factor.
@@ -25,7 +25,7 @@ from demi.core.events import TIME_PASSES, Event, External, Kind
 from demi.core.world import Step, SupportsTimeAdvance, World, due_of, supports
 from demi.minimizer.engine import Asking, Plans, behind, by_cause, smaller_than
 from demi.minimizer.model import Candidate, ShorterRun
-from demi.minimizer.problem import Problem, whole
+from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
 from demi.scheduler.execute import Scripted, execute
 
@@ -69,53 +69,22 @@ def starts(run: ShorterRun, at: int) -> bool:
     return run.plan[at].is_timer or run.causes[at] < 0
 
 
-WINDOWS_MAX = 30  # events; the number of windows grows with the square
+SHORT_RUN_EVENTS = 30
+"""A run of at most this many events is left to the passes that remove chunks."""
+MIN_STRETCH_EVENTS = 12
+MAX_STRETCHES_PER_RUN = 20
 
 
-def remove_windows(problem: Problem, run: ShorterRun) -> Asking:
-    """Each stretch that ends where something starts, the shortest first: what leads back to where it was.
+def remove_stretches(problem: Problem, run: ShorterRun) -> Asking:
+    """Remove long stretches of consecutive events, starting with half of the run.
 
-    Where a search can follow, since its cost grows with each event too many; elsewhere chunks have to do.
+    There are few such stretches, and each one that goes makes all later replays short. This comes before the
+    finer passes, which leave a run none of the spare events that it needs to continue in another state.
     """
-    able = problem.subject.world.capabilities
-    at = 0
-    while at < len(run.plan) <= WINDOWS_MAX and able.exact and able.checkpoint:
-        first = yield Plans(_without_windows(problem, run, at), 1)
-        if first is None:
-            break
-        at, run = first
-    return run
-
-
-def _without_windows(
-    problem: Problem, run: ShorterRun, first: int
-) -> Iterator[tuple[int, Candidate]]:
-    """Where the window begins, and the plan without it: with its inputs gone, too, and with them kept."""
-    plan = run.plan
-    for at in range(first, len(plan)):
-        for end in range(at + 2, len(plan)):
-            if starts(run, end):
-                inputs = tuple([want for want in plan[at:end] if want.external is not None])
-                rest = (*plan[:at], *plan[end:])
-                if inputs and whole(problem, rest):
-                    yield at, rest
-                if len(inputs) < end - at:
-                    yield at, (*plan[:at], *inputs, *plan[end:])
-
-
-LONG = 12  # events: there are few such stretches, and each that goes makes all later replays short
-PARTS_MAX = 20  # of a run; what is shorter is left to chunks
-
-
-def remove_long_stretches(problem: Problem, run: ShorterRun) -> Asking:
-    """Before the passes that leave nothing to spare, which a run needs to go on in another state."""
-    return remove_stretches(problem, run, LONG)
-
-
-def remove_stretches(problem: Problem, run: ShorterRun, least: int = 3) -> Asking:
-    """Each length from the end, from half of the run down to `least` events; a short run has windows."""
     size = len(run.plan) // 2
-    while size >= max(least, len(run.plan) // PARTS_MAX) and len(run.plan) > WINDOWS_MAX:
+    while len(run.plan) > SHORT_RUN_EVENTS:
+        if size < max(MIN_STRETCH_EVENTS, len(run.plan) // MAX_STRETCHES_PER_RUN):
+            break
         end = len(run.plan)
         while first := (yield Plans(_without_stretches(run, size, end), fits=smaller_than(run))):
             end, run = first
@@ -279,7 +248,7 @@ def _passing(node: str, nth: int, seconds: float) -> RequestedEvent:
 
 def remove_with_more_time(problem: Problem, run: ShorterRun) -> Asking:
     """Each input, the last first, with twice the time: its messages took some that a timeout needs."""
-    while any(map(_passes, run.plan)) and len(run.plan) <= WINDOWS_MAX:
+    while any(map(_passes, run.plan)) and len(run.plan) <= SHORT_RUN_EVENTS:
         longer = run.plan
         for at in (at for at, want in enumerate(run.plan) if _passes(want)):
             longer = _lasting(longer, at, 2 * _seconds(run, at))

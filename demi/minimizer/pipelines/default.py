@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from demi.core.target import find
 from demi.minimizer.certificate import RemovalResult, certify
-from demi.minimizer.engine import Asking, Pass, Questioning
+from demi.minimizer.engine import Pass, Questioning
 from demi.minimizer.model import Candidate, ShorterRun, Stage
 from demi.minimizer.passes.clusters import (
     cut_tails,
@@ -15,7 +15,6 @@ from demi.minimizer.passes.clusters import (
     leave_out,
     leave_out_loosely,
     remove_clocks,
-    replace_trees,
 )
 from demi.minimizer.passes.forward_search import races, search
 from demi.minimizer.passes.inputs import external_ddmin, postpone, remove_externals, shrink_values
@@ -23,9 +22,7 @@ from demi.minimizer.passes.internals import (
     drop_beginnings,
     fold_timers,
     remove_chunks,
-    remove_long_stretches,
     remove_stretches,
-    remove_windows,
     remove_with_more_time,
     shorten_time,
 )
@@ -128,14 +125,6 @@ def early_search(problem: Problem, run: ShorterRun) -> ShorterRun:
     return bounded_search(problem, run) if len(run.plan) > FAR_EVENTS else run
 
 
-def early_delay(problem: Problem, run: ShorterRun) -> Asking:
-    """Where no search can follow, what only keeps an early input waiting leaves before single events."""
-    if problem.subject.world.capabilities.checkpoint or len(run.plan) <= FAR_EVENTS:
-        return run
-    later = yield from postpone(problem, run)
-    return run if later is run else (yield from remove_long_stretches(problem, later))
-
-
 def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
     """Forward search within a fixed effort, once for each run."""
     if problem.proven or problem.known.searched is run:
@@ -173,24 +162,19 @@ DEFAULT = Pipeline(
         "periodic-timers": fold_timers,
         "prefixes": drop_beginnings,
         "clock-values": remove_clocks,
-        "long-stretches": remove_long_stretches,
+        "long-stretches": remove_stretches,
         "externals": remove_externals,
         "timers-between": fold_timers,
         "values": shrink_values,
         "loose-topology": leave_out_loosely,
         "causal-tails": cut_tails,
-        "early-delay": early_delay,
         "early-search": early_search,
         "internals": remove_chunks,
         "topology": leave_out,
         "short-search": bounded_search,
         "delay-inputs": postpone,
-        "stretches": remove_stretches,
         "more-time": remove_with_more_time,
-        "other-messages": replace_trees,
-        "windows": remove_windows,
         "other-nodes": exchange_nodes,
-        "delay-again": postpone,  # a proof ends the rounds, and is of the order that inputs have then
         "forward-search": searched,
     },
     free=frozenset(DELETE),
