@@ -1,13 +1,10 @@
-"""The trace file, `demi-trace` version 1: JSON Lines, read and written without running anything.
+"""Read and write trace files: JSON Lines in the format of docs/trace-format.md.
 
-A line is complete or it is not there, so a killed writer leaves a readable trace and equal
-runs are equal bytes (fixed key order, no time, no host, no path).
+A line is either complete or ignored, so a writer that is killed leaves a readable trace. Keys have
+a fixed order and nothing depends on the time, host or path, so equal runs produce equal bytes.
 
-msgspec does the JSON: it refuses endless nesting and bad UTF-8 with an error instead of a crash, and a
-writer on the hot path needs its speed.  Reading checks every field, so whoever has a `Trace` may trust its
-shape but not its strings; nothing is unpickled or imported.
-
-Not here: files that are no traces (`foreign.py`).
+msgspec handles the JSON, because it is fast and rejects endless nesting and invalid UTF-8 with an
+error instead of a crash. Reading validates every field, and never unpickles or imports anything.
 """
 
 from __future__ import annotations
@@ -52,13 +49,13 @@ TOTAL_BYTES_MAX = 4 << 30  # decompressed; a million events are 300 MB
 
 GZIP_FREE_BYTES = 64 << 20  # below this no ratio is suspicious
 
-GZIP_RATIO_MAX = 200  # beyond it a gzip bomb ends; traces compress 5 to 40 times
+GZIP_RATIO_MAX = 200  # guards against gzip bombs; traces compress 5 to 40 times
 
 UTF8_MARK = b"\xef\xbb\xbf"
 
 GZIP_MAGIC = b"\x1f\x8b"
 
-BATCH = 64  # events that a writer encodes together, which takes half as long as one by one
+BATCH = 64  # encoding events in batches takes half the time
 
 _encoder = msgspec.json.Encoder()
 
@@ -73,28 +70,25 @@ def _line(data: dict[str, Any] | Entry) -> bytes:
     except UnicodeEncodeError:  # a lone surrogate in a user's text
         plain = msgspec.to_builtins(data)
         plain.pop("extra", None)
-        return _encode(_escaped(plain)) + b"\n"
+        return _encode(_escape_surrogates(plain)) + b"\n"
 
 
-def _escaped(value: Any) -> Any:
-    """The same value with lone surrogates written as `\\udc80`, since UTF-8 has no form for them."""
+def _escape_surrogates(value: Any) -> Any:
+    """Return the value with lone surrogates written as `\\udc80`, because UTF-8 cannot encode them."""
     if isinstance(value, str):
         return value.encode("utf-8", "backslashreplace").decode()
     if isinstance(value, dict):
-        return {_escaped(key): _escaped(part) for key, part in value.items()}
+        return {_escape_surrogates(key): _escape_surrogates(part) for key, part in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_escaped(part) for part in value]
+        return [_escape_surrogates(part) for part in value]
     return value
 
 
 def header_line(header: RunHeader) -> bytes:
     data: dict[str, Any] = {"demi": "trace", "version": VERSION}
     data.update((key, getattr(header, key)) for key in HEADER_KEYS)
-    for later in (
-        "original",
-        "versions",
-        "code",
-    ):  # older traces have no such keys, and their digest stays
+    # Older traces lack these keys. Omitting them when empty keeps the digests of those traces.
+    for later in ("original", "versions", "code"):
         if not data[later]:
             del data[later]
     data.update(header.extra)
@@ -119,7 +113,7 @@ def _full_entry_line(entry: Entry) -> bytes:
 
 
 def entry_lines(entries: Sequence[Entry]) -> bytes:
-    """Several events."""
+    """Encode several events, one per line."""
     if not any(map(_extra, entries)):
         try:
             return _encoder.encode_lines(entries)
@@ -141,38 +135,38 @@ def footer_line(footer: Footer) -> bytes:
 
 
 def encode(trace: Trace) -> bytes:
-    """The whole file."""
+    """Encode a whole trace."""
     lines = [header_line(trace.header), *map(entry_line, trace.entries)]
     if trace.footer is not None:
         lines.append(footer_line(trace.footer))
     return b"".join(lines)
 
 
-def _undecided(entry: Entry) -> Entry:
+def _without_decides(entry: Entry) -> Entry:
     extra = {key: value for key, value in entry.extra.items() if key != DECIDES}
     return msgspec.structs.replace(entry, extra=extra)
 
 
 def digest(trace: Trace) -> str:
-    """Content digest (hex) that names a trace as a parent.
+    """Return the hexadecimal digest by which a minimized trace refers to its original.
 
-    It leaves out versions and code, so the same run has the same name on every machine, what its property
-    had read, and which steps decided.
+    It ignores package versions, the source digest, the fields that the invariant read and the
+    results of `demi why`, so the same run has the same digest on every machine.
     """
-    alike = replace(trace, header=replace(trace.header, versions={}, code=""))
+    normalized = replace(trace, header=replace(trace.header, versions={}, code=""))
     if any(DECIDES in entry.extra for entry in trace.entries):
-        alike = replace(alike, entries=tuple(map(_undecided, trace.entries)))
+        normalized = replace(normalized, entries=tuple(map(_without_decides, trace.entries)))
     found = trace.violation
     if found is not None and found.detail.read and trace.footer is not None:
         found = replace(found, detail=replace(found.detail, read=()))
-        alike = replace(alike, footer=replace(trace.footer, violation=found))
-    return hashlib.blake2b(encode(alike), digest_size=8).hexdigest()
+        normalized = replace(normalized, footer=replace(trace.footer, violation=found))
+    return hashlib.blake2b(encode(normalized), digest_size=8).hexdigest()
 
 
 class TraceWriter:
-    """Writes a trace line by line with flat memory; what was written stays readable if it dies.
+    """Writes a trace incrementally, in constant memory. What was written stays readable after a crash.
 
-    The file has a `.part` suffix until `close(footer)`; a full disk raises TraceError and keeps it.
+    The file has a `.part` suffix until `close`. A full disk raises TraceError and leaves that file.
     """
 
     def __init__(self, path: Path, header: RunHeader) -> None:
@@ -185,26 +179,26 @@ class TraceWriter:
             if path.suffix == ".gz":
                 self._file = gzip.GzipFile("", "wb", fileobj=self._raw, mtime=0)
             self._file.write(header_line(header))
-        self._waiting: list[Entry] = []
+        self._buffered: list[Entry] = []
 
     def write(self, entry: Entry) -> None:
-        """Append one event, which may wait for others; what is wrong with it is said then."""
-        self._waiting.append(entry)
-        if len(self._waiting) >= BATCH:
+        """Append one event. Events are buffered, so an error may only be raised by a later call."""
+        self._buffered.append(entry)
+        if len(self._buffered) >= BATCH:
             self._flush()
 
     def _flush(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting, self._buffered = self._buffered, []
         data = entry_lines(waiting)
         with _disk_errors(self._part):
             if len(data) <= LINE_BYTES_MAX:
                 self._file.write(data)
                 return
             for entry in waiting:
-                self._file.write(self._checked(entry))
+                self._file.write(self._encode_checked(entry))
 
-    def _checked(self, entry: Entry) -> bytes:
-        """The line of an event.  Raises TraceError if it is longer than a reader takes."""
+    def _encode_checked(self, entry: Entry) -> bytes:
+        """Encode an event. Raises TraceError if the line is longer than readers accept."""
         line = entry_line(entry)
         if len(line) > LINE_BYTES_MAX:
             raise TraceError(
@@ -224,7 +218,7 @@ class TraceWriter:
                 self._part.unlink()
 
     def close(self, footer: Footer | None) -> None:
-        """Finish the file and give it its name; without a footer it counts as interrupted."""
+        """Finish the file and give it its final name. Without a footer, the run counts as interrupted."""
         self._flush()
         with _disk_errors(self._part):
             if footer is not None:
@@ -262,12 +256,12 @@ def _disk_error(path: Path, error: OSError) -> TraceError:
 
 
 def stem(path: Path) -> str:
-    """The name of a trace file without what says that it is one."""
+    """Return the name of a trace file without `.jsonl` or `.jsonl.gz`."""
     return path.name.removesuffix(".gz").removesuffix(".jsonl")
 
 
 def beside(path: Path, mark: str) -> Path:
-    """`a.MARK.jsonl` for `a.jsonl`."""
+    """Return the path `a.MARK.jsonl` for the trace `a.jsonl`."""
     return path.with_name(f"{stem(path)}.{mark}.jsonl")
 
 
@@ -297,8 +291,8 @@ def load(path: Path) -> Trace:
 
 
 def unreadable(path: Path, error: Exception) -> TraceError:
-    """The error for a file that the system does not give; it names the trace that may be meant."""
-    import difflib  # slow to import, and few commands end here
+    """Return the error for a trace that cannot be read, suggesting a similar name if there is one."""
+    import difflib  # slow to import and rarely needed
 
     reason = getattr(error, "strerror", None) or str(error)
     beside = sorted(str(one) for one in path.parent.glob("*.jsonl*") if one != path)
@@ -318,17 +312,19 @@ def loads(data: bytes, name: str = "<trace>") -> Trace:
 
 
 def _read(raw: IO[bytes] | io.BytesIO, size: int, name: str) -> Trace:
-    """Decode a file of `size` bytes, compressed or not, whatever it is called."""
+    """Decode a file of `size` bytes. Compression is detected from its content, not its name."""
     magic = raw.read(len(GZIP_MAGIC))
     raw.seek(0)
     if magic != GZIP_MAGIC:
-        return decode(_lines(raw, TOTAL_BYTES_MAX, name), name)
+        return decode(_complete_lines(raw, TOTAL_BYTES_MAX, name), name)
     limit = min(TOTAL_BYTES_MAX, max(GZIP_FREE_BYTES, GZIP_RATIO_MAX * size))
-    return decode(_lines(gzip.GzipFile(fileobj=raw), limit, name), name)
+    return decode(_complete_lines(gzip.GzipFile(fileobj=raw), limit, name), name)
 
 
-def _lines(stream: IO[bytes] | gzip.GzipFile, total_max: int, name: str) -> Iterator[bytes]:
-    """The complete lines; what was cut off while being written is left out."""
+def _complete_lines(
+    stream: IO[bytes] | gzip.GzipFile, total_max: int, name: str
+) -> Iterator[bytes]:
+    """Yield the complete lines, and skip a last one that was cut off while being written."""
     total = number = 0
     while True:
         try:
@@ -347,7 +343,7 @@ def _lines(stream: IO[bytes] | gzip.GzipFile, total_max: int, name: str) -> Iter
 
 
 def _whole(line: bytes) -> bool:
-    """Does a last line lack only its end, as some editors save it?  One that was cut off is no JSON."""
+    """Return whether a last line without a newline is complete JSON, as some editors leave it."""
     try:
         msgspec.json.decode(line)
     except (msgspec.DecodeError, ValueError, RecursionError):
@@ -356,9 +352,9 @@ def _whole(line: bytes) -> bool:
 
 
 def first_line(line: bytes, others: Iterable[bytes], name: str) -> RunHeader:
-    """The header.  Raises TraceError, which says what the file is when it is no trace."""
+    """Parse the header. If the file is not a trace, the TraceError says what it is instead."""
     where = f"{name}:1"
-    line = line.removeprefix(UTF8_MARK)  # an editor of Windows has saved the file
+    line = line.removeprefix(UTF8_MARK)  # added by some Windows editors
     try:
         return read_header(read_object(line, where), where)
     except TraceError as error:
@@ -368,7 +364,7 @@ def first_line(line: bytes, others: Iterable[bytes], name: str) -> RunHeader:
 
 
 def decode(lines: Iterable[bytes], name: str) -> Trace:
-    """Build a Trace from complete lines; the rules of `load`."""
+    """Build a trace from complete lines, with the same checks as `load`."""
     lines = iter(lines)
     header: RunHeader | None = None
     footer: Footer | None = None
@@ -399,13 +395,10 @@ def decode(lines: Iterable[bytes], name: str) -> Trace:
     return Trace(header, tuple(entries), footer)
 
 
-# ---- recorded traces
-
-
 def trace_files(place: str, root: Path) -> list[Path]:
-    """The traces in a folder, or of a pattern; a minimized one stands for its original.
+    """Return the traces in a directory or matching a pattern. An original is skipped if it was minimized.
 
-    Raises UsageError when there is none: a test without traces cannot fail.
+    Raises UsageError if there are none, because a test without traces could never fail.
     """
     base = root / place
     pattern = "*.jsonl*" if base.is_dir() else Path(place).name

@@ -1,9 +1,8 @@
-"""A trace file as lines that are decoded when they are looked at.
+"""Read a trace file lazily, decoding each line only when it is needed.
 
-The offsets of its lines (8 bytes each) are all that a file of any size must be read for, so memory does not
-grow with payloads.  A file that grows is followed by `refresh`; a line that cannot be read becomes an entry
-that says so.  Not here: what is known of each step (`demi/render/timeline.py`), checking a whole trace
-(`demi/trace/codec.py`), which the command does for files that are small.
+Only the offsets of the lines are kept, at 8 bytes each, so memory does not grow with the size of
+the payloads. `refresh` follows a file that is still being written. Unlike `codec.load`, this does
+not validate the whole file: a broken line becomes an entry that says so.
 """
 
 from __future__ import annotations
@@ -33,13 +32,11 @@ from demi.trace.oversize import LINE_BYTES_MAX
 
 CHUNK = 1 << 20
 SCANNED_FOR_SECRETS = 1000  # events; later tokens are masked only in headers and token fields
-CACHE_BYTES = (
-    4 << 20
-)  # decoded lines that are kept, by their length in the file: ten times that in memory
+CACHE_BYTES = 4 << 20  # measured in the file; decoded entries take ten times as much
 
 
 class TraceFile:
-    """An open trace.  header: its first line.  footer: None while it is being written, or cut off."""
+    """An open trace file. `footer` is None if the file is still being written or was cut off."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -50,7 +47,7 @@ class TraceFile:
         self._cached = 0
         self._masker: Masker | None = None
         try:
-            self._file = _opened(path)
+            self._file = _open_uncompressed(path)
             self._scan()
         except (OSError, zlib.error, EOFError) as error:
             raise unreadable(path, error) from error
@@ -80,7 +77,7 @@ class TraceFile:
         self._file.close()
 
     def entry(self, at: int) -> Entry:
-        """The event at index `at` from 0; one that says `unreadable` in place of a broken line."""
+        """Return the event with this index, or a placeholder named `unreadable` if its line is broken."""
         found = self._cache.get(at)
         if found is not None:
             self._cache.move_to_end(at)
@@ -88,7 +85,7 @@ class TraceFile:
         entry = self.unmasked_entry(at)
         if self._masker is not None:
             entry = mask_entry(self._masker, entry)
-        self._keep(at, entry)
+        self._add_to_cache(at, entry)
         return entry
 
     def unmasked_entry(self, at: int) -> Entry:
@@ -100,7 +97,7 @@ class TraceFile:
             return Entry(f"ext:unreadable()#{at + 1}", log=(error.what,))
 
     def refresh(self) -> bool:
-        """Look for new lines; True when there are some.  Raises TraceError when the file shrank."""
+        """Read any new lines, and return whether there were some. Raises TraceError if the file shrank."""
         if self.footer is not None or self._file.closed:
             return False
         size = os.fstat(self._file.fileno()).st_size
@@ -110,8 +107,6 @@ class TraceFile:
         self._scan()
         self._find_footer()
         return len(self._starts) > before
-
-    # ---- inside
 
     def _scan(self) -> None:
         starts, base = self._starts, self._starts[-1]
@@ -145,16 +140,16 @@ class TraceFile:
         self._file.seek(first)
         return self._file.read(end - first)
 
-    def _keep(self, at: int, entry: Entry) -> None:
+    def _add_to_cache(self, at: int, entry: Entry) -> None:
         self._cache[at] = entry
         self._cached += self._starts[at + 2] - self._starts[at + 1]
         while self._cached > CACHE_BYTES and len(self._cache) > 1:
-            gone, _ = self._cache.popitem(last=False)
-            self._cached -= self._starts[gone + 2] - self._starts[gone + 1]
+            evicted, _ = self._cache.popitem(last=False)
+            self._cached -= self._starts[evicted + 2] - self._starts[evicted + 1]
 
 
-def _opened(path: Path) -> IO[bytes]:
-    """The file itself, or what a compressed one holds, in a temporary file without a name."""
+def _open_uncompressed(path: Path) -> IO[bytes]:
+    """Open a trace for random access. A compressed one is unpacked into an anonymous temporary file."""
     raw = path.open("rb")
     if raw.read(len(GZIP_MAGIC)) != GZIP_MAGIC:
         raw.seek(0)
@@ -163,7 +158,7 @@ def _opened(path: Path) -> IO[bytes]:
     limit = max(GZIP_FREE_BYTES, GZIP_RATIO_MAX * os.fstat(raw.fileno()).st_size)
     handle, name = tempfile.mkstemp(prefix="demi-view-")
     plain = os.fdopen(handle, "w+b")
-    os.unlink(name)  # gone with the process, however that ends
+    os.unlink(name)  # so that it disappears even if the process is killed
     with raw, gzip.GzipFile(fileobj=raw) as packed:
         total = 0
         while True:
