@@ -34,10 +34,11 @@ from demi.fuzzer.run import hunt_parallel
 from demi.scheduler.execute import Subject
 from demi.targets.pysyncobj import TARGET as PYSYNCOBJ
 from demi.targets.raft import TARGET as RAFT
+from demi.targets.spark import TARGET as SPARK
 
 OWN = "own"
-STRATEGIES = (OWN, "mixed", "swarm", "random", "srcdstfifo", "pct", "pos", "deviate")
-TARGETS = {**dict.fromkeys(RAFT.bugs, RAFT), **dict.fromkeys(PYSYNCOBJ.bugs, PYSYNCOBJ)}
+STRATEGIES = (OWN, "mixed", "swarm", "random", "srcdstfifo", "pct", "phases", "pos", "deviate")
+TARGETS = {bug: target for target in (RAFT, PYSYNCOBJ, SPARK) for bug in target.bugs}
 SEED_STRIDE = 100_000
 
 
@@ -180,7 +181,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, default=10)
     parser.add_argument("--steps", type=int, default=150_000, help="per hunt")
     parser.add_argument(
-        "--bug", action="append", choices=list(TARGETS), help="default: all but 166"
+        "--bug", action="append", choices=list(TARGETS), help="default: those of raft, and 84"
     )
     parser.add_argument("--strategy", action="append", choices=STRATEGIES, help="default: all")
     parser.add_argument("--untuned", action="store_true")

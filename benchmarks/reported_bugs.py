@@ -35,7 +35,7 @@ class Releases(NamedTuple):
 REPORTS = {
     "grpclib_216": Releases("grpclib==0.4.9"),
     "anyio_387": Releases("anyio==3.3.4", "anyio==3.5.0"),
-    "apscheduler_285": Releases("APScheduler==3.10.4", "APScheduler==3.11.1"),
+    "apscheduler_285": Releases("APScheduler==3.5.1 setuptools==75.8.0", "APScheduler==3.10.4"),
     "urllib3_1252": Releases("urllib3==1.26.15", "urllib3==1.26.20"),
     "rq_1605": Releases("rq==1.10.1 redis==4.6.0", "rq==1.11.0 redis==4.6.0"),
     "celery_8030": Releases(

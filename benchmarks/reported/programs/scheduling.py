@@ -1,8 +1,12 @@
 """Run a frequent job for a moment, then shut the scheduler down."""
 
+import collections.abc
 import time
 
-from apscheduler.schedulers.background import BackgroundScheduler
+# The affected release is older than Python 3.10, which removed these aliases.
+vars(collections).update(MutableMapping=collections.abc.MutableMapping, Iterable=collections.abc.Iterable)
+
+from apscheduler.schedulers.background import BackgroundScheduler  # noqa: E402
 
 
 def job():

@@ -68,7 +68,7 @@ def hunt(keeps_alive: Any, answers: bool) -> demi.Hunt:
         desk = view["desk"]
         return "somebody waits" if desk and desk.done < desk.asked else None
 
-    return demi.fuzz(target, runs=60, minimize=False)
+    return demi.fuzz(target, runs=60, minimize=False, strategy="swarm")
 
 
 @pytest.fixture(scope="module")
