@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar, cast, runtime_checkable
 
 from demi.core.calls import CallTree
 from demi.core.errors import TargetError, nearest, user_line
@@ -324,6 +324,19 @@ class RunFacts(Protocol):
         """Return the virtual time at which an armed timer is due."""
 
 
+_Value = TypeVar("_Value")
+
+
+class _Overridable(Generic[_Value]):
+    """Like `property`, but a subclass may still assign an attribute of the same name."""
+
+    def __init__(self, getter: Callable[[Any], _Value]) -> None:
+        self._getter, self.__doc__ = getter, getter.__doc__
+
+    def __get__(self, view: object, owner: type | None = None) -> _Value:
+        return cast(_Value, self) if view is None else self._getter(view)
+
+
 class View:
     """What invariants see of a system. A run has one view, whose contents are valid until the next step.
 
@@ -333,31 +346,34 @@ class View:
             them.
     """
 
-    __slots__ = ("facts",)
+    __slots__ = ("_run_facts",)
 
     names: Sequence[str]
     touched: Sequence[int]
-    facts: RunFacts
-    """Set by the session that runs the world."""
+    _run_facts: RunFacts
+
+    def attach(self, facts: RunFacts) -> None:
+        """Connect this view to the run that it shows. The session of that run does so."""
+        self._run_facts = facts
 
     def run_facts(self) -> RunFacts:
         """Return the facts of the run. They change with every step, so every step is then checked."""
-        if not hasattr(self, "facts"):
+        if not hasattr(self, "_run_facts"):
             raise TargetError("this view belongs to no run, so it has no time, faults or output")
         self.ask_every_step()
-        return self.facts
+        return self._run_facts
 
-    @property
+    @_Overridable
     def now(self) -> float:
         """The virtual seconds since the run began."""
         return self.run_facts().now()
 
-    @property
+    @_Overridable
     def events(self) -> int:
         """The number of events that have happened."""
         return self.run_facts().steps
 
-    @property
+    @_Overridable
     def faults(self) -> Sequence[Fault]:
         """The faults that are in force: crashes, cuts, pauses, delays and failing disks."""
         return self.run_facts().faults()

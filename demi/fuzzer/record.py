@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import multiprocessing
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import count
 from multiprocessing.connection import Connection
 
 from demi.core.errors import DivergenceError
@@ -22,6 +23,7 @@ from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, needs_hang_limit
 from demi.fuzzer.plan import FuzzPlan, drawn, program_of
 from demi.fuzzer.results import FoundRun
 from demi.fuzzer.run import KEY, ends_process, one_run
+from demi.fuzzer.survey import shape_of
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
@@ -111,7 +113,11 @@ def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
     lines: list[bytes] = []  # the header; then each event twice, before and after it happened
     try:
         while True:
-            lines.append(ours.recv_bytes())
+            line = ours.recv_bytes()
+            if line:
+                lines.append(line)
+            else:  # Another run begins.
+                lines.clear()
     except EOFError:
         process.join()
     if len(lines) % 2 or not lines:
@@ -130,19 +136,22 @@ def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
 
 
 class _Reporting(Recording):
-    """Sends each event before and after it happens."""
+    """Sends each event before and after it happens, and an empty line when a run begins."""
 
-    def __init__(self, subject: Subject, pipe: Connection, plan: FuzzPlan, seed: int) -> None:
+    def __init__(
+        self, subject: Subject, pipe: Connection, plan: FuzzPlan, seeds: Iterator[int]
+    ) -> None:
         super().__init__(subject)
         self._pipe = pipe
         self._plan = plan
-        self._seed = seed
+        self._seeds = seeds
 
     def began(self, boot: Step) -> None:
         super().began(boot)
+        self._pipe.send_bytes(b"")
         nothing = Outcome(ExitReason.STOPPED, 0)
         self._pipe.send_bytes(
-            header_line(self.trace(nothing, self._seed, self._plan.strategy).header)
+            header_line(self.trace(nothing, next(self._seeds), self._plan.strategy).header)
         )
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
@@ -157,4 +166,6 @@ class _Reporting(Recording):
 def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, number: int) -> None:
     begin_worker(parent)
     with drawn(Subject(subject.target, subject.config), plan, number) as (own, its):
-        one_run(own, its, number, _Reporting(own, pipe, plan, plan.seed + number))
+        # It may be one of the survey's runs, whose seeds count from 0, that ends the process.
+        shape_of(own, its, _Reporting(own, pipe, plan, count()))
+        one_run(own, its, number, _Reporting(own, pipe, plan, count(plan.seed + number)))

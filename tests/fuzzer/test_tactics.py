@@ -9,7 +9,11 @@ import pytest
 import demi
 from demi.core.errors import TargetError
 from demi.core.invariant import Severity
+from demi.fuzzer.bounds import missing_settings
+from demi.fuzzer.diagnostics import RunStats
+from demi.fuzzer.plan import make_plan
 from demi.interpose.processes.launch import missing
+from demi.scheduler.execute import Subject
 
 needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
 
@@ -211,3 +215,32 @@ def test_a_timeout_expires_between_two_turns_of_the_event_loop_of_a_process(tmp_
     (found,) = demi.fuzz(demi.processes("turns", nodes), runs=60, strict=True).violations
     assert found.best.violation.severity is Severity.POSSIBLE
     assert [set(args) for args in interrupts(found.best)] == [{"turns", "seconds"}]
+
+
+def test_an_in_memory_file_in_a_global_variable_is_reset_between_runs(tmp_path):
+    source = """
+import io
+log = io.StringIO("old")
+def main():
+    assert log.read() == "old"
+    log.write("new")
+    log.close()
+"""
+    assert not demi.fuzz(program(tmp_path, source), runs=3)
+
+
+@pytest.mark.slow
+def test_a_process_that_dies_during_the_survey_is_reported_with_a_trace(tmp_path):
+    source = "import ctypes\ndef main():\n    together(lambda: None)\n    ctypes.string_at(0)\n"
+    (found,) = demi.fuzz(program(tmp_path, source), runs=2, workers=2).violations
+    assert found.violation.fingerprint == "crash/ProcessDied"
+
+
+def test_a_search_without_switches_names_them_as_what_is_missing(tmp_path):
+    def missing_in(**options):
+        target = program(tmp_path, AUGMENTED, **options).target
+        with Subject(target, {}) as subject:
+            return missing_settings(subject, make_plan(target, {}, (), "", 3, 0), RunStats())
+
+    assert missing_in() == {"switches": "racing"}
+    assert missing_in(switches=("racing",)) == {}

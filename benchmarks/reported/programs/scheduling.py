@@ -4,7 +4,9 @@ import collections.abc
 import time
 
 # The affected release is older than Python 3.10, which removed these aliases.
-vars(collections).update(MutableMapping=collections.abc.MutableMapping, Iterable=collections.abc.Iterable)
+vars(collections).update(
+    MutableMapping=collections.abc.MutableMapping, Iterable=collections.abc.Iterable
+)
 
 from apscheduler.schedulers.background import BackgroundScheduler  # noqa: E402
 

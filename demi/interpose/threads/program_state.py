@@ -22,6 +22,7 @@ from __future__ import annotations
 import ctypes
 import functools
 import gc
+import io
 import itertools
 import sys
 import types
@@ -67,6 +68,9 @@ class Snapshot:
         self._lists: list[Any] = []  # sets and deques too
         self._contents: list[Any] = []
         self._locks: list[tuple[Any, Any]] = []
+        self._buffers: list[
+            tuple[Any, str | bytes, int]
+        ] = []  # in-memory files, with their position
         todo: list[Any] = list(modules.values())
         while todo:
             thing = todo.pop()
@@ -89,6 +93,9 @@ class Snapshot:
             return list(thing)
         if kind in (tuple, frozenset):
             return thing
+        if kind in (io.StringIO, io.BytesIO) and not thing.closed:
+            self._buffers.append((thing, thing.getvalue(), thing.tell()))
+            return ()
         if issubclass(kind, Local):
             return (storage_of(thing),)
         if kind in (Lock, RLock):
@@ -116,6 +123,10 @@ class Snapshot:
         """Put everything back."""
         for lock, saved in self._locks:
             lock.load(saved)
+        for buffer, contents, position in self._buffers:
+            if buffer.closed or buffer.getvalue() != contents:
+                buffer.__init__(contents)  # Unlike `truncate`, this also opens it again.
+            buffer.seek(position)
         for kept in self._busy:
             if not kept.shown.same():
                 kept.restore()
