@@ -17,7 +17,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from demi.cli.commands.view import ViewRequest, prepared
+from demi.cli.commands.view import ViewRequest, make_viewer
 from demi.core.invariant import Verdict
 from demi.trace.codec import TraceWriter
 from demi.trace.model import Entry, Footer, RunHeader
@@ -107,7 +107,7 @@ async def keys(app: Viewer, word: str) -> None:
 
 async def measure(path: Path) -> None:
     base, wall, before = memory(), time.perf_counter(), cpu()
-    app = prepared(path, ViewRequest())
+    app = make_viewer(path, ViewRequest())
     async with app.run_test(size=SIZE) as pilot:
         drawn(app)
         print(

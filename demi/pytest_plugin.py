@@ -1,7 +1,7 @@
-"""The pytest plugin: hunts as tests, schedules driven by hand, recorded traces as regression tests.
+"""The pytest plug-in: searches as tests, runs driven by hand, and traces as regression tests.
 
-Every pytest run of every project that has demi installed pays for this module, so it
-imports nothing but pytest; the work is in `demi/testing.py`, imported when a test asks.
+Every pytest run in an environment with demi loads this module, so it imports only pytest. The work
+is done by `testing.py`, which is imported when a test needs it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from demi.core.target import Target
     from demi.testing import FailedTest, HandDriven, HuntRequest, PytestOptions
 
-SECTION = "demi"  # the head of what a failure shows below its words
+SECTION = "demi"  # the heading of demi's section in a failure's report
 MARK = "demi_traces"
 _FAILED = pytest.StashKey[str]()
 _TRACE = "demi_trace"
@@ -26,12 +26,17 @@ _RACES = "demi-races"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """The options; each wins over what the test says."""
-    group = parser.getgroup("demi", "hunting for failing interleavings")
-    group.addoption("--demi-seed", metavar="N", help="Seed of the first run, or random.")
-    group.addoption("--demi-runs", metavar="N", help="Runs of each hunt.")
-    group.addoption("--demi-profile", metavar="NAME", default="", help="[tool.demi.profiles.NAME].")
-    group.addoption("--demi-save", metavar="DIR", help="Where found traces go [traces].")
+    """Add demi's options. Each overrides the corresponding argument of a test."""
+    group = parser.getgroup("demi", "searching for failing interleavings")
+    group.addoption("--demi-seed", metavar="N", help="The seed of the first run, or random.")
+    group.addoption("--demi-runs", metavar="N", help="The number of runs of each search.")
+    group.addoption(
+        "--demi-profile",
+        metavar="NAME",
+        default="",
+        help="Use the settings of [tool.demi.profiles.NAME].",
+    )
+    group.addoption("--demi-save", metavar="DIR", help="The directory for traces [traces].")
     group.addoption(
         "--demi-strict",
         action="store_true",
@@ -39,9 +44,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="Let possible violations and notes fail a test, too.",
     )
     group.addoption(
-        "--demi-update", action="store_true",
-        help="Record traces again that no longer replay exactly and still show their violation.",
-    )  # fmt: skip
+        "--demi-update",
+        action="store_true",
+        help="Record a trace again if it no longer replays exactly but still shows its violation.",
+    )
     group.addoption(
         "--demi-races",
         action="store_true",
@@ -83,7 +89,7 @@ def demi_race(request: pytest.FixtureRequest) -> Callable[..., Any]:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Make the mark known, and have a replay that tests nothing fail."""
+    """Register the mark, and make a replay that tests nothing fail its test."""
     config.addinivalue_line("filterwarnings", "error::demi.errors.NothingTested")
     config.addinivalue_line(
         "markers", f"{MARK}(place, target='', expect='passed'): replay each recorded trace"
@@ -105,11 +111,15 @@ def test(
     settings: Mapping[str, Any] | None = None,
     strict: bool | None = None,
 ) -> Callable[[Callable[..., Any]], Callable[..., None]]:
-    """`@demi.test(target="raft", runs=200)`: the test hunts, and fails with the minimal sequence.
+    """Turn a function into a test that searches a target, and fails with the minimized trace.
 
-    The function may return invariants, which then take the place of the target's own.  An argument with the
-    name of a setting of the target sets it, whoever gives it: `parametrize`, or `@given` of Hypothesis.
-    An `async` function is awaited first.  settings: as `demi.fuzz` has it; `set` is the same.
+    Use it as `@demi.test(target="raft", runs=200)`. The arguments are those of `demi.fuzz`, and
+    `set` is another name for `settings`. With `strict`, possible violations and notes fail the
+    test, too.
+
+    The function may be `async`, and may return invariants that replace the target's own. If one of
+    its arguments has the name of a setting of the target, it sets that setting, whether it comes
+    from `parametrize` or from Hypothesis's `@given`.
     """
     named = {"runs": runs, "strategy": strategy, "seed": seed, "depth": depth, "steps": steps}
     given = {
@@ -117,13 +127,15 @@ def test(
     }
 
     def decorate(function: Callable[..., Any]) -> Callable[..., None]:
-        drawn = getattr(function, "hypothesis", None)
-        if drawn is not None:  # `@given` stands below: it draws for the hunt, too
-            drawn.inner_test = decorate(drawn.inner_test)
+        hypothesis = getattr(function, "hypothesis", None)
+        if (
+            hypothesis is not None
+        ):  # `@given` was applied first, so search once for each of its examples
+            hypothesis.inner_test = decorate(hypothesis.inner_test)
             return function
 
         @functools.wraps(function)
-        def hunts(*args: Any, **kwargs: Any) -> None:
+        def search(*args: Any, **kwargs: Any) -> None:
             from demi.testing import HuntRequest
 
             invariants = function(*args, **kwargs)
@@ -131,12 +143,12 @@ def test(
                 import asyncio
 
                 invariants = asyncio.run(invariants)
-            wish = HuntRequest(
+            request = HuntRequest(
                 target, bug, {**(set or {}), **(settings or {})}, expect, given, kwargs
             )
-            _hunt(wish, invariants, function)
+            _run_search(request, invariants, function)
 
-        return hunts
+        return search
 
     return decorate
 
@@ -166,14 +178,13 @@ def _fail(item: pytest.Item, failed: FailedTest) -> None:
     pytest.fail(failed.message, pytrace=False)
 
 
-_running: list[
-    pytest.Item
-] = []  # the test that runs; a fixture would be made once for all draws of `@given`
+# The running test. A fixture cannot provide it, since all examples of `@given` would share one.
+_running: list[pytest.Item] = []
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
-    """Remember which test runs."""
+    """Remember which test is running."""
     _running.append(item)
     try:
         return (yield)
@@ -181,28 +192,28 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
         _running.pop()
 
 
-def _hunt(wish: HuntRequest, invariants: Any, function: Callable[..., Any]) -> None:
-    """What a test with `@demi.test` does."""
+def _run_search(request: HuntRequest, invariants: Any, function: Callable[..., Any]) -> None:
+    """Run the search of a test that is decorated with `@demi.test`."""
     from demi.core.errors import DemiError, UsageError
     from demi.testing import PassedTest, error_text, hunt_for
 
     if not _running:
-        raise UsageError("@demi.test runs under pytest", remedy="demi.fuzz is a plain function")
+        raise UsageError("@demi.test works only under pytest", remedy="call demi.fuzz instead")
     item = _running[-1]
     try:
-        place = _place(wish.target, function, item.config)
-        report = hunt_for(wish, _options(item.config), invariants, place)
+        place = _target_spec(request.target, function, item.config)
+        report = hunt_for(request, _options(item.config), invariants, place)
     except DemiError as error:
         pytest.fail(error_text(error), pytrace=False)
-    item.user_properties[:] = [one for one in item.user_properties if one[0] != SECTION]
+    item.user_properties[:] = [entry for entry in item.user_properties if entry[0] != SECTION]
     if isinstance(report, PassedTest):  # with Hypothesis, the last example's notes remain
         item.user_properties.extend((SECTION, line) for line in report.notes)
     else:
         _fail(item, report)
 
 
-def _place(target: Any, function: Callable[..., Any], config: pytest.Config) -> str:
-    """`tests/test_lock.py:TARGET` for a target object that the test's module knows by a name."""
+def _target_spec(target: Any, function: Callable[..., Any], config: pytest.Config) -> str:
+    """Return a name such as `tests/test_lock.py:TARGET` for a target object of the test's module."""
     names = [name for name, value in function.__globals__.items() if value is target]
     path = Path(inspect.getsourcefile(function) or "")
     root = config.rootpath
@@ -213,9 +224,10 @@ def _place(target: Any, function: Callable[..., Any], config: pytest.Config) -> 
 
 @pytest.fixture
 def demi_world(request: pytest.FixtureRequest) -> Iterator[Callable[..., HandDriven]]:
-    """`world = demi_world("raft")`; then `world.take("n1!election#1", ...)`, `world.enabled`.
+    """Start a run that the test drives by hand, as in
+    `demi_world("raft").take("n1!election#1")`.
 
-    Settings of the target are given by name, or as `settings={...}`.
+    Settings of the target are given as keyword arguments, or as `settings={...}`.
     """
     made: list[HandDriven] = []
 
@@ -235,7 +247,7 @@ def demi_world(request: pytest.FixtureRequest) -> Iterator[Callable[..., HandDri
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """One test per recorded trace of a `demi_traces` mark."""
+    """Generate one test for each trace that a `demi_traces` mark names."""
     mark = metafunc.definition.get_closest_marker(MARK)
     if mark is None:
         return
@@ -244,7 +256,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     from demi.trace.codec import stem, trace_files
 
     if not mark.args:
-        pytest.fail(f"demi: {MARK} wants a folder of traces", pytrace=False)
+        pytest.fail(f"demi: {MARK} needs a directory of traces", pytrace=False)
     try:
         files = [
             file for place in mark.args for file in trace_files(place, metafunc.config.rootpath)
@@ -276,7 +288,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """A line for each hunt that found nothing: what happened in it, and what never did."""
+    """Print what happened in each search that found no failure."""
     for report in terminalreporter.stats.get("passed", ()):
         for name, line in getattr(report, "user_properties", ()):
             if name == SECTION:
@@ -287,7 +299,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, Any, Any]:
-    """Put the picture below the words of a failure, and what Hypothesis had drawn."""
+    """Add the trace's picture, and the example that Hypothesis generated, to a failure's report."""
     report: Any = yield
     picture = item.stash.get(_FAILED, "")
     if picture and report.failed:

@@ -165,11 +165,11 @@ def test_a_worker_with_other_versions_refuses_the_work(tmp_path: Path) -> None:
 
 
 def test_tasks_are_longer_where_more_workers_wait_for_the_scheduler() -> None:
-    from demi.cluster.engine import AHEAD, Cluster
+    from demi.cluster.engine import TASKS_PER_THREAD, Cluster
 
     class Large(Cluster[int, int]):
         workers = 0
-        slots = property(lambda self: AHEAD * self.workers)  # type: ignore[assignment]
+        slots = property(lambda self: TASKS_PER_THREAD * self.workers)  # type: ignore[assignment]
 
     one = object.__new__(Large)
     seconds = []

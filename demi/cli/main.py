@@ -1,11 +1,9 @@
-"""The entry point: whatever happens becomes one exit code and one block of text, never a bare traceback.
+"""The entry point. Whatever happens, a command ends with one exit code and never with a bare
+traceback.
 
-An exception that is not ours was raised *by somebody*: where the user's code is on the way
-to it, that is the target (exit 2, with its file and line), and otherwise demi itself (exit 3, with a report
-to send).
-
-Everything else is imported inside, so that even a Ctrl-C during the imports ends here.  Not here: options
-and commands (`commands/`).
+An unexpected exception is attributed by its traceback. If the user's code is in it, that is a
+mistake in the target (exit code 2, with the file and line). Otherwise it is an internal error (exit
+code 3, with a report to send).
 """
 
 from __future__ import annotations
@@ -46,45 +44,45 @@ from demi.core.secrets import mask_arguments, secret_arguments
 from demi.engine.settings import renamed_option
 
 _FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
-_DEMI = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-_HEAD = "Traceback (most recent call last):"
-# Our dependencies: their errors are ours.
-_OURS = ("typer", "rich", "msgspec", "psutil", "textual", "greenlet", "networkx")
-REPORT = "report it with that file, what you ran and what you expected"
+_DEMI_FOLDER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+_TRACEBACK_HEADING = "Traceback (most recent call last):"
+# An exception in one of these packages is demi's fault, not the user's.
+_OWN_DEPENDENCIES = ("typer", "rich", "msgspec", "psutil", "textual", "greenlet", "networkx")
+INTERNAL_ERROR_REMEDY = "please report it, with that file, the command and what you expected"
 
 
 def explain(error: BaseException, session: CommandSession) -> tuple[Message, int]:
-    """The block for an error and the exit code."""
+    """Return the message and the exit code for an exception."""
     if isinstance(error, DemiError):
         code = int(error.exit_code)
         commands = next_commands(error, session)
         return failure(error.what, error.where, error.remedy, code, commands), code
-    if is_usage(error):
-        return _usage(error, session)
+    if is_parser_error(error):
+        return _explain_parser_error(error, session)
     if isinstance(error, MemoryError):
-        remedy = "give it a part of the file or a shorter run, or more memory (ulimit -v)"
+        remedy = "use a smaller file or a shorter run, or allow more memory (ulimit -v)"
         return failure("out of memory", "", remedy, int(ExitCode.USAGE), []), int(ExitCode.USAGE)
     text = whole_traceback(error)
-    at = culprit(text)
-    if at is None:
-        return _internal(error, text, session)
-    name, said = named(error)
-    where = line_of(at.path, at.line)
-    if at.innermost:
-        what = f"the target raised {name} in {at.function}: {said}"
+    frame = find_user_frame(text)
+    if frame is None:
+        return _explain_internal_error(error, text, session)
+    name, message = name_and_message(error)
+    where = line_of(frame.path, frame.line)
+    if frame.innermost:
+        what = f"the target raised {name} in {frame.function}: {message}"
         remedy = meant_keyword(error) or "correct the target's code"
     else:
-        what = f"{at.function} called demi, which raised {name}: {said}"
-        remedy = f"correct what this line passes to demi; if it is right, report {report(text)}"
+        what = f"{frame.function} called demi, which raised {name}: {message}"
+        remedy = f"correct what this line passes to demi; if it is right, report {write_error_report(text)}"
     return explain(TargetError(what[:400], where=where, remedy=remedy), session)
 
 
-def is_usage(error: BaseException) -> bool:
-    """Is it the option parser's?  (Typer brings its own copy of click or uses the installed one.)"""
+def is_parser_error(error: BaseException) -> bool:
+    """Tell whether an error comes from the option parser, which may be typer's own copy of click."""
     return hasattr(error, "format_message") and hasattr(error, "exit_code")
 
 
-def _usage(error: BaseException, session: CommandSession) -> tuple[Message, int]:
+def _explain_parser_error(error: BaseException, session: CommandSession) -> tuple[Message, int]:
     what = str(error.format_message()) if hasattr(error, "format_message") else str(error)
     context = getattr(error, "ctx", None)
     words = str(getattr(context, "command_path", "") or "demi").split()[1:]
@@ -94,14 +92,18 @@ def _usage(error: BaseException, session: CommandSession) -> tuple[Message, int]
     return block, int(ExitCode.USAGE)
 
 
-def _internal(error: BaseException, text: str, session: CommandSession) -> tuple[Message, int]:
+def _explain_internal_error(
+    error: BaseException, text: str, session: CommandSession
+) -> tuple[Message, int]:
     code = int(ExitCode.INTERNAL)
-    what = f"internal error in demi: {': '.join(named(error))}"[:400]
-    return failure(what, report(text), REPORT, code, ["demi --version"]), code
+    what = f"internal error in demi: {': '.join(name_and_message(error))}"[:400]
+    return failure(
+        what, write_error_report(text), INTERNAL_ERROR_REMEDY, code, ["demi --version"]
+    ), code
 
 
-def report(text: str) -> str:
-    """A file with a traceback and what led to it; its last lines where no file can be written."""
+def write_error_report(text: str) -> str:
+    """Write a traceback to a file and return its name, or return its last lines if that fails."""
     try:
         return call_outside(_write_report, text)  # A confined process loses its temporary folder.
     except OSError:
@@ -117,21 +119,24 @@ def _write_report(text: str) -> str:
     return file.name
 
 
-def named(error: BaseException) -> tuple[str, str]:
-    """The type and the text of an error, which may come from a worker."""
+def name_and_message(error: BaseException) -> tuple[str, str]:
+    """Return the type name and the message of an error, which may come from a worker process."""
     remote = getattr(error, "name", None) if hasattr(error, "tb") else None
     return (remote, error.args[0]) if remote else (type(error).__name__, str(error))
 
 
 def whole_traceback(error: BaseException) -> str:
-    """The text of a traceback; of the worker's, if the error comes from one."""
+    """Format a traceback. For an error from a worker process, return the worker's."""
     remote = getattr(error, "tb", None)
     return remote if isinstance(remote, str) else "".join(traceback.format_exception(error))
 
 
 @dataclass(frozen=True, slots=True)
-class Culprit:
-    """The innermost line of the user's code in a traceback.  innermost: it raised by itself, and not demi."""
+class UserFrame:
+    """The innermost frame of the user's code in a traceback.
+
+    `innermost` is true if that code raised the exception itself, rather than by calling demi.
+    """
 
     path: str
     line: int
@@ -139,24 +144,24 @@ class Culprit:
     innermost: bool
 
 
-def culprit(text: str) -> Culprit | None:
-    """The line of the user's code that has to change; None where only demi's is involved."""
+def find_user_frame(text: str) -> UserFrame | None:
+    """Return the frame of the user's code that has to change, or None if only demi is involved."""
     innermost = True
-    for path, line, function in reversed(_FRAME.findall(text.rpartition(_HEAD)[2])):
-        if path.startswith("<"):  # code that is in no file, which nobody can correct
+    for path, line, function in reversed(_FRAME.findall(text.rpartition(_TRACEBACK_HEADING)[2])):
+        if path.startswith("<"):  # generated code, which has no file to correct
             continue
         real = os.path.realpath(path)
         package = re.search(r"site-packages[/\\](\w+)", real)
-        if is_users(real) and not (package and package[1] in _OURS):
-            return Culprit(real, int(line), function, innermost)
-        innermost = innermost and not real.startswith(_DEMI)
+        if is_users(real) and not (package and package[1] in _OWN_DEPENDENCIES):
+            return UserFrame(real, int(line), function, innermost)
+        innermost = innermost and not real.startswith(_DEMI_FOLDER)
     return None
 
 
 def next_commands(error: DemiError, session: CommandSession) -> list[str]:
-    """What to paste after an error, from its kind and what the session was about."""
+    """Return the commands to suggest after an error, given what the command was working on."""
     target = session.target
-    if first := list(session.next_on_error) or _installs(error, target):
+    if first := list(session.next_on_error) or _install_commands(error, target):
         return first
     unknown = isinstance(error, UnknownTargetError)
     if isinstance(error, TargetImportError):
@@ -178,22 +183,28 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     if isinstance(error, StoreError):
         return ["demi config"]
     if isinstance(error, EngineGone):
-        goes_on = session.command == "fuzz" and "--resume" not in sys.argv  # explore says so itself
-        return [command(*sys.argv[1:], *(("--resume",) if goes_on else ()))]
+        can_resume = (
+            session.command == "fuzz" and "--resume" not in sys.argv
+        )  # explore has its own hint
+        return [command(*sys.argv[1:], *(("--resume",) if can_resume else ()))]
     if isinstance(error, UsageError):
         return [command(session.command, "--help") if session.command else "demi --help"]
     other_kind = re.search(r"demi init (actor|asyncio|threads|process)\b", error.remedy)
     if other_kind:
         return [other_kind[0]]
     if isinstance(error, (TargetError, ContractError)) and target and not unknown:
-        unfit = session.trace and error.where == session.trace
-        ready = session.command != "targets" and not {*".:/ "} & {*target}  # it lists its options
-        return [command("targets", target)] if unfit or ready else []  # else the same error comes
+        trace_does_not_fit = session.trace and error.where == session.trace
+        is_listed = session.command != "targets" and not {*".:/ "} & {
+            *target
+        }  # it lists its options
+        return (
+            [command("targets", target)] if trace_does_not_fit or is_listed else []
+        )  # else the same error comes
     return ["demi targets"]
 
 
-def _installs(error: DemiError, target: str) -> list[str]:
-    """The command that installs what a target lacks, where that is what is wrong."""
+def _install_commands(error: DemiError, target: str) -> list[str]:
+    """Return the command that installs a target's missing packages, if they caused the error."""
     if error.remedy != MISSING:
         return []
     from demi.engine.importing import missing_packages
@@ -206,9 +217,9 @@ INTERRUPTED = 130  # `ExitCode.INTERRUPTED`, before it can be imported
 
 
 def run() -> None:
-    """The entry point of the `demi` command and of `python -m demi`.
+    """Run the `demi` command or `python -m demi`.
 
-    To be told to end, or to lose the terminal, is like Ctrl-C: what was found is kept.
+    SIGTERM and SIGHUP are treated like Ctrl-C, so that what was found is kept.
     """
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores it on purpose
@@ -218,14 +229,15 @@ def run() -> None:
         code = perform(sys.argv[1:], own_process=True)
     except KeyboardInterrupt:
         code = INTERRUPTED
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C may not tear the ending apart
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C must not interrupt the cleanup
     sys.exit(code)
 
 
 def perform(words: list[str], own_process: bool = False) -> int:
-    """One use of the command line; returns its exit code.
+    """Run one command line and return its exit code.
 
-    own_process: it runs nothing else, so a target may have it started again (`interpose/process_setup.py`).
+    If `own_process` is true, the process does nothing else, and may restart itself under the hash
+    seed that a target needs.
     """
     from typer.main import get_command
 
@@ -246,15 +258,16 @@ def perform(words: list[str], own_process: bool = False) -> int:
         sys.stdout.flush()
         return int(result or 0)
     except (BrokenPipeError, SystemExit) as ended:
-        # The reader has seen enough: `demi view TRACE | head`.  Typer answers with exit(1), our "violation".
+        # The reader has closed the pipe, as in `demi view | head`. Typer would exit with 1, which
+        # for demi means that a violation was found.
         if not isinstance(
             ended if ended.__context__ is None else ended.__context__, BrokenPipeError
         ):
             raise
-        _lose_output()
+        _discard_output()
         return int(ExitCode.CLOSED)
     except Exception as error:
-        if is_usage(error) and not words:  # `demi` alone: the text of the error is the help
+        if is_parser_error(error) and not words:  # `demi` alone: the text of the error is the help
             print(getattr(error, "format_message", str)())
             return int(getattr(error, "exit_code", 2))
         message, code = explain(error, session)
@@ -262,10 +275,10 @@ def perform(words: list[str], own_process: bool = False) -> int:
         try:
             session.writer.finish(code)
         except BrokenPipeError:
-            _lose_output()
+            _discard_output()
         return code
 
 
-def _lose_output() -> None:
-    """Nobody reads it any more; else Python says so when it ends."""
+def _discard_output() -> None:
+    """Redirect a closed standard output, or Python would complain about it at exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

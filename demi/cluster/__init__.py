@@ -1,4 +1,1 @@
-"""Searches on several machines.
-
-The core of demi does not import this package: `demi cluster` and the option `--on` are found by entry points.
-"""
+"""Run searches on a Dask cluster, for the option `--on`. It needs the extra `cluster`."""

@@ -1,13 +1,8 @@
-"""`demi cluster`: a cluster of Dask on this machine; and what a process on any cluster needs to search, as
-data.
+"""`demi cluster`, and the description of a search that is sent to a cluster's workers.
 
-A target is functions, which cannot be sent, but a name, settings and source files can; each
-process builds the target from them, and refuses to if the versions there are others.
-
-Any cluster of Dask will do, so the command only starts one in the way that demi needs it, and compares what
-its workers have and do.
-
-Not here: the cluster as an engine (`engine.py`), and the option `--on` of `fuzz` and `explore`.
+A target consists of functions, which cannot be sent. Its name, settings and source files can, so
+each worker builds the target from those, and refuses to if its versions differ. Any Dask cluster
+works; the command merely starts a suitable one and compares its workers.
 """
 
 from __future__ import annotations
@@ -74,7 +69,7 @@ def cluster(
 ) -> int:
     """Start a cluster for `--on`, add workers to it, or compare its workers.
 
-    Whoever reaches the scheduler can run code on its workers, so it listens on this machine only.
+    Anyone who can reach the scheduler can run code on its workers, so it listens only on this machine.
 
     \b
     Examples:
@@ -83,34 +78,41 @@ def cluster(
     """
     session: CommandSession = context.obj
     known: dict[str, Callable[[], int]] = {
-        "start": lambda: _start(session, worker_count(session.settings("", {"workers": workers})), port),
-        "worker": lambda: _worker(address, worker_count(session.settings("", {"workers": workers}))),
+        "start": lambda: _start(
+            session, worker_count(session.settings("", {"workers": workers})), port
+        ),
+        "worker": lambda: _become_worker(
+            address, worker_count(session.settings("", {"workers": workers}))
+        ),
         "status": lambda: _status(session, address),
         "check": lambda: _check(session, address, target),
-    }  # fmt: skip
+    }
     if action not in known:
         raise UsageError(
-            f"no action {action!r}", where="demi cluster", remedy=nearest(action, known)
+            f"there is no action {action!r}", where="demi cluster", remedy=nearest(action, known)
         )
     if action != "start" and not address:
         raise UsageError(
-            "the address of the scheduler is missing", remedy=f"as in tcp://127.0.0.1:{PORT}"
+            "the address of the scheduler is missing", remedy=f"for example tcp://127.0.0.1:{PORT}"
         )
     return known[action]()
 
 
 def _start(session: CommandSession, workers: int, port: int) -> int:
-    """A scheduler and workers, until Ctrl-C."""
-    need_dask()
+    """Run a scheduler and workers on this machine until Ctrl-C."""
+    require_dask()
     from distributed import LocalCluster
 
     logging.getLogger("distributed").setLevel(logging.ERROR)
     make: Any = LocalCluster  # it has few types
     try:
         started = make(
-            n_workers=workers, threads_per_worker=1, host="127.0.0.1", scheduler_port=port,
+            n_workers=workers,
+            threads_per_worker=1,
+            host="127.0.0.1",
+            scheduler_port=port,
             dashboard_address=f"127.0.0.1:{port + 1 if 0 < port < PORT_MAX else 0}",
-        )  # fmt: skip
+        )
     except (OSError, RuntimeError) as error:
         first: BaseException = error
         while first.__cause__ is not None:
@@ -118,7 +120,7 @@ def _start(session: CommandSession, workers: int, port: int) -> int:
         raise UsageError(
             f"cannot listen on port {port}: {first}"[:200],
             where="--port",
-            remedy="--port 0 takes a free one",
+            remedy="use --port 0 to choose a free one",
         ) from None
     with started:
         address = started.scheduler_address
@@ -136,22 +138,29 @@ def _start(session: CommandSession, workers: int, port: int) -> int:
     return int(ExitCode.OK)
 
 
-def _worker(address: str, workers: int) -> int:
-    """Goes on as a worker of Dask."""
-    need_dask()
+def _become_worker(address: str, workers: int) -> int:
+    """Replace this process by Dask workers that join a scheduler."""
+    require_dask()
     from demi.cluster.engine import connect
 
     connect(address).close()  # Dask's worker tries for long, and then prints a traceback
-    words = [
-        sys.executable, "-m", "distributed.cli.dask_worker", address, "--nworkers", str(workers),
-        "--nthreads", "1", "--no-dashboard",
-    ]  # fmt: skip
-    os.execv(sys.executable, words)
+    arguments = [
+        sys.executable,
+        "-m",
+        "distributed.cli.dask_worker",
+        address,
+        "--nworkers",
+        str(workers),
+        "--nthreads",
+        "1",
+        "--no-dashboard",
+    ]
+    os.execv(sys.executable, arguments)
 
 
 def _status(session: CommandSession, address: str) -> int:
-    """The workers, and whether their versions are those of this machine."""
-    need_dask()
+    """List the workers, and check that their versions match those of this machine."""
+    require_dask()
     from demi.cluster.engine import connect, versions
 
     client = connect(address)
@@ -163,8 +172,8 @@ def _status(session: CommandSession, address: str) -> int:
     for worker, there in found:
         known = there if isinstance(there, dict) else {"error": str(there)}
         alike = alike and known == here
-        told = ", ".join(f"{name} {version}" for name, version in known.items())
-        lines.append(Line("worker", f"{worker}: {told}", "good" if known == here else "bad"))
+        text = ", ".join(f"{name} {version}" for name, version in known.items())
+        lines.append(Line("worker", f"{worker}: {text}", "good" if known == here else "bad"))
     if not found:
         lines.append(Line("worker", "none", "bad"))
     elif not alike:
@@ -179,7 +188,7 @@ def _status(session: CommandSession, address: str) -> int:
 
 
 def _check(session: CommandSession, address: str, name: str) -> int:
-    """The same runs on each worker: do they end alike?"""
+    """Make the same runs on every worker, and check that they end in the same way."""
     from demi.fuzzer.run import RunSpan
 
     if not name:
@@ -196,10 +205,10 @@ def _check(session: CommandSession, address: str, name: str) -> int:
     ended = {
         worker: (block.sizes[:runs], block.ends[:runs]) for worker, block in sorted(blocks.items())
     }
-    kinds = {repr(one): worker for worker, one in reversed(ended.items())}
+    kinds = {repr(item): worker for worker, item in reversed(ended.items())}
     text = f"{plural(runs, 'run')} of {job.loaded.target.name} on {plural(len(ended), 'worker')}"
     if len(kinds) == 1:
-        line = Line("result", f"{text}: each worker gives the same", "good")
+        line = Line("result", f"{text}: each worker gives the same results", "good")
         session.writer.emit(summary("repeatable", ExitCode.OK, [line], [], workers=len(ended)))
         return int(ExitCode.OK)
     apart = ", ".join(sorted(kinds.values())[:2])
@@ -211,10 +220,12 @@ def _check(session: CommandSession, address: str, name: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """A target with its settings.  code: `module:attribute` or `file.py:attribute`.
+    """A target and its configuration, as data.
 
-    judged: the invariants that are checked, None for all.  versions: of all that must be the same.
-    address: of the cluster, for messages.
+    code: `module:attribute` or `file.py:attribute`.
+    judged: the names of the invariants to check, or None for all.
+    versions: the versions that a worker must have.
+    address: the cluster's address, for error messages.
     """
 
     name: str
@@ -225,7 +236,7 @@ class Remote:
     address: str
 
     def load(self, folder: Path) -> Callable[[], Subject]:
-        """What makes the subject, in a process that has the files in `folder`.  Raises UsageError."""
+        """Import the target from `folder`, and return a function that builds its world."""
         from demi.scheduler.sources import differences
 
         own_process()
@@ -246,7 +257,7 @@ class Remote:
 
 @dataclass(frozen=True, slots=True)
 class RemoteHunt:
-    """Blocks of a hunt.  plan: without its profile, which is the target's."""
+    """A search, as data. The plan lacks its profile, which each worker takes from the target."""
 
     subject: Remote
     plan: FuzzPlan
@@ -267,7 +278,7 @@ class RemoteHunt:
 
 @dataclass(frozen=True, slots=True)
 class RemoteExploration:
-    """Subtrees of an exploration."""
+    """An exploration, as data."""
 
     subject: Remote
     partition: Partition
@@ -280,8 +291,9 @@ class RemoteExploration:
 def hunt_on(
     address: str, loaded: LoadedTarget, config: dict[str, Any], plan: FuzzPlan, keep: int
 ) -> Cluster[RunSpan, Block]:
+    """Return the engine that makes the runs of a search on a cluster."""
     sent = RemoteHunt(
-        remote(address, loaded, config), replace(plan, profile=Profile(weights={})), keep
+        describe_target(address, loaded, config), replace(plan, profile=Profile(weights={})), keep
     )
     return _cluster(address, sent.begin, loaded)
 
@@ -289,12 +301,16 @@ def hunt_on(
 def explore_on(
     address: str, loaded: LoadedTarget, config: dict[str, Any], partition: Partition
 ) -> Cluster[SubtreeTask, Part]:
+    """Return the engine that explores subtrees on a cluster."""
     return _cluster(
-        address, RemoteExploration(remote(address, loaded, config), partition).begin, loaded
+        address,
+        RemoteExploration(describe_target(address, loaded, config), partition).begin,
+        loaded,
     )
 
 
-def remote(address: str, loaded: LoadedTarget, config: dict[str, Any]) -> Remote:
+def describe_target(address: str, loaded: LoadedTarget, config: dict[str, Any]) -> Remote:
+    """Describe a loaded target as data for the workers."""
     target = loaded.target
     place, colon, attribute = loaded.source.rpartition(":")
     code = loaded.source
@@ -309,9 +325,9 @@ def _is_file(code: str) -> bool:
 
 
 def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
-    """The files of a target that is not installed, by their names relative to where it is found.
+    """Return the files of a target that is not installed, by their relative names.
 
-    They are its sources, and the programs and folders that these name and that lie beside it.
+    These are its sources, and the programs and directories beside it that the sources mention.
     """
     from demi.scheduler.sources import sources_of
 
@@ -320,14 +336,14 @@ def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
         file = Path(loaded.file).resolve()
         beside, own = file.parent, {file}
         if loaded.source.endswith(COMPOSE_SUFFIXES):
-            own |= {one for one in [beside / ".env"] if one.is_file()}
+            own |= {item for item in [beside / ".env"] if item.is_file()}
     while True:
-        sources = {one.resolve() for one in sources_of(loaded.target, *own)}
-        named = own.union(*(_named(one, beside) for one in {*sources, *own} if beside))
+        sources = {item.resolve() for item in sources_of(loaded.target, *own)}
+        named = own.union(*(_mentioned_files(item, beside) for item in {*sources, *own} if beside))
         if named == own:
             break
         own = named
-    roots = [*([beside] if beside else []), *(Path(one or ".").resolve() for one in sys.path)]
+    roots = [*([beside] if beside else []), *(Path(item or ".").resolve() for item in sys.path)]
     found: dict[str, bytes] = {}
     for file in sorted(sources | own):
         root = next((root for root in roots if file.is_relative_to(root)), None)
@@ -336,8 +352,8 @@ def files_of(loaded: LoadedTarget) -> dict[str, bytes]:
     return found
 
 
-def _named(source: Path, beside: Path) -> set[Path]:
-    """The files beside the target that a source names; where it names a folder in quotes, all in it."""
+def _mentioned_files(source: Path, beside: Path) -> set[Path]:
+    """Return the files beside the target that a source mentions, including those of quoted directories."""
     if not _is_file(source.name):
         return set()
     text = source.read_text("utf-8", "replace")
@@ -346,13 +362,13 @@ def _named(source: Path, beside: Path) -> set[Path]:
     )
     folders = [beside / word for word in set(re.findall(quoted, text)) if word.strip("./")]
     files = [beside / word for word in set(re.findall(r"[\w./+-]+", text))]
-    files += [one for folder in folders if folder.is_dir() for one in folder.rglob("*")]
-    found = {one.resolve() for one in files if one.is_file()}
-    return {one for one in found if one.is_relative_to(beside)}
+    files += [item for folder in folders if folder.is_dir() for item in folder.rglob("*")]
+    found = {item.resolve() for item in files if item.is_file()}
+    return {item for item in found if item.is_relative_to(beside)}
 
 
-def need_dask() -> None:
-    """Raises UsageError where the extra `cluster` is not installed."""
+def require_dask() -> None:
+    """Raise UsageError if the extra `cluster` is not installed."""
     if find_spec("distributed") is None:
         raise UsageError(
             "a cluster needs the package distributed", remedy="pip install distributed"
@@ -366,7 +382,7 @@ def _versions(target: Any) -> dict[str, str]:
 
 
 def _cluster(address: str, begin: Begin, loaded: LoadedTarget) -> Cluster[Any, Any]:
-    need_dask()
+    require_dask()
     from demi.cluster.engine import Cluster
 
     return Cluster(address, begin, files_of(loaded), loaded.target.hash_seed)

@@ -1,12 +1,11 @@
-"""The tasks of a search on other machines: an `Engine` (`demi/scheduler/workers.py`) over a cluster of Dask.
+"""Run the tasks of a search on a Dask cluster, as a `TaskEngine` (see `scheduler/workers.py`).
 
-A worker of the cluster gives each task to a process of its own, by the same `Workers` as on
-one machine, so a run that ends its process is known at once and the worker lives on; and a task that is lost
-with its machine is data, which Dask gives to another.  The process is forked from one that was started with
-the hash seed of the target and has imported it, so another takes its place in a moment.
+Each Dask worker passes its tasks to a child process, so a run that crashes its process is noticed
+at once and the worker survives. A task that is lost with its machine is plain data, which Dask
+gives to another worker. The child is forked from a process that has the target's hash seed and has
+already imported it, so it is replaced quickly.
 
-Whoever reaches the scheduler of a cluster can run code there: Dask itself sends functions.  Importing this
-module needs the extra `cluster`.  Not here: what a search sends and how a cluster starts (`command.py`).
+Whoever can reach the scheduler can run code on the cluster, since Dask itself sends functions.
 """
 
 from __future__ import annotations
@@ -44,35 +43,35 @@ from demi.scheduler.workers import (
 Task = TypeVar("Task")
 Answer = TypeVar("Answer")
 Begin = Callable[[Path], Callable[[], Callable[[Any], Any]]]
-"""Called with the folder of the files that were sent, to import what is needed; what it returns is called in
-each fork of that process, and returns what does a task."""
+"""Imports the target from the directory of the sent files. Its result is called in each forked
+process, and returns the function that performs a task."""
 
-AHEAD = 2  # tasks for each thread of the cluster: the next one is there when one is done
+TASKS_PER_THREAD = 2  # so that the next task is already there when one finishes
 CONNECT_SECONDS = 10.0
-HAND_OVER_SECONDS = 0.01  # of work for the scheduler and this process, for each task (measured)
-SHARE = 10  # handing out the others takes at most one part in so many of the time of a task
-TASK_SECONDS_MAX = 30.0  # so that a find is certain soon, and little is lost with a machine
+HAND_OVER_SECONDS = 0.01  # the measured overhead of one task, in the scheduler and here
+SHARE = 10  # a task lasts this many times as long as handing out all the others
+TASK_SECONDS_MAX = 30.0  # so that a finding is reported soon, and a lost machine costs little
 TICK_SECONDS = 0.2
-TRIES = 3  # a cluster that loses a task so often is not to be relied on
+MAX_ATTEMPTS = 3  # a cluster that loses one task this often is given up
 
 
 def connect(address: str) -> Any:
-    """A Client of the scheduler.  Raises UsageError when there is none.
+    """Return a Dask client for a scheduler. Raise UsageError if none responds.
 
-    Its messages for the log are left out: what they report is raised here.
+    Dask's log messages are suppressed, since demi reports the same failures as errors.
     """
     logging.getLogger("distributed").setLevel(logging.CRITICAL)
     client: Any = Client  # it has few types
     try:
         _allow_scheduler(address)
-        asyncio.run(asyncio.wait_for(_scheduler(address), CONNECT_SECONDS))
+        asyncio.run(asyncio.wait_for(_check_scheduler(address), CONNECT_SECONDS))
         return client(address, timeout=CONNECT_SECONDS, set_as_default=False)
     except (OSError, ValueError, TypeError) as error:
         known = str(error) or f"nothing in {CONNECT_SECONDS:.0f} seconds"
         raise UsageError(
             f"no scheduler answers at {address}: {known}"[:300],
             where="--on",
-            remedy="demi cluster start begins one and prints its address",
+            remedy="start one with demi cluster start, which prints its address",
         ) from None
 
 
@@ -83,8 +82,8 @@ def _allow_scheduler(address: str) -> None:
         allow_endpoint((location.hostname, location.port))
 
 
-async def _scheduler(address: str) -> None:
-    """Ask who is there: a Client waits for ever for an answer from something else."""
+async def _check_scheduler(address: str) -> None:
+    """Check that the address is a scheduler's. A client would wait for ever for anything else."""
     call: Any = rpc  # untyped, as the next
     security: Any = Security
     given = security().get_connection_args("client")
@@ -95,10 +94,15 @@ async def _scheduler(address: str) -> None:
 
 
 class Cluster(Generic[Task, Answer]):
-    """An Engine.  begin: is sent, so it is a function of a module, or a method of an object that is data.
+    """A `TaskEngine` whose tasks run on a Dask cluster.
 
-    files: content by relative name, for the folder that `begin` gets.  hash_seed: of the processes.
-    Raises what a task raised, UsageError when the cluster has no worker, and EngineGone when it goes away.
+    It raises the errors of its tasks, UsageError if the cluster has no worker, and EngineGone if
+    the cluster stops responding.
+
+    begin: see `Begin`. It is pickled, so it must be a module-level function or a method of plain
+        data.
+    files: the contents of the target's files by relative name.
+    hash_seed: the PYTHONHASHSEED of the processes.
     """
 
     def __init__(
@@ -108,7 +112,7 @@ class Cluster(Generic[Task, Answer]):
         self._client = connect(address)
         self._name = f"demi-{os.urandom(8).hex()}"  # of this search, among others on the cluster
         self._done: queue.SimpleQueue[Any] = queue.SimpleQueue()
-        self._at_work: dict[Any, tuple[Task, int]] = {}
+        self._pending: dict[Any, tuple[Task, int]] = {}
         if not self.slots:
             self._client.close()
             remedy = f"demi cluster worker {address}"
@@ -121,75 +125,75 @@ class Cluster(Generic[Task, Answer]):
         return self
 
     def __exit__(self, *error: object) -> None:
-        """The workers forget this search, whatever they are at."""
+        """Make the workers abandon this search."""
         with contextlib.suppress(OSError, TimeoutError):  # it may have gone: nothing is left to end
             self._client.unregister_worker_plugin(self._name)
         self._client.close(timeout=CONNECT_SECONDS)
 
     @property
     def slots(self) -> int:
-        with self._reached():
-            return AHEAD * int(sum(self._client.nthreads().values()))
+        with self._dask_errors():
+            return TASKS_PER_THREAD * int(sum(self._client.nthreads().values()))
 
     @property
     def task_seconds(self) -> float:
-        """The more workers, the longer, so that the scheduler keeps up with them."""
-        wanted = SHARE * HAND_OVER_SECONDS * self.slots / AHEAD
+        """The desired length of a task, which grows with the cluster so that the scheduler keeps up."""
+        wanted = SHARE * HAND_OVER_SECONDS * self.slots / TASKS_PER_THREAD
         return min(max(TASK_SECONDS, wanted), TASK_SECONDS_MAX)
 
     @property
     def tasks(self) -> list[Task]:
-        return [task for task, _ in self._at_work.values()]
+        return [task for task, _ in self._pending.values()]
 
     def submit(self, task: Task, tries: int = 1) -> None:
-        with self._reached():
+        with self._dask_errors():
             future = self._client.submit(perform, self._name, task, pure=False)
-        self._at_work[future] = task, tries
+        self._pending[future] = task, tries
         future.add_done_callback(self._done.put)
 
     def each(self, task: Task) -> dict[str, Answer]:
-        """The answer of each worker to one task, by its address."""
-        with self._reached():
+        """Run one task on every worker, and return the results by the workers' addresses."""
+        with self._dask_errors():
             workers = sorted(self._client.scheduler_info(n_workers=-1)["workers"])
             futures = {
                 worker: self._client.submit(perform, self._name, task, pure=False, workers=[worker])
                 for worker in workers
             }
-        return {worker: _answer(future) for worker, future in futures.items()}
+        return {worker: _unwrap_result(future) for worker, future in futures.items()}
 
     def answers(self, seconds: float) -> list[tuple[Task, Answer | Killed]]:
         try:
             found = [self._done.get(timeout=seconds)]
         except queue.Empty:
             if self._client.status != "running":
-                raise self._gone() from None
+                raise self._gone_error() from None
             return []
         while not self._done.empty():
             found.append(self._done.get())
         return [answer for future in found for answer in self._received(future)]
 
     def _received(self, future: Any) -> list[tuple[Task, Answer | Killed]]:
-        task, tries = self._at_work.pop(future)
+        task, tries = self._pending.pop(future)
         if future.status == "finished":
-            with self._reached():
-                return [(task, _answer(future))]
+            with self._dask_errors():
+                return [(task, _unwrap_result(future))]
         error = future.exception() if future.status == "error" else None
         if error is not None and not isinstance(error, KilledWorker):
             raise error
-        if tries >= TRIES:
-            raise self._gone()
+        if tries >= MAX_ATTEMPTS:
+            raise self._gone_error()
         self.submit(task, tries + 1)
         return []
 
     @contextlib.contextmanager
-    def _reached(self) -> Iterator[None]:
-        """Dask raises several errors where its scheduler has gone; here it is always the same one."""
+    def _dask_errors(self) -> Iterator[None]:
+        """Turn the various errors that Dask raises for a lost scheduler into EngineGone."""
         try:
             yield
         except (CancelledError, OSError, RuntimeError, ValueError) as error:
-            raise self._gone() from error
+            raise self._gone_error() from error
 
-    def _gone(self) -> EngineGone:
+    def _gone_error(self) -> EngineGone:
         return EngineGone(
             f"the cluster at {self._address} no longer answers, or loses its workers",
             where="--on",
@@ -198,14 +202,14 @@ class Cluster(Generic[Task, Answer]):
 
 
 class Processes(WorkerPlugin):
-    """What a worker keeps for one search: its files, and a process for each task that it does at a time."""
+    """A Dask worker's state for one search: the files, and a process for each concurrent task."""
 
     def __init__(self, begin: Begin, files: dict[str, bytes], hash_seed: str) -> None:
         self._begin = begin
         self._files = files
         self._hash_seed = hash_seed
         self._idle: list[Workers[Any, Any]] = []
-        self._over = False
+        self._is_finished = False
 
     def setup(self, worker: Worker) -> None:
         folder = Path(worker.local_directory, f"demi-{id(self)}")
@@ -216,19 +220,19 @@ class Processes(WorkerPlugin):
         self._folder = folder
 
     def teardown(self, worker: Worker) -> None:
-        self._over = True
+        self._is_finished = True
         while self._idle:
             self._idle.pop().__exit__(None, None, None)
 
     def perform(self, task: Any) -> Any:
-        """The answer of a process, which is Killed where it ends each time; None when the search is over."""
+        """Run a task. Return `Killed` if it always crashes its process, and None if the search is over."""
         pool = self._idle.pop() if self._idle else self._start()
         pool.submit(task)
         kept = False
         try:
-            while not self._over:
+            while not self._is_finished:
                 for _, answer in pool.answers(TICK_SECONDS):
-                    kept = not self._over
+                    kept = not self._is_finished
                     return answer
             return None
         finally:
@@ -244,12 +248,12 @@ class Processes(WorkerPlugin):
 
 
 def versions() -> dict[str, str]:
-    """Those that must be the same on each machine."""
+    """Return the versions that must be the same on every machine."""
     return {"demi": __version__, "python": platform.python_version()}
 
 
 def perform(name: str, task: Any) -> tuple[Exception | None, Any]:
-    """A task, on a worker: what it raised, or its answer.  name: of the search."""
+    """Run a task of the search `name` on a worker, and return its error and its result."""
     processes = get_worker().plugins[name]
     assert isinstance(processes, Processes)
     try:
@@ -258,7 +262,7 @@ def perform(name: str, task: Any) -> tuple[Exception | None, Any]:
         return error, None
 
 
-def _answer(future: Any) -> Any:
+def _unwrap_result(future: Any) -> Any:
     error, answer = future.result()
     if error is not None:
         raise error

@@ -1,4 +1,4 @@
-"""`demi check-history RECORDING --service app.main:app`: could the application have answered so?"""
+"""Run and report `demi check-history RECORDING --service app.main:app`."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ REQUESTS_A_SECOND = 500  # so many are counted as a second of the budget
 def check_service(
     session: CommandSession, file: Path, text: str, service: str, seconds: float
 ) -> ExitCode:
-    """Judge recorded requests by the application itself.
+    """Check whether some sequential order of recorded requests gives the recorded responses.
 
-    Raises TraceError for a recording that cannot be repeated, and TargetError for an application that does
+    Raise TraceError if the recording cannot be repeated, and TargetError if the application does
     not start.
     """
     from demi.console.messages import command, notice, summary
@@ -57,10 +57,13 @@ def check_service(
     more = ["check-history", file, "--service", service, "--max-time", f"{seconds * 10:g}s"]
     session.writer.emit(
         summary(
-            answer.verdict, answer.code, (Line("result", answer.text, answer.style),),
-            [command(*more)] if answer.longer else (), operations=count,
+            answer.verdict,
+            answer.code,
+            (Line("result", answer.text, answer.style),),
+            [command(*more)] if answer.longer else (),
+            operations=count,
         )
-    )  # fmt: skip
+    )
     return answer.code
 
 

@@ -1,14 +1,10 @@
-"""Progress while a search runs.
+"""Show the progress of a running search on standard error.
 
-Progress is for a person who waits, so it goes to stderr in every mode and nothing ever
-depends on it.  It is one live line on a terminal, a plain line every ten seconds elsewhere, or with `--ui` a
-full screen (`demi/viewer/campaign.py`), which is another process that owns the terminal, so the work neither
-waits for it nor ends with it.  The line is drawn when the caller reports: a drawing thread would be forked
-into the workers of a hunt.
-
-`demi serve` shows the same figures: it makes a folder, and a campaign looks whether that is there and writes
-one small file, so neither has to know of the other.  A file whose process is gone says nothing.  Not here:
-what a search says at its end."""
+It is one live line in a terminal, and a plain line every ten seconds elsewhere. With `--ui` it is a
+full screen (`viewer/campaign.py`) in another process, so that the search neither waits for it nor
+ends with it. The line is drawn only when the caller reports, because a drawing thread would be
+forked into the workers.
+"""
 
 from __future__ import annotations
 
@@ -31,21 +27,24 @@ if TYPE_CHECKING:
     from rich.live import Live
 
 
-PLAIN_SECONDS = 10.0  # a log that says nothing for long is killed by some services
+PLAIN_SECONDS = 10.0  # some CI services kill a job that is silent for long
 
-FIRST_SECONDS = 1.0  # the first line comes early: it is alive
+FIRST_SECONDS = 1.0  # the first line comes early, to show that the search is running
 
 LIVE_SECONDS = 0.25
 
 
 class ProgressLine:
-    """A context manager; `tell(text)` as often as you like.  reporter: gets the figures as well."""
+    """A context manager that shows the text of the latest `update`, at a limited rate.
+
+    If a `status_file` is given, `publish` writes the figures there for the dashboard.
+    """
 
     def __init__(
-        self, quiet: bool = False, color: str = "auto", reporter: StatusFile | None = None
+        self, quiet: bool = False, color: str = "auto", status_file: StatusFile | None = None
     ) -> None:
         self._quiet = quiet
-        self._reporter = reporter
+        self._status_file = status_file
         self._color = color
         self._live: Live | None = None
         self._started = time.monotonic()
@@ -67,19 +66,19 @@ class ProgressLine:
     def __exit__(self, *error: object) -> None:
         if self._live is not None:
             self._live.stop()
-        if self._reporter is not None:
-            self._reporter.remove()
+        if self._status_file is not None:
+            self._status_file.remove()
 
     def _colored(self) -> bool:
         return wants_color(self._color, sys.stderr)
 
     @property
     def elapsed(self) -> float:
-        """Seconds since it was made."""
+        """The seconds since this object was created."""
         return time.monotonic() - self._started
 
     def update(self, text: str) -> None:
-        """Show `text` now if it is time to."""
+        """Show a text, unless the last one was shown too recently."""
         now = time.monotonic()
         if self._quiet or now < self._due:
             return
@@ -93,7 +92,7 @@ class ProgressLine:
             print(line, file=sys.stderr, flush=True)
 
     def remark(self, line: Line) -> None:
-        """Say, in rows that stay, what whoever waits should know before the end."""
+        """Print a line that stays, for something that should not wait until the end."""
         if self._quiet:
             return
         for row in layout(line):
@@ -103,14 +102,14 @@ class ProgressLine:
                 print(row, file=sys.stderr, flush=True)
 
     @property
-    def watched(self) -> bool:
-        """Does somebody look at the figures?"""
-        return self._reporter is not None and self._reporter.is_watched
+    def is_watched(self) -> bool:
+        """Whether a full screen or a dashboard displays the figures."""
+        return self._status_file is not None and self._status_file.is_watched
 
     def publish(self, now: ProgressStats) -> None:
-        """Where a campaign stands, for a full screen or a web page."""
-        if self._reporter is not None:
-            self._reporter.update(now)
+        """Pass the figures of a search to the full screen or the dashboard."""
+        if self._status_file is not None:
+            self._status_file.update(now)
 
 
 def describe_search(name: str, seed: int, stats: ProgressStats) -> str:
@@ -123,38 +122,43 @@ def describe_search(name: str, seed: int, stats: ProgressStats) -> str:
     )
 
 
-END_SECONDS = 5.0  # for the screen to give the terminal back; then it is ended and we do it
+END_SECONDS = 5.0  # for the screen to restore the terminal; then it is killed
 
-LEAVE = "\x1b[?1049l\x1b[?25h\x1b[?1000l\x1b[?1003l\x1b[?1006l"
-
-"""The usual screen, cursor, no mouse."""
+RESET_TERMINAL = "\x1b[?1049l\x1b[?25h\x1b[?1000l\x1b[?1003l\x1b[?1006l"
+"""Switches to the normal screen, shows the cursor, and turns mouse reporting off."""
 
 
 class Screen(ProgressLine):
-    """Progress with a screen.  Used as a context manager around the work."""
+    """Shows progress on a full screen. Use it as a context manager around the search."""
 
     def __init__(
-        self, title: str, quiet: bool, color: str, plain: bool, reporter: StatusFile | None = None
+        self,
+        title: str,
+        quiet: bool,
+        color: str,
+        plain: bool,
+        status_file: StatusFile | None = None,
     ) -> None:
-        super().__init__(quiet, color, reporter)
+        super().__init__(quiet, color, status_file)
         self._title = title
         self._plain = plain
         self._process: subprocess.Popen[bytes] | None = None
         self._pipe = -1
-        self._next = 0.0
-        self._before: list[Any] = []
+        self._next_update = 0.0
+        self._terminal_modes: list[Any] = []
 
     def __enter__(self) -> Screen:
-        theirs, self._pipe = os.pipe()
-        os.set_blocking(self._pipe, False)  # a screen that hangs may not stop the work
-        self._before = termios.tcgetattr(sys.stdin.fileno())
+        read_end, self._pipe = os.pipe()
+        os.set_blocking(self._pipe, False)  # a screen that hangs must not stop the search
+        self._terminal_modes = termios.tcgetattr(sys.stdin.fileno())
         environment = dict(os.environ) if self._colored() else {**os.environ, "NO_COLOR": "1"}
-        words = ["--ascii"] if self._plain else []
+        options = ["--ascii"] if self._plain else []
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "demi.viewer.campaign", str(theirs), self._title, *words],
-            pass_fds=(theirs,), env=environment,
-        )  # fmt: skip
-        os.close(theirs)
+            [sys.executable, "-m", "demi.viewer.campaign", str(read_end), self._title, *options],
+            pass_fds=(read_end,),
+            env=environment,
+        )
+        os.close(read_end)
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -162,27 +166,27 @@ class Screen(ProgressLine):
         super().__exit__(*error)
 
     @property
-    def watched(self) -> bool:
-        """Is the screen there?  When it has just gone, the usual line comes."""
+    def is_watched(self) -> bool:
+        """Whether the screen is still open. Once it has been closed, the usual line takes over."""
         if self._process is not None and self._process.poll() is not None:
             self._leave()
             super().__enter__()
         return self._process is not None
 
     def update(self, text: str) -> None:
-        if not self.watched:
+        if not self.is_watched:
             super().update(text)
 
     def remark(self, line: Line) -> None:
-        if not self.watched:  # else it is among the notes of the figures
+        if not self.is_watched:  # else it is among the notes of the figures
             super().remark(line)
 
     def publish(self, now: ProgressStats) -> None:
 
         super().publish(now)
-        if now.seconds < self._next or not self.watched:
+        if now.seconds < self._next_update or not self.is_watched:
             return
-        self._next = now.seconds + LIVE_SECONDS
+        self._next_update = now.seconds + LIVE_SECONDS
         self._send(msgspec.json.encode(now) + b"\n")
 
     def _send(self, line: bytes) -> None:
@@ -190,7 +194,7 @@ class Screen(ProgressLine):
             os.write(self._pipe, line)
 
     def _leave(self) -> None:
-        """The terminal as it was, whatever became of the screen."""
+        """Close the screen and restore the terminal, even if the screen's process has crashed."""
         process, self._process = self._process, None
         if process is None:
             return
@@ -202,6 +206,6 @@ class Screen(ProgressLine):
             process.wait()
         os.close(self._pipe)
         if process.returncode:
-            sys.stderr.write(LEAVE)
-            sys.stderr.flush()  # else it would come behind the answer, and take that away
-        termios.tcsetattr(sys.stdin.fileno(), termios.TCSADRAIN, self._before)
+            sys.stderr.write(RESET_TERMINAL)
+            sys.stderr.flush()  # or it would arrive after the result, and erase it
+        termios.tcsetattr(sys.stdin.fileno(), termios.TCSADRAIN, self._terminal_modes)

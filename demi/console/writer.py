@@ -16,30 +16,32 @@ from demi.core.errors import outcome_of
 from demi.core.quoting import visible
 from demi.core.secrets import Masker
 
-SCHEMA = 1  # of an NDJSON line
+SCHEMA = 1  # the version of the JSON lines
 
 SCHEMAS: Mapping[str, int] = {}
-
-"""Type of a line -> its schema where that is not the first: raised when a key changes its meaning or goes."""
+"""Later versions, by type of line. A version is raised if a key changes its meaning or is removed."""
 
 SUMMARY = "summary"  # the type of the last line
 
-HEAD = 10  # columns of a line's head
+HEAD = 10  # the width of the column of labels
 
-WIDTH = 80  # what a text fits into, whatever the terminal: the same output everywhere
+WIDTH = 80  # fixed, so that the output is the same in every terminal
 
-SCREEN_MIN = (40, 10)  # columns and rows below which a screen with keys shows less than rows do
+SCREEN_MIN = (40, 10)  # columns and rows; in a smaller terminal, plain rows show more
 
 _STYLES = {"bad": "1;31", "good": "1;32", "warn": "1;33", "head": "1;36"}
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One line for people.  head: what it is about, "" for a continuation.
+    """One line of output for people.
 
-    style: bad, good, warn or head.  room: columns of the head.  wrap: False for what must stay whole.
-    hang: columns by which wrapped rows are set in further.
-    painted: the same text with colours of its own, already escaped; "" to have the head coloured.
+    head: the label in the first column, or "" to continue the previous line.
+    style: the colour of the label: bad, good, warn or head.
+    room: the width of the first column.
+    wrap: false for text that must stay on one line, such as a path.
+    hang: the extra indentation of wrapped rows.
+    painted: the same text with its own colours and already escaped, or "" to colour only the label.
     """
 
     head: str
@@ -53,7 +55,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """Something a command says.  type and data: its NDJSON form.  lines: its form for people."""
+    """Something that a command reports: `type` and `data` for programs, and `lines` for people."""
 
     type: str
     data: Mapping[str, Any]
@@ -67,23 +69,23 @@ class Writer(Protocol):
     """Removes the secrets that the command has learned from every message."""
 
     def emit(self, message: Message) -> None:
-        """A result: always shown."""
+        """Write a result, which is always shown."""
 
     def note(self, message: Message) -> None:
-        """Background that `--quiet` leaves out."""
+        """Write background information, which `--quiet` hides."""
 
     def detail(self, message: Message) -> None:
-        """More than most want: people see it with `--verbose`."""
+        """Write a detail, which people see only with `--verbose`."""
 
     def fail(self, message: Message) -> None:
-        """Why the command ends: people read it on stderr."""
+        """Write an error, which people read on standard error."""
 
     def finish(self, code: int) -> None:
-        """The command is over, with this exit code."""
+        """End the output of a command that exits with this code."""
 
 
 class HumanWriter:
-    """Results on `out`, failures on `err`."""
+    """Writes aligned text: results to `out`, and errors to `err`."""
 
     def __init__(
         self,
@@ -116,7 +118,7 @@ class HumanWriter:
         self._print(message, self._err)
 
     def finish(self, code: int) -> None:
-        """Nothing: all was said."""
+        """Do nothing, since text output has no closing line."""
 
     def _print(self, message: Message, stream: IO[str]) -> None:
         colored = wants_color(self._color, stream)
@@ -134,9 +136,9 @@ class HumanWriter:
 
 
 class JsonWriter:
-    """One JSON object a line on `out`; failures are told to people on `err` as well.
+    """Writes one JSON object per line to `out`, and errors also as text to `err`.
 
-    The last line of every command is its summary, with `exit`, its exit code.
+    The last line of every command is its summary, whose key `exit` is the exit code.
     """
 
     def __init__(
@@ -150,7 +152,7 @@ class JsonWriter:
     def emit(self, message: Message) -> None:
         if message.type == SUMMARY:
             self._summary = message
-        elif message.data:  # without any it is the head of a table
+        elif message.data:  # a message without data is the heading of a table
             self._write(message)
 
     def finish(self, code: int) -> None:
@@ -177,7 +179,7 @@ class JsonWriter:
 
 
 def make_writer(*, json: bool, color: str, quiet: bool, verbose: bool, masker: Masker) -> Writer:
-    """The writer of this process.  With json, whatever the target prints goes to stderr."""
+    """Return the writer of this process. With `json`, the target's own output goes to stderr."""
     if not json:
         return HumanWriter(sys.stdout, sys.stderr, color, quiet, verbose, masker)
     out, sys.stdout = sys.stdout, sys.stderr
@@ -185,14 +187,14 @@ def make_writer(*, json: bool, color: str, quiet: bool, verbose: bool, masker: M
 
 
 def wants_color(color: str, stream: IO[str]) -> bool:
-    """`--color` first, then NO_COLOR, then whether a terminal reads."""
+    """Decide on colour: by `--color`, then by NO_COLOR, then by whether the stream is a terminal."""
     if color != "auto":
         return color == "always"
     return not os.environ.get("NO_COLOR") and stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
 def has_screen() -> bool:
-    """Is there a terminal whose cursor can be placed, large enough to read?"""
+    """Tell whether there is an interactive terminal that is large enough for a full screen."""
     size = shutil.get_terminal_size((WIDTH, 24))
     return (
         sys.stdin.isatty()
@@ -203,7 +205,7 @@ def has_screen() -> bool:
 
 
 def layout(line: Line, colored: bool = False) -> list[str]:
-    """A line as rows of the terminal: the head, then the body, wrapped behind the head."""
+    """Split a line into rows of the terminal, with control characters escaped."""
     if line.painted and colored:
         return [line.painted]
     text = visible(line.text)
@@ -228,12 +230,12 @@ def format_lines(lines: Sequence[Line]) -> str:
 
 
 def paint(text: str, style: str) -> str:
-    """With terminal colours."""
+    """Wrap a text in the terminal's escape codes for a style."""
     return f"\x1b[{_STYLES[style]}m{text}\x1b[0m"
 
 
 def columns(rows: Sequence[Sequence[str]], right: frozenset[int] = frozenset()) -> list[str]:
-    """Rows of cells as aligned text; `right`: the columns of numbers.  Two blanks between columns."""
+    """Align rows of cells, two spaces apart. `right` holds the indices of right-aligned columns."""
     widths = [max(len(visible(row[i])) for row in rows) for i in range(len(rows[0]))]
     lines = []
     for row in rows:

@@ -226,7 +226,7 @@ NAMES: dict[str, dict[str, str]] = {
     "demi.cli.load_target": {"Loaded": "demi.engine.loader:LoadedTarget"},
     "demi.cli.progress": {
         "FOLDER": "demi.engine.status:FOLDER",
-        "TELL_SECONDS": "demi.engine.status:TELL_SECONDS",
+        "TELL_SECONDS": "demi.engine.status:UPDATE_SECONDS",
         "Figures": "demi.engine.status:ProgressStats",
         "LiveCampaign": "demi.engine.status:LiveCampaign",
         "Reporter": "demi.engine.status:StatusFile",

@@ -1,9 +1,6 @@
-"""The pages: one function for each address.
+"""The pages of the dashboard, with one function for each URL.
 
-Pages are templates that escape every text, so a text of a trace cannot become markup by
-being forgotten; and a trace is shown by its exported page, under a policy that lets it ask for nothing.
-
-Each runs in a thread of its own, so reading a long trace delays no other page.
+Each function runs in a thread of its own, so reading a long trace delays no other page.
 """
 
 from __future__ import annotations
@@ -42,9 +39,9 @@ from demi.trace.model import Trace
 PAGE_ROWS = 50  # findings on one page
 SEEN_MAX = 100  # sightings and hunts that are listed
 TEXT_MAX = 10_000  # characters of a note
-LISTED_MAX = 2_000_000  # bytes of a trace that the list looks into
+LISTED_MAX = 2_000_000  # bytes of the largest trace that is read for the list
 BODY_MAX = 100_000  # bytes of a form
-LOOK_SECONDS = 1.0  # between two looks for news
+POLL_SECONDS = 1.0  # between two checks for changes
 SANDBOX = (  # a run may be saved as a picture
     "sandbox allow-scripts allow-downloads; default-src 'none'; img-src data:;"
     " style-src 'unsafe-inline'; script-src 'unsafe-inline'"
@@ -55,9 +52,12 @@ STATUS = {UsageError: 404, TraceError: 404, StoreError: 503}
 
 @dataclass
 class Site:
-    """What is served.  root: of the project.  store: the folder of findings.  traces: that of traces.
+    """The project that is served.
 
-    closing: is the server about to end?
+    root: the project's directory.
+    store: the directory of the findings database.
+    traces: the directory of the traces.
+    closing: tells whether the server is shutting down.
     """
 
     root: Path
@@ -77,19 +77,17 @@ class Site:
 
     @contextmanager
     def findings(self) -> Iterator[Store]:
-        """The database, which is made where there is none."""
+        """Open the findings database, and create it if necessary."""
         with open_store(self.store) as store:
             yield store
 
     def page(self, name: str, **values: Any) -> HTMLResponse:
+        """Render a template, which escapes every value."""
         text = self.pages.get_template(f"{name}.html").render(project=self.root.name, **values)
         return HTMLResponse(text)
 
     def run(self, name: str) -> tuple[Path, str]:
-        """The file and the `--target` of a run: the number of a finding, `instead-N`, or a trace file.
-
-        Raises DemiError.
-        """
+        """Return the file and the `--target` of a finding's number, `instead-N` or a trace's name."""
         if name.isascii() and name.isdigit():
             with self.findings() as store:
                 one = table.finding(store, int(name[:9]))
@@ -102,7 +100,9 @@ class Site:
             self.traces.resolve()
         ):
             return file, ""
-        raise UsageError(f"no run {name!r}", remedy="the number of a finding, or a trace file")
+        raise UsageError(
+            f"there is no run {name!r}", remedy="give the number of a finding, or a trace file"
+        )
 
 
 Form = dict[str, str]
@@ -111,48 +111,49 @@ Change = Callable[[Site, Request, Form], Response]
 
 
 def create(site: Site) -> Starlette:
+    """Build the web application."""
 
-    def shown(answer: Page) -> Callable[[Request], Response]:
-        return lambda request: answer(site, request)
+    def as_get(handler: Page) -> Callable[[Request], Response]:
+        return lambda request: handler(site, request)
 
-    def changed(answer: Change) -> Callable[[Request], Awaitable[Response]]:
-        async def later(request: Request) -> Response:
-            given = await form(request)
-            return await run_in_threadpool(answer, site, request, given)
+    def as_post(handler: Change) -> Callable[[Request], Awaitable[Response]]:
+        async def handle(request: Request) -> Response:
+            fields = await form(request)
+            return await run_in_threadpool(handler, site, request, fields)
 
-        return later
+        return handle
 
-    async def told(request: Request) -> Response:
+    async def stream_news(request: Request) -> Response:
         return StreamingResponse(news(site, request), media_type="text/event-stream")
 
     routes = [
-        *(Route(path, shown(answer)) for path, answer in PAGES.items()),
-        *(Route(path, changed(answer), methods=["POST"]) for path, answer in CHANGES.items()),
-        Route("/news", told),
+        *(Route(path, as_get(handler)) for path, handler in PAGES.items()),
+        *(Route(path, as_post(handler), methods=["POST"]) for path, handler in CHANGES.items()),
+        Route("/news", stream_news),
     ]
-    handlers: Any = {DemiError: lambda request, error: failed(site, error)}
+    handlers: Any = {DemiError: lambda request, error: error_page(site, error)}
     return Starlette(routes=routes, exception_handlers=handlers)
 
 
-def failed(site: Site, error: DemiError) -> Response:
-    """What is wrong, where, and what to do next."""
+def error_page(site: Site, error: DemiError) -> Response:
+    """Return the page for an error."""
     page = site.page("error", title="Not possible", error=error)
     page.status_code = STATUS.get(type(error), 400)
     return page
 
 
 async def form(request: Request) -> Form:
-    """The fields of a form.  Raises UsageError for one that is too long."""
+    """Parse the fields of a posted form. Raise UsageError if it is too long."""
     body = b""
     async for part in request.stream():
         body += part
         if len(body) > BODY_MAX:
-            raise UsageError(f"a form may have {BODY_MAX} bytes", remedy="say it in fewer words")
+            raise UsageError(f"a form may have at most {BODY_MAX} bytes", remedy="shorten the text")
     return {name: values[0] for name, values in parse_qs(body.decode("utf-8", "replace")).items()}
 
 
-def back(path: str) -> Response:
-    """The answer to a change: see what is there now."""
+def redirect_to(path: str) -> Response:
+    """Redirect to the page that shows the result of a change."""
     return RedirectResponse(path, 303)
 
 
@@ -160,12 +161,12 @@ def back(path: str) -> Response:
 
 
 def findings(site: Site, request: Request) -> Response:
-    """The list, the newest first."""
-    asked = request.query_params
+    """List the findings, the newest first."""
+    query = request.query_params
     wanted = table.FindingFilter(
-        asked.get("target", ""), asked.get("state", ""), asked.get("words", "")
+        query.get("target", ""), query.get("state", ""), query.get("words", "")
     )
-    number = asked.get("page", "1")
+    number = query.get("page", "1")
     page = int(number[:6]) if number.isascii() and number.isdigit() else 1
     with site.findings() as store:
         found = table.selected(store, wanted, PAGE_ROWS, PAGE_ROWS * (max(1, page) - 1))
@@ -178,43 +179,56 @@ def findings(site: Site, request: Request) -> Response:
 
     total = counts.get(wanted.state, 0) if wanted.state else sum(counts.values())
     return site.page(
-        "findings", title="Findings", found=found, counts=counts, targets=names, wanted=wanted,
-        page=page, pages=-(-total // PAGE_ROWS), total=total, address=address,
-    )  # fmt: skip
+        "findings",
+        title="Findings",
+        found=found,
+        counts=counts,
+        targets=names,
+        wanted=wanted,
+        page=page,
+        pages=-(-total // PAGE_ROWS),
+        total=total,
+        address=address,
+    )
 
 
 def finding(site: Site, request: Request) -> Response:
+    """Show one finding with its trace, comments and history."""
     number = request.path_params["number"]
     with site.findings() as store:
         one = table.finding(store, number)
         seen = table.sightings(store, one, SEEN_MAX)
         notes = table.notes(store, number)
     return site.page(
-        "finding", title=f"Finding {number}", one=one, seen=seen, notes=notes,
+        "finding",
+        title=f"Finding {number}",
+        one=one,
+        seen=seen,
+        notes=notes,
         link=one.link if one.link.startswith(("https://", "http://")) else "",
-    )  # fmt: skip
+    )
 
 
 def mark(site: Site, request: Request, given: Form) -> Response:
-    """Somebody knows of it, or no longer."""
+    """Mark a finding as known, or remove the mark."""
     number = request.path_params["number"]
     with site.findings() as store:
         table.mark(store, number, given.get("known") == "yes", given.get("link", "")[:TEXT_MAX])
-    return back(f"/findings/{number}")
+    return redirect_to(f"/findings/{number}")
 
 
 def note(site: Site, request: Request, given: Form) -> Response:
-    """Somebody has something to say."""
+    """Add a comment to a finding."""
     number = request.path_params["number"]
     text = given.get("text", "").strip()[:TEXT_MAX]
     if text:
         with site.findings() as store:
             table.add_note(store, number, text, int(time.time()))
-    return back(f"/findings/{number}")
+    return redirect_to(f"/findings/{number}")
 
 
-def small(site: Site, request: Request) -> Response:
-    """The drawing of a minimized run.  Its name is the digest of the run, so it never changes."""
+def thumbnail(site: Site, request: Request) -> Response:
+    """Return the thumbnail of a stored trace. Its name is a digest, so it can be cached for ever."""
     trace = load(site.store / table.TRACES / f"{request.path_params['name']}.jsonl")
     return Response(write_small(mask_trace(trace)), media_type="image/svg+xml", headers=FOREVER)
 
@@ -223,7 +237,7 @@ def small(site: Site, request: Request) -> Response:
 
 
 def traces(site: Site, request: Request) -> Response:
-    """The files of the project."""
+    """List the trace files of the project."""
     try:
         files = trace_files(".", site.traces) if site.traces.is_dir() else []
     except UsageError:
@@ -231,16 +245,18 @@ def traces(site: Site, request: Request) -> Response:
     listed = []
     for file in files:
         with suppress(OSError):  # it has just gone
-            told = file.stat()
+            stat = file.stat()
             name = str(file.relative_to(site.traces))
-            listed.append((name, int(told.st_mtime), *_told(file, told.st_mtime_ns, told.st_size)))
-    listed.sort(key=lambda one: (-one[1], one[0]))
+            listed.append(
+                (name, int(stat.st_mtime), *_summarize_file(file, stat.st_mtime_ns, stat.st_size))
+            )
+    listed.sort(key=lambda row: (-row[1], row[0]))
     return site.page("traces", title="Traces", listed=listed, folder=site.traces.name)
 
 
 @lru_cache(maxsize=4096)
-def _told(file: Path, changed: int, size: int) -> tuple[str, str]:
-    """The violation of a trace and how many events it has; a long one is not read for a list."""
+def _summarize_file(file: Path, changed: int, size: int) -> tuple[str, str]:
+    """Return a trace's violation and length as text. A large file is not read just for the list."""
     if size > LISTED_MAX:
         return "", f"{size / 1e6:.1f} MB"
     try:
@@ -253,8 +269,8 @@ def _told(file: Path, changed: int, size: int) -> tuple[str, str]:
     )
 
 
-def opened(site: Site, name: str) -> Source:
-    """A run with its name.  Raises DemiError, also for a file that has gone."""
+def load_source(site: Site, name: str) -> Source:
+    """Load a run by its name in a URL. Raise DemiError if it does not exist."""
     path, _ = site.run(name)
     other = re.fullmatch(r"instead-(\d+)", name)
     if other:
@@ -263,19 +279,19 @@ def opened(site: Site, name: str) -> Source:
 
 
 def run(site: Site, request: Request) -> Response:
-    """The exported page."""
-    text = html.write(opened(site, request.path_params["name"]))
+    """Return the exported page of a run, for the sandboxed frame."""
+    text = html.write(load_source(site, request.path_params["name"]))
     return HTMLResponse(text, headers={"content-security-policy": SANDBOX})
 
 
 def runs(site: Site, request: Request) -> Response:
-    """The exported page of two runs."""
-    left, right = (opened(site, name) for name in _two(request))
+    """Return the exported page that compares two runs, for the sandboxed frame."""
+    left, right = (load_source(site, name) for name in _two_run_names(request))
     return HTMLResponse(html.compare(left, right), headers={"content-security-policy": SANDBOX})
 
 
-def _two(request: Request) -> list[str]:
-    """The names of two runs.  Raises UsageError."""
+def _two_run_names(request: Request) -> list[str]:
+    """Return the names of the two runs in a query. Raise UsageError."""
     names = [name for name in request.query_params.getlist("run") if name]
     if len(names) != 2:
         raise UsageError(
@@ -286,13 +302,16 @@ def _two(request: Request) -> list[str]:
 
 
 def compare(site: Site, request: Request) -> Response:
-    """Two runs side by side, within the site."""
-    left, right = (opened(site, name) for name in _two(request))
+    """Show two runs side by side."""
+    left, right = (load_source(site, name) for name in _two_run_names(request))
     ends = [_ending(source.trace) for source in (left, right)]
     return site.page(
-        "compare", title=f"{left.name} and {right.name}", ends=ends, names=(left.name, right.name),
-        address="/runs?" + urlencode([("run", name) for name in _two(request)]),
-    )  # fmt: skip
+        "compare",
+        title=f"{left.name} and {right.name}",
+        ends=ends,
+        names=(left.name, right.name),
+        address="/runs?" + urlencode([("run", name) for name in _two_run_names(request)]),
+    )
 
 
 def _ending(trace: Trace) -> str:
@@ -301,69 +320,72 @@ def _ending(trace: Trace) -> str:
 
 
 def view(site: Site, request: Request) -> Response:
-    """A run within the site, with what could have happened instead."""
+    """Show a run, with the controls for trying another event."""
     name = request.path_params["name"]
-    return site.page("trace", title=opened(site, name).name, run=name)
+    return site.page("trace", title=load_source(site, name).name, run=name)
 
 
 def instead(site: Site, request: Request, given: Form) -> Response:
-    """What could happen in place of a step; with an event, the address at which both runs are compared."""
+    """List the events that could replace a step. Given one, run it and return the comparison's URL."""
     name, step, event = given.get("run", ""), given.get("step", ""), given.get("event", "")
     path, target = site.run(name)
     if not (step.isascii() and step.isdigit()):
-        raise UsageError(f"no step {step!r}", remedy="a number from 1")
+        raise UsageError(f"there is no step {step!r}", remedy="give a number from 1")
     seed = load(path).header.hash_seed
     answer = site.asker.ask(path, int(step[:9]), target, seed, event)
-    told: dict[str, Any] = {"events": answer.events, "problem": answer.problem}
+    data: dict[str, Any] = {"events": answer.events, "problem": answer.problem}
     if answer.path:
         other = f"instead-{len(site.asker.runs)}"
-        told["compare"] = "/compare?" + urlencode([("run", name), ("run", other)])
-    return Response(msgspec.json.encode(told), media_type="application/json")
+        data["compare"] = "/compare?" + urlencode([("run", name), ("run", other)])
+    return Response(msgspec.json.encode(data), media_type="application/json")
 
 
 # ---- hunts
 
 
 def hunts(site: Site, request: Request) -> Response:
-    """Those that run, those that were started here, and earlier ones."""
+    """List the searches that are running, those that were started here, and earlier ones."""
     with site.findings() as store:
         earlier = campaigns(store, SEEN_MAX)
     return site.page(
-        "hunts", title="Hunts", started=site.hunts.started[::-1], earlier=earlier,
+        "hunts",
+        title="Searches",
+        started=site.hunts.started[::-1],
+        earlier=earlier,
         names=site.hunts.names,
-    )  # fmt: skip
+    )
 
 
 def start(site: Site, request: Request, given: Form) -> Response:
-    """A new hunt."""
+    """Start a search."""
     site.hunts.start(given.get("target", "").strip(), given)
-    return back("/hunts")
+    return redirect_to("/hunts")
 
 
 def stop(site: Site, request: Request, given: Form) -> Response:
-    """End a hunt that was started here."""
+    """Stop a search that was started here."""
     site.hunts.stop(request.path_params["number"])
-    return back("/hunts")
+    return redirect_to("/hunts")
 
 
 async def news(site: Site, request: Request) -> AsyncIterator[bytes]:
-    """Server-sent events: the hunts that run, and how many findings there are, whenever that changes."""
+    """Yield a server-sent event whenever the running searches or the findings change."""
     last = b""
     while not site.closing() and not await request.is_disconnected():
-        now = msgspec.json.encode(await run_in_threadpool(standing, site))
+        now = msgspec.json.encode(await run_in_threadpool(current_state, site))
         if now != last:
             yield b"data: " + now + b"\n\n"
             last = now
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
 
 
-def standing(site: Site) -> dict[str, Any]:
-    """What the pages are told when it changes."""
+def current_state(site: Site) -> dict[str, Any]:
+    """Return the state that `news` sends to the pages."""
     count = 0
     if exists(site.store):
         with site.findings() as store:
             count = int(store.rows("SELECT COALESCE(MAX(id), 0) FROM findings")[0][0])
-    started = [{"number": one.number, "state": one.state} for one in site.hunts.started]
+    started = [{"number": search.number, "state": search.state} for search in site.hunts.started]
     return {"newest": count, "hunts": site.watched.now(), "started": started}
 
 
@@ -374,18 +396,19 @@ SCRIPT = Path(__file__).with_name("pages") / "site.js"
 
 
 def style(site: Site, request: Request) -> Response:
-    """The colours are those of an exported page."""
-    return Response("".join(one.read_text("utf-8") for one in STYLES), media_type="text/css")
+    """Return the style sheet, which has the colours of the exported pages."""
+    return Response("".join(file.read_text("utf-8") for file in STYLES), media_type="text/css")
 
 
 def script(site: Site, request: Request) -> Response:
+    """Return the script of the pages."""
     return Response(SCRIPT.read_text("utf-8"), media_type="text/javascript")
 
 
 PAGES: dict[str, Page] = {
     "/": findings,
     "/findings/{number:int}": finding,
-    "/small/{name}.svg": small,
+    "/small/{name}.svg": thumbnail,
     "/traces": traces,
     "/traces/{name:path}": view,
     "/run/{name:path}": run,

@@ -1,12 +1,8 @@
-"""Processes of this project: hunts, wherever they were started, and questions to targets.
+"""Start and watch searches, and ask targets what-if questions, each in a process of its own.
 
-A hunt is `demi fuzz` in a process of its own, so it does what the same command does in a
-terminal, and a target that ends its process, or hangs, is no matter to the server.
-
-What would have happened if another event had come first is asked of the target in the same way, one process
-for each question, so the server imports no code of the user.
-
-Who starts a hunt runs code, so a target is one that is installed, configured or a file of this project.
+A search is `demi fuzz`, so it behaves as in a terminal, and a target that crashes or hangs cannot
+harm the server, which never imports the user's code. Starting a search runs code, so its target
+must be installed, configured, or a file inside the project.
 """
 
 from __future__ import annotations
@@ -38,16 +34,17 @@ OPTIONS = ("runs", "max-time", "strategy", "seed", "bug")  # of a hunt that is s
 
 @dataclass(slots=True)
 class Curve:
-    """What a hunt has told so far.
+    """The progress of one search over time.
 
-    points: (seconds, runs, states).  newest: the seconds at which the last new state came.
+    points: tuples of seconds, runs and states.
+    newest: the time at which the last new state was seen.
     """
 
     points: list[tuple[float, int, int]] = field(default_factory=list)
     newest: float = 0.0
 
     def take(self, seconds: float, runs: int, states: int) -> None:
-        """Newer figures; every second one of the older ones goes when there are too many."""
+        """Add a point. If there are too many, every second one of the older ones is dropped."""
         if self.points and self.points[-1][0] == seconds:
             return
         if not self.points or states > self.points[-1][2]:
@@ -58,36 +55,42 @@ class Curve:
 
 
 class Watched:
-    """All hunts of the project that run now.  folder: of the findings."""
+    """Follows all running searches of a project through their status files in `folder`."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._curves: dict[int, Curve] = {}
 
     def now(self) -> list[dict[str, Any]]:
-        """What the page draws of each."""
-        told = []
-        for one in running(self._folder):
-            figures = one.figures
-            curve = self._curves.setdefault(one.pid, Curve())
+        """Return the data that the page draws for each running search."""
+        rows = []
+        for search in running(self._folder):
+            figures = search.figures
+            curve = self._curves.setdefault(search.pid, Curve())
             counts = figures.counts
             runs = counts.get("runs", counts.get("executions", 0))
             curve.take(figures.seconds, runs, counts.get("states", 0))
-            told.append(
+            rows.append(
                 {
-                    "pid": one.pid, "title": one.title, "seconds": figures.seconds, "counts": counts,
-                    "goals": figures.goals, "left": figures.left, "violations": figures.violations,
-                    "points": curve.points, "newest": curve.newest,
+                    "pid": search.pid,
+                    "title": search.title,
+                    "seconds": figures.seconds,
+                    "counts": counts,
+                    "goals": figures.goals,
+                    "left": figures.left,
+                    "violations": figures.violations,
+                    "points": curve.points,
+                    "newest": curve.newest,
                 }
-            )  # fmt: skip
-        for gone in self._curves.keys() - {one["pid"] for one in told}:
+            )
+        for gone in self._curves.keys() - {search["pid"] for search in rows}:
             del self._curves[gone]
-        return told
+        return rows
 
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """A hunt that was started here.  words: behind `demi fuzz`."""
+    """A search that the dashboard has started. `words` are the arguments of `demi fuzz`."""
 
     number: int
     words: tuple[str, ...]
@@ -96,14 +99,14 @@ class Started:
 
     @property
     def state(self) -> str:
-        """`running`, or how it ended."""
+        """The text `running`, or how the search ended."""
         code = self.process.poll()
         ends = {None: "running", 0: "nothing found", 1: "violation found", 130: "stopped"}
         return ends.get(code, f"ended with exit code {code}")
 
     @property
-    def said(self) -> str:
-        """The end of what it printed."""
+    def output_text(self) -> str:
+        """The end of the search's output."""
         try:
             return self.output.read_text("utf-8", "replace")[-OUTPUT_MAX:]
         except OSError as error:
@@ -111,7 +114,7 @@ class Started:
 
 
 class Hunts:
-    """Starts and stops hunts in a project.  root: where commands run.  names: the known targets."""
+    """Starts and stops searches in the directory `root`. `names` are the known targets."""
 
     def __init__(self, root: Path, names: Sequence[str]) -> None:
         self.root = root
@@ -120,7 +123,7 @@ class Hunts:
         self._folder = tempfile.TemporaryDirectory(prefix="demi-serve-")
 
     def start(self, target: str, chosen: Mapping[str, str]) -> Started:
-        """Begin one.  chosen: values of `OPTIONS`; others and empty ones are left out.  Raises UsageError."""
+        """Start a search with the non-empty `OPTIONS` among `chosen`. Raise UsageError."""
         self._check(target)
         options = [f"--{name}={chosen[name]}" for name in OPTIONS if chosen.get(name)]
         number = len(self.started) + 1
@@ -129,9 +132,12 @@ class Hunts:
         with output.open("wb") as file:
             process = subprocess.Popen(
                 [sys.executable, "-m", "demi", "--quiet", "--color=never", "fuzz", *words],
-                cwd=self.root, stdin=subprocess.DEVNULL, stdout=file, stderr=subprocess.STDOUT,
+                cwd=self.root,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=subprocess.STDOUT,
                 start_new_session=True,  # Ctrl-C in the server's terminal is for the server
-            )  # fmt: skip
+            )
         self.started.append(Started(number, words, process, output))
         return self.started[-1]
 
@@ -142,50 +148,51 @@ class Hunts:
         inside = file.resolve().is_relative_to(self.root.resolve())
         if not (FILE.fullmatch(target) and inside and file.is_file()):
             raise UsageError(
-                f"no target {target!r} here",
-                where="a new hunt",
-                remedy=f"a file of this project, or a name: {nearest(target, self.names)}",
+                f"there is no target {target!r} in this project",
+                where="a new search",
+                remedy=f"give a file of this project or a known name: {nearest(target, self.names)}",
             )
 
     def stop(self, number: int) -> None:
-        """As Ctrl-C: what was found is kept.  Raises UsageError."""
-        for one in self.started:
-            if one.number == number:
+        """Interrupt a search as Ctrl-C does, so that it keeps what it has found. Raise UsageError."""
+        for search in self.started:
+            if search.number == number:
                 with contextlib.suppress(ProcessLookupError):
-                    os.kill(one.process.pid, signal.SIGINT)
+                    os.kill(search.process.pid, signal.SIGINT)
                 return
         raise UsageError(
-            f"no hunt {number} was started here", remedy="stop it where it was started"
+            f"search {number} was not started here", remedy="stop it where it was started"
         )
 
     def close(self) -> None:
-        """End those that still run."""
-        left = [one for one in self.started if one.process.poll() is None]
-        for one in left:
-            self.stop(one.number)
-        for one in left:
+        """Stop all searches that are still running."""
+        left = [search for search in self.started if search.process.poll() is None]
+        for search in left:
+            self.stop(search.number)
+        for search in left:
             try:
-                one.process.wait(END_SECONDS)
+                search.process.wait(END_SECONDS)
             except subprocess.TimeoutExpired:
-                one.process.kill()
-                one.process.wait()
+                search.process.kill()
+                search.process.wait()
         self._folder.cleanup()
 
     @property
     def summary(self) -> str:
-        """`2 hunts run`, for the terminal."""
-        return (
-            f"{plural(sum(one.process.poll() is None for one in self.started), 'hunt')} to be ended"
-        )
+        """Say how many searches are still running."""
+        return f"{plural(sum(search.process.poll() is None for search in self.started), 'hunt')} to be ended"
 
 
 SECONDS = 60.0  # a replay that takes longer is not waited for
 
 
 class Answer(msgspec.Struct):
-    """events: what could happen instead.  path: the other run.  absent: events that it could not repeat.
+    """The result of a what-if question.
 
-    problem: why there is no answer.
+    events: the events that could replace the step.
+    path: the file of the alternative run.
+    absent: the number of recorded events that could not happen in it.
+    problem: why there is no result, if there is none.
     """
 
     events: list[str] = []
@@ -195,7 +202,7 @@ class Answer(msgspec.Struct):
 
 
 class Asker:
-    """Asks targets.  root: where their files are found."""
+    """Asks what-if questions of the targets in the directory `root`, and keeps the alternative runs."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -203,14 +210,19 @@ class Asker:
         self.runs: list[tuple[Path, str]] = []  # with what is different in them
 
     def ask(self, trace: Path, step: int, target: str, hash_seed: str, event: str = "") -> Answer:
-        """target: as `--target`, "" for the name in the trace."""
+        """Ask in a new process. `target` is the value of `--target`, or "" for the trace's own."""
         words = [str(trace.resolve()), str(step), target, self._folder.name, event]
         environment = {**os.environ, **({"PYTHONHASHSEED": hash_seed} if hash_seed else {})}
         try:
             done = subprocess.run(
-                [sys.executable, "-m", "demi.dashboard.hunts", *words], cwd=self._root, env=environment,
-                stdin=subprocess.DEVNULL, capture_output=True, timeout=SECONDS, check=False,
-            )  # fmt: skip
+                [sys.executable, "-m", "demi.dashboard.hunts", *words],
+                cwd=self._root,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                timeout=SECONDS,
+                check=False,
+            )
             answer = msgspec.json.decode(done.stdout, type=Answer)
         except subprocess.TimeoutExpired:
             return Answer(problem=f"no answer within {SECONDS:.0f} s")
@@ -222,12 +234,12 @@ class Asker:
         return answer
 
     def close(self) -> None:
-        """Delete the other runs."""
+        """Delete the alternative runs."""
         self._folder.cleanup()
 
 
-def answered(trace: Path, step: int, target: str, folder: str, event: str) -> Answer:
-    """In the process of the target."""
+def answer_question(trace: Path, step: int, target: str, folder: str, event: str) -> Answer:
+    """Answer a what-if question. This runs in the target's process."""
     from demi.console.session import plain_session, subject_of
     from demi.viewer.comparison import choices, opened
     from demi.viewer.target_process import ReplayServer, answer
@@ -247,16 +259,18 @@ def answered(trace: Path, step: int, target: str, folder: str, event: str) -> An
 
 
 def main() -> None:
-    """`python -m demi.web.hunts TRACE STEP TARGET FOLDER EVENT` prints an `Answer` as JSON.
+    """Print an `Answer` as JSON, for `python -m demi.dashboard.hunts TRACE STEP TARGET FOLDER
+    EVENT`.
 
-    What the target prints is no part of it.  EVENT may be empty.  The other run is saved in FOLDER.
+    The target's own output is discarded. EVENT may be empty. The alternative run is saved in
+    FOLDER.
     """
     answers = os.dup(1)
     nothing = os.open(os.devnull, os.O_WRONLY)
     os.dup2(nothing, 1)
     trace, step, target, folder, event = sys.argv[1:]
     try:
-        found = answered(Path(trace), int(step), target, folder, event)
+        found = answer_question(Path(trace), int(step), target, folder, event)
     except DemiError as error:
         found = Answer(problem=str(error))
     os.write(answers, msgspec.json.encode(found))

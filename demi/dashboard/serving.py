@@ -1,12 +1,10 @@
-"""`demi serve`: from a free port to Ctrl-C.
+"""Run the dashboard's server, and decide who may send requests to it.
 
-The socket is opened before anything else, so a port that is in use is an answer and not a
-traceback out of a running server.
-
-*Who may ask*: a browser of this machine that shows a page of ours, or somebody with the token.  A server on
-loopback is reached by every web page that the user visits, so an address proves nothing.  A page of somebody
-else is recognized by the `Host` that it had to name (DNS rebinding) and by the `Origin` that browsers add to
-what changes something.  Plain ASGI, since a wrapper of responses would delay a stream of events.
+The socket is opened first, so that a port in use gives a clear error. Any web page that the user
+visits can reach a loopback server, so the client's address proves nothing. A foreign page is
+recognized by the `Host` that it had to name (DNS rebinding) and by the `Origin` of its posts. On
+other addresses a token is required. The guard is plain ASGI, because middleware that wraps
+responses would delay the event stream.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ from demi.store.database import make_folder
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """Raises UsageError where nobody can listen there."""
+    """Open the listening socket. Raise UsageError if that fails."""
     try:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         return socket.create_server((host, port), family=family)
@@ -44,7 +42,7 @@ def listen(host: str, port: int) -> socket.socket:
         raise UsageError(
             f"port {port} is in use" if used else f"cannot listen: {error}",
             where=f"{host}:{port}",
-            remedy="--port 0 takes a free one",
+            remedy="use --port 0 to choose a free one",
         ) from None
 
 
@@ -53,20 +51,23 @@ def serve(
     store: Path,
     traces: Path,
     names: Sequence[str],
-    at: socket.socket,
+    listener: socket.socket,
     ready: Callable[[str], None],
 ) -> None:
-    """Serve until Ctrl-C.  names: of known targets.  ready: gets the address to open."""
-    host, port = at.getsockname()[:2]
+    """Serve until Ctrl-C. `names` are the known targets, and `ready` is called with the URL to open."""
+    host, port = listener.getsockname()[:2]
     token = "" if host in LOOPBACK else secrets.token_urlsafe(16)
     live = make_folder(store) / FOLDER
     live.mkdir(exist_ok=True)
     hunts, asker = Hunts(root, names), Asker(root)
     site = Site(root, store, traces, hunts, Watched(store), asker, token)
     config = uvicorn.Config(
-        Guard(create(site), token), log_level="critical", access_log=False, lifespan="off",
+        Guard(create(site), token),
+        log_level="critical",
+        access_log=False,
+        lifespan="off",
         timeout_graceful_shutdown=2,
-    )  # fmt: skip
+    )
     server = uvicorn.Server(config)
     site.closing = lambda: server.should_exit
     shown = socket.gethostname() if host in ("0.0.0.0", "::") else host
@@ -74,14 +75,12 @@ def serve(
     ready(f"http://{shown}:{port}/" + (f"?token={token}" if token else ""))
     try:
         with contextlib.suppress(KeyboardInterrupt):
-            server.run(sockets=[at])
+            server.run(sockets=[listener])
     finally:
         hunts.close()
         asker.close()
         shutil.rmtree(live, ignore_errors=True)
 
-
-# ---- who may ask
 
 COOKIE = "demi_token"
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
@@ -104,7 +103,7 @@ Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
 class Guard:
-    """token: "" where only this machine is served."""
+    """Rejects requests from foreign pages. `token` is "" if only this machine is served."""
 
     def __init__(self, inner: Application, token: str = "") -> None:
         self._inner = inner
@@ -113,49 +112,52 @@ class Guard:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return
-        refused = self._refused(scope)
+        refused = self._rejection(scope)
         if refused is not None:
             await refused(scope, receive, send)
             return
 
-        async def headed(message: MutableMapping[str, Any]) -> None:
+        async def send_with_headers(message: MutableMapping[str, Any]) -> None:
             if message["type"] == "http.response.start":
                 known = {name for name, _ in message["headers"]}
                 more = {name.encode(): value.encode() for name, value in HEADERS.items()}
                 message["headers"] = [
-                    *message["headers"], *(one for one in more.items() if one[0] not in known),
-                ]  # fmt: skip
+                    *message["headers"],
+                    *(pair for pair in more.items() if pair[0] not in known),
+                ]
             await send(message)
 
-        await self._inner(scope, receive, headed)
+        await self._inner(scope, receive, send_with_headers)
 
-    def _refused(self, scope: Scope) -> Response | None:
-        """The answer to whom may not ask."""
+    def _rejection(self, scope: Scope) -> Response | None:
+        """Return the response for a request that is not allowed, or None if it is."""
         headers = Headers(scope=scope)
         host = headers.get("host", "")
         if not self._token and urlsplit(f"//{host}").hostname not in LOOPBACK:
-            return _no(f"this server answers to {LOOPBACK[0]} only, and was asked as {host!r}")
+            return _forbidden(
+                f"this server serves only {LOOPBACK[0]}, but the request named {host!r}"
+            )
         origin = headers.get("origin")
         if scope["method"] not in READING and origin and urlsplit(origin).netloc != host:
-            return _no("another page may not change anything here")
-        return self._without_token(scope, headers) if self._token else None
+            return _forbidden("a page of another site may not change anything here")
+        return self._check_token(scope, headers) if self._token else None
 
-    def _without_token(self, scope: Scope, headers: Headers) -> Response | None:
-        """None for whom the token is known; the first time it comes with the address, then as a cookie."""
-        asked = parse_qsl(scope["query_string"].decode("latin-1"))
-        given = dict(asked).get("token", "")
+    def _check_token(self, scope: Scope, headers: Headers) -> Response | None:
+        """Return None if the request has the token: first in the URL, and afterwards as a cookie."""
+        query = parse_qsl(scope["query_string"].decode("latin-1"))
+        given = dict(query).get("token", "")
         if self._is_token(given) and scope["method"] in READING:
-            rest = urlencode([one for one in asked if one[0] != "token"])
+            rest = urlencode([pair for pair in query if pair[0] != "token"])
             answer = RedirectResponse(f"{scope['path']}{'?' if rest else ''}{rest}", 303)
             answer.set_cookie(COOKIE, given, httponly=True, samesite="strict")
             return answer
         if self._is_token(cookie_parser(headers.get("cookie", "")).get(COOKIE, "")):
             return None
-        return _no("open the address that demi serve printed; it ends with a token")
+        return _forbidden("open the address that demi serve printed; it ends with a token")
 
     def _is_token(self, given: str) -> bool:
         return hmac.compare_digest(given.encode(), self._token.encode())
 
 
-def _no(why: str) -> Response:
+def _forbidden(why: str) -> Response:
     return PlainTextResponse(f"refused: {why}\n", 403, HEADERS)

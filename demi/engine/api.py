@@ -39,9 +39,9 @@ Targets = Target | str | Any
 Recorded = Any
 """A recorded run: a `Run`, a trace, the path of a file of one, or the lines of such a file."""
 Seconds = float | str
-"""Seconds, or a text as on the command line: `"90s"`, `"2m"`."""
+"""A number of seconds, or a string as on the command line: `"90s"`, `"2m"`."""
 Report = Callable[[str, int], None]
-"""Progress: what is being done, and how many runs or replays it has taken so far."""
+"""Receives the name of the current stage, and the number of runs or replays that it has made."""
 
 
 @confined_call

@@ -1,7 +1,6 @@
-"""What `fuzz`, `explore`, `replay` and `minimize` return.
+"""The values that `demi.fuzz`, `demi.explore`, `demi.replay` and `demi.minimize` return.
 
-Whatever was found is a recorded run, which can be printed, saved, and passed to `replay` and
-`minimize` as it is.  Not here: how it is found (`workflow.py`).
+Everything that is found is a recorded `Run`, which can be printed, saved, replayed and minimized.
 """
 
 from __future__ import annotations
@@ -22,9 +21,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A recorded run: one that violates an invariant, or one that does not.
+    """A recorded run, with or without a violation. Printing it draws its steps.
 
-    trace: the run.  target: what it ran.
+    trace: the recorded events.
+    target: the system that ran.
     """
 
     trace: Trace
@@ -32,7 +32,7 @@ class Run:
 
     @property
     def violation(self) -> Violation | None:
-        """What broke, None if nothing did."""
+        """The violation, or None if the run has none."""
         return self.trace.violation
 
     @property
@@ -50,7 +50,7 @@ class Run:
         return "\n".join(row.rstrip() for row in render(mask_trace(self.trace), 100))
 
     def save(self, path: str | Path) -> Path:
-        """Write the trace as a file (`.jsonl` or `.jsonl.gz`).  Raises TraceError where that fails."""
+        """Write the trace to a `.jsonl` or `.jsonl.gz` file. Raise TraceError if that fails."""
         from demi.trace.codec import save
 
         save(self.trace, Path(path))
@@ -59,9 +59,12 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """One violation.  run: as it was found.  minimized: the smallest run that shows the same, or None.
+    """One violation that a search has found.
 
-    seed: of the run.  minimality: what is known of the minimized run, in words.
+    run: the run as it was found.
+    minimized: the smallest run that shows the same violation, or None if it was not minimized.
+    seed: the seed of the run.
+    minimality: what is known about the minimized run, such as "1-minimal".
     """
 
     run: Run
@@ -71,26 +74,31 @@ class Found:
 
     @property
     def violation(self) -> Violation:
+        """The violation of the original run."""
         assert self.run.violation is not None  # a Found is made of violating runs only
         return self.run.violation
 
     @property
     def best(self) -> Run:
-        """The minimized run where there is one."""
+        """The minimized run if there is one, and otherwise the original."""
         return self.minimized or self.run
 
 
 @dataclass(frozen=True, slots=True)
 class Hunt:
-    """The outcome of `fuzz`.  runs, steps: how many were made.  violations: by number of their run.
+    """The result of `fuzz`. It is true if a violation was found; finding none is not a proof.
 
-    others: fingerprints that were not asked for -> how often.  impossible: runs that the program ended by
-    something that cannot be intercepted, with the first reason.  interrupted: Ctrl-C ended the search.
-    ends: why runs ended -> how many.  activity: what happened in a sample of them, and what never did.
-    unrepeatable: why further violations are missing here: they did not show again.
-    blind: why more runs like these cannot find anything, "" where they may.
+    runs, steps: how many were made.
+    violations: the failures, the most severe first and otherwise in the order of their runs.
+    others: how often each fingerprint occurred that was not looked for.
+    impossible: the number of runs that did something demi cannot intercept, and the first reason.
+    interrupted: whether Ctrl-C ended the search.
+    timed_out: whether the time limit did.
+    ends: the number of runs by the reason why they ended.
+    activity: what happened in a sample of the runs, and what never did.
+    unrepeatable: why further violations are missing, such as not recurring when recorded.
+    blind: why more runs like these cannot find anything, or "" if they can.
     advisories: possible violations and notes, which count as violations only with `strict`.
-    No violation is no proof: see `explore`.
     """
 
     runs: int
@@ -112,11 +120,16 @@ class Hunt:
 
 @dataclass(frozen=True, slots=True)
 class Exploration:
-    """The outcome of `explore`.  verdict: violated, exhausted, or not found.
+    """The result of `explore`. It is true if a violation was found.
 
-    complete: every class of executions was explored and no bound limited anything.  limit: which bound
-    did, or what ended the search.  executions, states: how many were explored; one of them is 0.
-    sound: no invariant can fail in an order that was left out.  notes: what was not done.
+    verdict: violated, exhausted or not found.
+    complete: whether every class of executions was explored, with no bound limiting any.
+    limit: the bound or budget that limited the exploration, if one did.
+    executions, states: how many were explored; one of the two is 0, depending on the algorithm.
+    violations: the violations that were found.
+    sound: whether no invariant can fail in an order that was skipped as equivalent.
+    notes: what was not covered.
+    result: the explorer's full statistics.
     """
 
     verdict: Verdict
@@ -135,9 +148,11 @@ class Exploration:
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """The outcome of `replay`.  run: what happened.  divergence: the first difference, "" if none.
+    """The result of `replay`.
 
-    absent: events of the trace that found no match, in a lenient replay.
+    run: what happened this time.
+    divergence: the first difference from the recording, or "" if there is none.
+    absent: the events of the trace that could not happen in a lenient replay.
     """
 
     run: Run
@@ -146,4 +161,5 @@ class Replay:
 
     @property
     def violation(self) -> Violation | None:
+        """The violation that appeared, or None."""
         return self.run.violation

@@ -1,11 +1,8 @@
-"""Settings: their defaults, how each value is read, and which source overrides which.
+"""Define the settings of a search, parse their values, and decide which source wins.
 
-One frozen object holds all that can be set, so a command line option, a `DEMI_*`
-variable and a key of `[tool.demi]` are three spellings of one field, checked by one parser; precedence
-is the order in which the sources are laid over each other, so `demi config` can name the source.
-
-Precedence: command line, environment, `[tool.demi.profiles.P]` where `--profile P` asks for it,
-`[tool.demi.targets.X]`, `[tool.demi]` of the nearest `pyproject.toml`, the defaults.
+An option, a `DEMI_*` variable and a key of `[tool.demi]` are three spellings of one field, and
+share one parser. In order of precedence, the sources are: the command line, the environment, the
+profile that `--profile` names, `[tool.demi.targets.NAME]`, `[tool.demi]`, and the defaults.
 """
 
 from __future__ import annotations
@@ -24,14 +21,14 @@ from demi.core.errors import UsageError, nearest
 from demi.core.text_files import read_text
 
 RENAMED = {"keep_going": "max_violations", "min_deliveries": "min_events"}
-"""Settings of earlier releases -> their names today.  Files and variables may have either; today's wins."""
+"""The current names of renamed settings. Files and variables may use either; the current one wins."""
 REPLACED = {
     "configurations": "--max-time limits the search now",
     "to": "a report is Markdown now; demi export TRACE --to html writes a page",
 }
-"""Options of earlier releases that no option of the same kind replaces -> what to do today."""
+"""Advice for options of earlier releases that have no direct replacement."""
 
-RANDOM = -1  # a seed that is still to be drawn
+RANDOM = -1  # as the seed: choose one at random
 AUTO = 0  # as many workers as physical cores
 SEED_MAX = 2**62  # run i uses seed + i, and a trace holds 64 bits
 WORKERS_MAX = 256  # more than any one machine helps; a typing error should not fork a thousand
@@ -39,12 +36,16 @@ WORKERS_MAX = 256  # more than any one machine helps; a typing error should not 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a command may be told.
+    """The settings of a search. docs/configuration.md describes each.
 
-    max_time: seconds of wall time, 0 for no limit.  strategy: "" for the target's own.  steps: the
-    longest run, 0 for the target's own.  max_replays: of a minimization, 0 for no limit.
-    on: the address of a cluster's scheduler, "" for this machine.
-    store: the folder of the findings, "none" for not remembering any.
+    max_time: the limit in seconds of wall time, or 0 for none.
+    strategy: how events are chosen, or "" for the target's own strategy.
+    steps: the largest number of events in a run, or 0 for the target's own limit.
+    max_replays: the limit of one minimization, or 0 for none.
+    out: the directory for traces.
+    on: the address of a cluster's scheduler, or "" for this machine.
+    store: the directory of the findings database, or "none" to store nothing.
+    strict: whether possible violations and notes count as failures.
     """
 
     runs: int = 1000
@@ -65,10 +66,10 @@ class Settings:
 
 
 DEFAULTS = Settings()
-NOWHERE = "none"  # as the setting `store`: nothing is remembered
+NOWHERE = "none"  # as the setting `store`: store no findings
 
 
-def _whole(low: int, high: int = 2**31) -> Callable[[Any], int]:
+def _integer_parser(low: int, high: int = 2**31) -> Callable[[Any], int]:
     def parse(value: Any) -> int:
         if isinstance(value, (bool, float)) or not low <= int(value) <= high:
             raise ValueError(f"a whole number from {low} to {high}")
@@ -78,63 +79,63 @@ def _whole(low: int, high: int = 2**31) -> Callable[[Any], int]:
 
 
 def seconds(value: Any) -> float:
-    """`90`, `1.5`, `"60s"`, `"2m"`, `"1h"`."""
+    """Parse a duration such as `90`, `1.5`, `"60s"`, `"2m"` or `"1h"` into seconds."""
     match = re.fullmatch(r"\s*(\d+(?:\.\d+)?)\s*([smh]?)\s*", str(value), re.ASCII)
     if match is None or isinstance(value, bool):
         raise ValueError("a time such as 30s, 2m or 1h")
     return float(match[1]) * {"": 1, "s": 1, "m": 60, "h": 3600}[match[2]]
 
 
-def _seed(value: Any) -> int:
+def _parse_seed(value: Any) -> int:
     if value == "random":
         return RANDOM
     try:
-        return _whole(0, SEED_MAX)(value)
+        return _integer_parser(0, SEED_MAX)(value)
     except ValueError:
         raise ValueError('a whole number from 0, or "random"') from None
 
 
-def _workers(value: Any) -> int:
+def _parse_workers(value: Any) -> int:
     try:
-        return AUTO if value == "auto" else _whole(1, WORKERS_MAX)(value)
+        return AUTO if value == "auto" else _integer_parser(1, WORKERS_MAX)(value)
     except ValueError:
         raise ValueError(f'a number from 1 to {WORKERS_MAX}, or "auto"') from None
 
 
-def _flag(value: Any) -> bool:
+def _parse_bool(value: Any) -> bool:
     words = {"true": True, "1": True, "false": False, "0": False}
     if str(value).lower() not in words:
         raise ValueError("true or false")
     return words[str(value).lower()]
 
 
-def _word(value: Any) -> str:
+def _parse_string(value: Any) -> str:
     if not isinstance(value, str) or not value:
-        raise ValueError("a word")
+        raise ValueError("a non-empty string")
     return value
 
 
 _PARSERS: dict[str, Callable[[Any], Any]] = {
-    "runs": _whole(0),
+    "runs": _integer_parser(0),
     "max_time": seconds,
-    "strategy": _word,
-    "depth": _whole(1, 1000),
-    "seed": _seed,
-    "workers": _workers,
-    "steps": _whole(1),
-    "min_events": _whole(0),
-    "max_violations": _whole(1),
-    "minimize": _flag,
-    "max_replays": _whole(0),
-    "out": _word,
-    "on": _word,
-    "store": _word,
-    "strict": _flag,
+    "strategy": _parse_string,
+    "depth": _integer_parser(1, 1000),
+    "seed": _parse_seed,
+    "workers": _parse_workers,
+    "steps": _integer_parser(1),
+    "min_events": _integer_parser(0),
+    "max_violations": _integer_parser(1),
+    "minimize": _parse_bool,
+    "max_replays": _integer_parser(0),
+    "out": _parse_string,
+    "on": _parse_string,
+    "store": _parse_string,
+    "strict": _parse_bool,
 }
 
 
 def parse(key: str, value: Any, where: str) -> Any:
-    """The value of a setting from any of its spellings.  Raises UsageError naming `where`."""
+    """Parse the value of a setting from any source. Raise a UsageError that names `where`."""
     try:
         return _PARSERS[key](value)
     except (ValueError, TypeError) as error:
@@ -142,19 +143,19 @@ def parse(key: str, value: Any, where: str) -> Any:
         raise UsageError(
             f"{key.replace('_', '-')} may not be {value!r}"[:120],
             where=where,
-            remedy=f"it is {wanted or _shape(key)}",
+            remedy=f"it must be {wanted or _describe_type(key)}",
         ) from None
 
 
-def _shape(key: str) -> str:
-    return {bool: "true or false", str: "a word"}.get(
+def _describe_type(key: str) -> str:
+    return {bool: "true or false", str: "a non-empty string"}.get(
         type(getattr(DEFAULTS, key)), "a whole number"
     )
 
 
 ENV = "DEMI_"
 _EMPTY: Mapping[str, Any] = MappingProxyType({})
-KEYS = tuple(one.name for one in fields(Settings))
+KEYS = tuple(setting.name for setting in fields(Settings))
 TARGET_KEYS = (*KEYS, "path", "set")
 WEBAPP_KEYS = ("accept", "stubs")
 """Keys of `[tool.demi]` that the `webapp` package reads and checks itself."""
@@ -162,9 +163,13 @@ WEBAPP_KEYS = ("accept", "stubs")
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """`[tool.demi]` of one pyproject.toml, checked.  folder: where it lies; "" when there is none.
+    """The validated `[tool.demi]` table of one pyproject.toml.
 
-    values: for all targets.  targets: per target; `path` and `set` of a target are kept apart.
+    folder: the directory of the file, or "" if there is none.
+    values: the settings for all targets.
+    targets, profiles: the settings for each target and profile, by name.
+    paths: the `path` of each target that the file defines.
+    sets: the `set` table of each target, which holds the target's own settings.
     """
 
     folder: str = ""
@@ -175,14 +180,14 @@ class Configuration:
     sets: Mapping[str, Mapping[str, Any]] = field(default_factory=lambda: _EMPTY)
 
     def settings(self, target: str, given: Mapping[str, Any], profile: str = "") -> Settings:
-        """All settings for a target.  given: command line options; None means not given."""
+        """Return the settings for a target. Options in `given` are None if they were not given."""
         chosen: dict[str, Any] = {}
         for _, values in self.layers(target, given, profile):
             chosen.update(values)
         return replace(DEFAULTS, **chosen)
 
     def store_folder(self, settings: Settings) -> Path | None:
-        """Where findings are kept: beside this pyproject.toml, or here; None for nowhere."""
+        """Return the directory of the findings store, by default beside pyproject.toml, or None."""
         if settings.store == NOWHERE:
             return None
         inside = Path(self.folder) if settings.store == DEFAULTS.store else Path()
@@ -191,9 +196,9 @@ class Configuration:
     def layers(
         self, target: str, given: Mapping[str, Any], profile: str = ""
     ) -> list[tuple[str, dict[str, Any]]]:
-        """(where it was said, settings) from the weakest to the strongest, without the defaults.
+        """Return the name and the settings of each source, from the weakest to the strongest.
 
-        Raises UsageError for an unknown profile or a value that a setting may not have.
+        Raise UsageError for an unknown profile or an invalid value.
         """
         if profile and profile not in self.profiles:
             raise UsageError(
@@ -217,7 +222,7 @@ class Configuration:
 
 
 def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
-    """The settings in `DEMI_*`.  A near miss of a name is refused; a foreign one is let be."""
+    """Read the `DEMI_*` variables. A misspelled name is an error; an unrelated one is ignored."""
     chosen: dict[str, Any] = {}
     for name in sorted(environ):
         if not name.startswith(ENV):
@@ -235,18 +240,19 @@ def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 
 
 def read_configuration(start: Path) -> Configuration:
-    """The `[tool.demi]` of the nearest pyproject.toml at `start` or above.
+    """Read `[tool.demi]` from the nearest pyproject.toml in `start` or above it.
 
-    Raises UsageError naming file and line for a key or value that is not known.
+    Raise a UsageError that names the file and line of an unknown key or an invalid value.
     """
     for folder in (start, *start.parents):
         path = folder / "pyproject.toml"
         if path.is_file():
-            return _checked(path)
+            return _read_file(path)
     return Configuration()
 
 
-def _checked(path: Path) -> Configuration:
+def _read_file(path: Path) -> Configuration:
+    """Read and validate the `[tool.demi]` table of a file."""
     name = os.path.relpath(path)
     try:
         text = read_text(path, UsageError)
@@ -255,10 +261,10 @@ def _checked(path: Path) -> Configuration:
         raise UsageError(f"cannot read: {error}", where=name, remedy="correct the file") from None
     if not isinstance(table, dict):
         raise UsageError("[tool.demi] must be a table", where=name)
-    lines = _Lines(name, text)
+    lines = _LineFinder(name, text)
     table = {key: value for key, value in table.items() if key not in WEBAPP_KEYS}
     targets, profiles = table.pop("targets", {}), table.pop("profiles", {})
-    values = _section(table, KEYS, "tool.demi", lines, path.parent)
+    values = _read_table(table, KEYS, "tool.demi", lines, path.parent)
     per_target, paths, sets = {}, {}, {}
     if not isinstance(targets, dict):
         raise UsageError("must be a table per target", where=lines.find("tool.demi", "targets"))
@@ -266,29 +272,30 @@ def _checked(path: Path) -> Configuration:
         if not isinstance(section, dict):
             raise UsageError("must be a table", where=lines.find("tool.demi.targets", target))
         head = f"tool.demi.targets.{target}"
-        own = _section(section, TARGET_KEYS, head, lines, path.parent)
+        own = _read_table(section, TARGET_KEYS, head, lines, path.parent)
         if "path" in own:
             paths[target] = own.pop("path")
         sets[target] = own.pop("set", {})
         per_target[target] = own
-    per_profile = _profiles(profiles, lines, path.parent)
+    per_profile = _read_profiles(profiles, lines, path.parent)
     return Configuration(str(path.parent), values, per_target, per_profile, paths, sets)
 
 
-def _profiles(profiles: Any, lines: _Lines, folder: Path) -> dict[str, dict[str, Any]]:
+def _read_profiles(profiles: Any, lines: _LineFinder, folder: Path) -> dict[str, dict[str, Any]]:
     if not isinstance(profiles, dict):
         raise UsageError("must be a table per profile", where=lines.find("tool.demi", "profiles"))
     checked = {}
     for name, section in profiles.items():
         if not isinstance(section, dict):
             raise UsageError("must be a table", where=lines.find("tool.demi.profiles", name))
-        checked[name] = _section(section, KEYS, f"tool.demi.profiles.{name}", lines, folder)
+        checked[name] = _read_table(section, KEYS, f"tool.demi.profiles.{name}", lines, folder)
     return checked
 
 
-def _section(
-    table: Mapping[str, Any], known: tuple[str, ...], head: str, lines: _Lines, folder: Path
+def _read_table(
+    table: Mapping[str, Any], known: tuple[str, ...], head: str, lines: _LineFinder, folder: Path
 ) -> dict[str, Any]:
+    """Validate one table, and return its parsed values under their current names."""
     chosen: dict[str, Any] = {}
     for given, value in table.items():
         where, key = lines.find(head, given), RENAMED.get(given, given)
@@ -315,29 +322,29 @@ def _section(
 
 
 @dataclass(frozen=True, slots=True)
-class _Lines:
-    """Finds the line of a key, which tomllib does not tell."""
+class _LineFinder:
+    """Finds the line of a key in a TOML file, which tomllib does not report."""
 
     name: str
     text: str
 
     def find(self, head: str, key: str) -> str:
-        """`pyproject.toml:12`, or of the table's head when the key is written in another way."""
-        section, at = "", 0
+        """Return a location such as `pyproject.toml:12`, or that of the table if the key is not found."""
+        section, table_line = "", 0
         for number, line in enumerate(self.text.splitlines(), 1):
-            opened = re.match(r"\s*\[\s*([^\[\]]+?)\s*\]", line)
-            if opened:
-                section = opened[1].replace('"', "").replace("'", "").replace(" ", "")
+            heading = re.match(r"\s*\[\s*([^\[\]]+?)\s*\]", line)
+            if heading:
+                section = heading[1].replace('"', "").replace("'", "").replace(" ", "")
                 if section == f"{head}.{key}":
                     return f"{self.name}:{number}"
-                at = number if section == head else at
+                table_line = number if section == head else table_line
             elif section == head and re.match(rf"\s*[\"']?{re.escape(key)}[\"']?\s*[=.]", line):
                 return f"{self.name}:{number}"
-        return f"{self.name}:{at}" if at else self.name
+        return f"{self.name}:{table_line}" if table_line else self.name
 
 
 def renamed_option(option: str) -> str:
-    """The remedy for an option (`--keep-going`) that had another name, or is gone; else empty."""
+    """Return advice for an option that was renamed or removed, or "" for any other."""
     old = option.removeprefix("--")
     new = RENAMED.get(old.replace("-", "_"))
     return f"it is called --{new.replace('_', '-')} now" if new else REPLACED.get(old, "")

@@ -12,18 +12,22 @@ import msgspec
 
 from demi.core.atomic_write import remove, write
 
-FOLDER = "live"  # in the folder of the findings
+FOLDER = "live"  # inside the directory of the findings store
 
-TELL_SECONDS = 1.0
+UPDATE_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class ProgressStats:
-    """Where a campaign stands.
+    """The figures of a running search or exploration.
 
-    seconds: since its start.  counts: name -> number so far (runs, steps, classes, states), in the order
-    in which they are shown.  goals: name -> number at which it ends.  covers: the counts that are drawn
-    over time.  notes: more lines.  violations: one line each.  left: seconds to its end, -1 if unknown.
+    seconds: the time since it started.
+    counts: numbers such as runs, steps and states by name, in the order in which they are shown.
+    goals: for some counts, the number at which it ends.
+    covers: the names of the counts that are plotted over time.
+    notes: further lines to show.
+    violations: one line for each violation so far.
+    left: the estimated seconds until it ends, or -1 if that is unknown.
     """
 
     seconds: float
@@ -37,7 +41,7 @@ class ProgressStats:
 
 @dataclass(frozen=True, slots=True)
 class LiveCampaign:
-    """What the file of a campaign says.  pid: its process."""
+    """The contents of the status file of one running process."""
 
     pid: int
     title: str
@@ -45,7 +49,7 @@ class LiveCampaign:
 
 
 class StatusFile:
-    """Writes the file of this process."""
+    """Writes this process's status file, if a dashboard has created the directory for it."""
 
     def __init__(self, folder: Path, title: str) -> None:
         self._file = folder / FOLDER / f"{os.getpid()}.json"
@@ -54,25 +58,25 @@ class StatusFile:
 
     @property
     def is_watched(self) -> bool:
-        """Does a server want to know?"""
+        """Whether a dashboard is running."""
         return self._file.parent.is_dir()
 
     def update(self, now: ProgressStats) -> None:
-        """Write where the campaign stands, if it is time to.  No campaign ends because that fails."""
+        """Write the figures, at most once a second. A failure to write never ends the search."""
         if now.seconds < self._next or not self.is_watched:
             return
-        self._next = now.seconds + TELL_SECONDS
+        self._next = now.seconds + UPDATE_SECONDS
         with contextlib.suppress(OSError):
             write(self._file, msgspec.json.encode(LiveCampaign(os.getpid(), self._title, now)))
 
     def remove(self) -> None:
-        """The campaign is over."""
+        """Delete the file, because the search has ended."""
         with contextlib.suppress(OSError):
             remove(self._file)
 
 
 def running(folder: Path) -> Iterator[LiveCampaign]:
-    """The campaigns that run now, the oldest process first; what is left of others is deleted."""
+    """Yield the searches that are running now, and delete the files of processes that have ended."""
     import psutil
 
     for file in sorted((folder / FOLDER).glob("*.json")):

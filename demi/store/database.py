@@ -22,7 +22,7 @@ FILE = "demi.db"
 VERSION = 1
 SQLITE_INTEGER_BITS = 64
 
-UNWRITABLE = "free space, allow writing, or name another folder: DEMI_STORE=FOLDER"
+UNWRITABLE = "free some space, allow writing, or name another directory with DEMI_STORE=DIRECTORY"
 
 WAIT_SECONDS = 20.0  # for another process that writes; a transaction takes milliseconds
 
@@ -46,20 +46,23 @@ CREATE TABLE verdicts (
 CREATE INDEX sightings_of ON sightings (finding);
 CREATE INDEX verdicts_of ON verdicts (finding);
 """
+# A campaign is one search, and a sighting is one time that it saw a finding. The columns:
+#   rest     the checkpoint of an unfinished search
+#   place    the commit
+#   code     a digest of the target's sources
+#   spec     the target's name for commands; a path is relative to the store's parent directory
+#   classes  a digest of the event types in the minimized trace
+#   seed     NULL if no seed repeats the run
 
-"""rest: what a hunt that did not end needs to go on.  place: the commit.  code: a digest of the sources.
-spec: how a command names the target; a path begins at the folder around the database.
-classes: of the events of the minimized run.  seed: NULL where none repeats the run."""
-
-_ADDED = (
+_NOTES_TABLE = (
     "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, finding INTEGER NOT NULL"
     " REFERENCES findings ON DELETE CASCADE, text TEXT NOT NULL, at INTEGER NOT NULL)"
-)  # since the first release of this version; an older demi does not look at it
+)  # added without raising VERSION, since earlier releases ignore the table
 
 
 @dataclass(frozen=True, slots=True)
 class Store:
-    """An open database.  folder: where it lies, with the traces of findings.  A context manager."""
+    """An open database, and the directory that also holds the findings' traces. Use it with `with`."""
 
     folder: Path
     connection: sqlite3.Connection
@@ -68,18 +71,18 @@ class Store:
         return self
 
     def __exit__(self, *error: object) -> None:
-        with _named_errors(self.folder):
+        with _store_errors(self.folder):
             self.connection.close()
 
     def rows(self, sql: str, *values: object) -> list[sqlite3.Row]:
-        """What a query gives.  Raises StoreError."""
-        with _named_errors(self.folder):
+        """Run a query and return its rows. Raise StoreError."""
+        with _store_errors(self.folder):
             return self.connection.execute(sql, values).fetchall()
 
     @contextmanager
     def change(self) -> Iterator[sqlite3.Connection]:
-        """All changes inside happen, or none.  Raises StoreError."""
-        with _named_errors(self.folder):
+        """Run a transaction, which is rolled back if the block raises. Raise StoreError."""
+        with _store_errors(self.folder):
             self.connection.execute("BEGIN IMMEDIATE")
             try:
                 yield self.connection
@@ -91,16 +94,16 @@ class Store:
 
 
 def exists(folder: Path) -> bool:
-    """Is there anything to be read?"""
+    """Tell whether a directory has a database."""
     return (folder / FILE).is_file()
 
 
 def open_store(folder: Path) -> Store:
-    """Open the database of a folder, or make one.
+    """Open the database in a directory, and create it if necessary.
 
-    Raises StoreError where it cannot be written, is of another version, or is no database of demi.
+    Raise StoreError if it cannot be written, has another version, or is not demi's.
     """
-    with _named_errors(folder):
+    with _store_errors(folder):
         if has_supervisor():
             return Store(folder, cast(sqlite3.Connection, RemoteConnection(_connect, folder)))
         return Store(folder, _connect(folder))
@@ -116,8 +119,8 @@ def _connect(folder: Path) -> sqlite3.Connection:
         connection.execute("PRAGMA foreign_keys = ON")
         version = connection.execute("PRAGMA user_version").fetchone()[0]
         if version != VERSION:
-            raise _other_version(folder, version)
-        connection.execute(_ADDED)
+            raise _version_error(folder, version)
+        connection.execute(_NOTES_TABLE)
     except BaseException:
         connection.close()
         raise
@@ -125,14 +128,14 @@ def _connect(folder: Path) -> sqlite3.Connection:
 
 
 def make_folder(folder: Path) -> Path:
-    """Make the folder, which git ignores, and return it.  Raises StoreError."""
-    with _named_errors(folder):
+    """Create the store's directory with a .gitignore, and return it. Raise StoreError."""
+    with _store_errors(folder):
         atomic_write.write(folder / ".gitignore", "*\n")
     return folder
 
 
 def _create(folder: Path) -> None:
-    """Make the file under another name first, so that no process ever sees half a database."""
+    """Create the database under a temporary name, so that no process sees it half finished."""
     part = make_folder(folder) / f"{FILE}.{os.getpid()}.part"
     part.unlink(missing_ok=True)
     try:
@@ -145,32 +148,32 @@ def _create(folder: Path) -> None:
         part.unlink(missing_ok=True)
 
 
-def _other_version(folder: Path, version: int) -> StoreError:
+def _version_error(folder: Path, version: int) -> StoreError:
     what = f"the database has version {version}, this demi reads version {VERSION}"
     remedy = "install the demi that wrote it"
     if version > VERSION:
         remedy += " or a newer one: pip install --upgrade demi-debugger"
     return StoreError(
-        what if version else "this is no database of demi",
+        what if version else "this is not a database of demi",
         where=str(folder / FILE),
-        remedy=f"{remedy}; or name another folder: DEMI_STORE=FOLDER"
+        remedy=f"{remedy}; or name another directory with DEMI_STORE=DIRECTORY"
         if version
-        else "move the file away; a new one is made",
+        else "move the file away, and demi creates a new one",
     )
 
 
 @contextmanager
-def _named_errors(folder: Path) -> Iterator[None]:
-    """What SQLite and the disk say, as a StoreError with the file and a remedy."""
+def _store_errors(folder: Path) -> Iterator[None]:
+    """Turn errors of SQLite and the file system into a StoreError with a remedy."""
     try:
         yield
     except sqlite3.Error as error:
         text = str(error)
         remedy = UNWRITABLE
         if "locked" in text:
-            remedy = "another process has been writing for long; try again when it has ended"
+            remedy = "another process has locked the database; try again when it has finished"
         elif any(word in text for word in ("not a database", "malformed", "UTF-8", "no such")):
-            remedy = "move the file away; a new one is made"
+            remedy = "move the file away, and demi creates a new one"
         raise StoreError(text, where=str(folder / FILE), remedy=remedy) from error
     except OSError as error:
         raise StoreError(
@@ -182,7 +185,12 @@ def _named_errors(folder: Path) -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class StoredHunt:
-    """A hunt or exploration of which there was something to remember.  verdict: "" without an end."""
+    """A stored search or exploration.
+
+    place: the commit on which it ran.
+    at: its start, in seconds since 1970.
+    verdict: how it ended, or "" if it has not.
+    """
 
     id: int
     command: str
@@ -195,7 +203,7 @@ class StoredHunt:
 
 
 def campaigns(store: Store, most: int) -> list[StoredHunt]:
-    """The last ones, the newest first."""
+    """Return the latest stored searches, the newest first."""
     keys = ", ".join(StoredHunt.__slots__)
     rows = store.rows(f"SELECT {keys} FROM campaigns ORDER BY id DESC LIMIT ?", most)
     return [StoredHunt(*row) for row in rows]
@@ -215,14 +223,17 @@ def target_spec(store: Store, target: str, seed: int) -> str:
     return str(rows[0]["spec"]) if rows else ""
 
 
-SEEDS_MAX = 10  # that failed and are tried first: each costs a run
+SEEDS_MAX = 10  # failing seeds that are retried first; each costs a run
 
 
 @dataclass(frozen=True, slots=True)
 class Purpose:
-    """What a hunt is for.  plan: all that its runs depend on besides their seeds.
+    """What identifies a search, and what is stored with it.
 
-    spec: how a command names the target.  code: a digest of its sources.  place: the commit.
+    plan: everything apart from the seeds that determines its runs.
+    spec: the name by which a command loads the target.
+    code: a digest of the target's sources.
+    place: the commit.
     """
 
     command: str
@@ -235,27 +246,31 @@ class Purpose:
 
     @property
     def key(self) -> tuple[str, str, str, str]:
-        return self.command, self.target, _text(self.config), _text(self.plan)
+        """The values that two searches share if one can continue the other."""
+        return self.command, self.target, _canonical_json(self.config), _canonical_json(self.plan)
 
 
-def _text(values: Mapping[str, Any]) -> str:
+def _canonical_json(values: Mapping[str, Any]) -> str:
     return msgspec.json.encode(dict(values), order="deterministic").decode()
 
 
 def begin(store: Store, purpose: Purpose, seed: int, at: int) -> int:
-    """A campaign is to be remembered; its number."""
+    """Store a new search, and return its id."""
     with store.change() as change:
-        made = change.execute(
+        row_id = change.execute(
             "INSERT INTO campaigns (command, target, config, plan, seed, spec, code, place, at)"
             " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)",
             (*purpose.key, seed, purpose.spec, purpose.code, purpose.place, at),
         ).lastrowid
-    assert made is not None  # SQLite gives each row a number
-    return made
+    assert row_id is not None  # SQLite gives each row a number
+    return row_id
 
 
 def update(store: Store, campaign: int, runs: int, verdict: str, rest: str = "") -> None:
-    """How far it is.  verdict: "" while it runs.  rest: what another process needs to go on."""
+    """Store the progress of a search.
+
+    `verdict` is "" while it runs, and `rest` is the checkpoint from which it can be resumed.
+    """
     with store.change() as change:
         change.execute(
             "UPDATE campaigns SET runs = ?, verdict = ?, rest = ? WHERE id = ?",
@@ -265,7 +280,7 @@ def update(store: Store, campaign: int, runs: int, verdict: str, rest: str = "")
 
 @dataclass(frozen=True, slots=True)
 class Unfinished:
-    """A hunt that was killed or interrupted."""
+    """A search that was interrupted or killed, with its checkpoint in `rest`."""
 
     campaign: int
     seed: int
@@ -275,13 +290,15 @@ class Unfinished:
 
 
 def unfinished(store: Store, purpose: Purpose, seed: int | None) -> Unfinished | None:
-    """The last hunt with this purpose (and seed) that did not come to its end."""
+    """Return the latest unfinished search with this purpose and, if it is given, this seed."""
     rows = store.rows(
         "SELECT id, seed, runs, code, rest FROM campaigns WHERE rest != ''"
         " AND command = ? AND target = ? AND config = ? AND plan = ? AND (? IS NULL OR seed = ?)"
         " ORDER BY id DESC LIMIT 1",
-        *purpose.key, seed, seed,
-    )  # fmt: skip
+        *purpose.key,
+        seed,
+        seed,
+    )
     if not rows:
         return None
     row = rows[0]
@@ -291,9 +308,9 @@ def unfinished(store: Store, purpose: Purpose, seed: int | None) -> Unfinished |
 
 
 def failing_seeds(store: Store, purpose: Purpose) -> list[tuple[int, Mapping[str, Any]]]:
-    """Seeds that failed in hunts of the same target and configuration, the last first, with their plans.
+    """Return the seeds that failed with this target and configuration, with their plans.
 
-    Without those of findings that are marked as known.
+    The latest come first. Seeds of findings that are marked as known are left out.
     """
     rows = store.rows(
         "SELECT sightings.seed, plan, MAX(sightings.id) AS latest FROM sightings"
@@ -302,6 +319,7 @@ def failing_seeds(store: Store, purpose: Purpose) -> list[tuple[int, Mapping[str
         " WHERE command = ? AND campaigns.target = ? AND config = ?"
         " AND sightings.seed IS NOT NULL AND NOT whole.known"
         " GROUP BY sightings.seed, plan ORDER BY latest DESC LIMIT ?",
-        *purpose.key[:3], SEEDS_MAX,
-    )  # fmt: skip
+        *purpose.key[:3],
+        SEEDS_MAX,
+    )
     return [(int(row["seed"]), msgspec.json.decode(str(row["plan"]))) for row in rows]

@@ -13,7 +13,7 @@ import pytest
 
 from demi import __version__
 from demi.cli.app import general_first
-from demi.cli.commands.demo import _absent
+from demi.cli.commands.demo import _missing_requirement
 from demi.cli.main import next_commands
 from demi.console.session import plain_session
 from demi.console.writer import Line, columns, layout
@@ -165,9 +165,9 @@ def test_what_lacks_packages_names_them(monkeypatch: pytest.MonkeyPatch) -> None
         return installed(name)
 
     monkeypatch.setattr(metadata, "version", version)
-    assert _absent("services") == ("not installed: uvicorn", "pip install uvicorn")
-    assert _absent("network") == ("not installed: os-ken", "pip install os-ken")
-    assert _absent("raft") == ("", "")
+    assert _missing_requirement("services") == ("not installed: uvicorn", "pip install uvicorn")
+    assert _missing_requirement("network") == ("not installed: os-ken", "pip install os-ken")
+    assert _missing_requirement("raft") == ("", "")
     session = plain_session()
     session.target = "sdn"  # whose controllers are imported where they run
     missing = TargetError("No module named 'os_ken'", remedy=MISSING)

@@ -14,7 +14,7 @@ from textual import _wait
 from textual.events import Paste
 from textual.pilot import Pilot
 
-from demi.cli.commands.view import ViewRequest, prepared
+from demi.cli.commands.view import ViewRequest, make_viewer
 from demi.core.invariant import Verdict
 from demi.render.timeline import Story
 from demi.trace.codec import save
@@ -79,7 +79,7 @@ def drive(
     """Open a trace, play, leave."""
 
     async def whole() -> None:
-        app = prepared(path, wish or ViewRequest(), live)
+        app = make_viewer(path, wish or ViewRequest(), live)
         async with app.run_test(size=size) as pilot:
             await pilot.pause()
             await play(Session(app, pilot, size))

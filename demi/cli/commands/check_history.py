@@ -1,4 +1,4 @@
-"""`demi check-history FILE`: can one order of the operations explain what the clients were told?"""
+"""`demi check-history FILE`: check whether some order of the operations explains the clients' results."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def check_history(
     initial: Annotated[
         str,
         typer.Option(
-            help="What each key holds at first, as JSON: 0 for a register of Jepsen [nothing]."
+            help="The initial value of each key as JSON, such as 0 for Jepsen's registers [none]."
         ),
     ] = "",
     keyed: Annotated[
@@ -64,9 +64,7 @@ def check_history(
     ] = "strict-serializable",
     service: Annotated[
         str,
-        typer.Option(
-            help="Judge recorded HTTP requests (HAR) by the application itself, app.main:app."
-        ),
+        typer.Option(help="Check a HAR file against this application, such as app.main:app."),
     ] = "",
     max_time: Annotated[
         str,
@@ -77,7 +75,7 @@ def check_history(
 ) -> int:
     """Check a recorded history: operations for linearizability, transactions for anomalies.
 
-    The exit code is 0 when it passes, 1 when it does not, 5 when the limit came first.
+    The exit code is 0 if it passes, 1 if it does not, and 5 if the result is unknown.
 
     \b
     Examples:
@@ -97,28 +95,30 @@ def check_history(
         budget = seconds(max_time)
     except ValueError as error:
         raise UsageError(
-            f"{max_time!r} is no time", where="--max-time", remedy=str(error)
+            f"{max_time!r} is not a duration", where="--max-time", remedy=str(error)
         ) from None
-    text, odd = read_loosely(file)
-    if odd:
-        session.writer.note(notice("note", f"{file}: {odd}; read as Windows-1252", "warn"))
+    text, encoding_problem = read_loosely(file)
+    if encoding_problem:
+        session.writer.note(
+            notice("note", f"{file}: {encoding_problem}; read as Windows-1252", "warn")
+        )
     if service:
         from demi.console.har_check import check_service
 
         return int(check_service(session, file, text, service, budget))
     try:
-        events = _noted(text, file) or read_history(text, form, keyed=keyed)
+        events = _history_in_trace(text, file) or read_history(text, form, keyed=keyed)
     except TraceError as error:
         if not is_trace(text):
-            check_kind(text, file)
+            _reject_other_kind(text, file)
         raise TraceError(
             error.what, where=f"{file}, {error.where}".rstrip(", "), remedy=error.remedy
         ) from None
     operations = pair(events)
     if not operations:
-        check_kind(text, file)
+        _reject_other_kind(text, file)
         raise TraceError("the history holds no operation", where=str(file))
-    chosen = model or _guess(operations)
+    chosen = model or _detect_model(operations)
     session.writer.note(
         Message(
             "history",
@@ -128,19 +128,21 @@ def check_history(
     )
     try:
         if chosen in TRANSACTIONS:
-            return int(_transactions(session, operations, chosen, level, budget))
+            return int(_check_transactions(session, operations, chosen, level, budget))
         if chosen == BANK:
-            return int(_bank(session, operations))
+            return int(_check_bank(session, operations))
         return int(
-            _objects(session, file, operations, _model(chosen, initial), budget, bool(initial))
+            _check_objects(
+                session, file, operations, _make_model(chosen, initial), budget, bool(initial)
+            )
         )
     except UsageError as error:  # about a line of the file
         where = f"{file}, {error.where}" if error.where.startswith("line") else error.where
         raise UsageError(error.what, where=where, remedy=error.remedy) from None
 
 
-def _noted(text: str, file: Path) -> list[ClientEvent]:
-    """The history in a trace; empty for another file.  Raises TraceError for a trace without one."""
+def _history_in_trace(text: str, file: Path) -> list[ClientEvent]:
+    """Return the history in a trace, or nothing for another file. Raise TraceError if a trace has none."""
     from demi.history.readers import recorded_history
     from demi.trace.codec import loads
     from demi.trace.foreign import is_trace
@@ -149,40 +151,44 @@ def _noted(text: str, file: Path) -> list[ClientEvent]:
         return []
     events = recorded_history(loads(text.encode(), str(file)))
     if not events:
-        remedy = "clients note what they ask and are told in a demi.Journal: docs/histories.md"
+        remedy = "let the clients record their operations in a demi.Journal; see docs/histories.md"
         raise TraceError("the trace has no history of its clients", remedy=remedy)
     return events
 
 
-def check_kind(text: str, file: Path) -> None:
-    """Raises TraceError when the file is of a known kind and no history."""
+def _reject_other_kind(text: str, file: Path) -> None:
+    """Raise TraceError if the file is of a known kind that is not a history."""
     from demi.importers.har import is_archive
     from demi.trace.foreign import HEAD_BYTES, kind_of
 
     kind = kind_of(text[:HEAD_BYTES])
     if is_archive(text):
-        remedy = "--service app.main:app judges them by the application that answered"
+        remedy = "check them against the application that responded, with --service app.main:app"
         raise TraceError(
-            "recorded HTTP requests, which no model knows", where=str(file), remedy=remedy
+            "these are recorded HTTP requests, for which there is no model",
+            where=str(file),
+            remedy=remedy,
         )
     if kind is not None and kind.reader != "check-history":
         raise kind.refusal(str(file), "a history")
 
 
-def _guess(operations: list[Operation]) -> str:
-    """The model that knows all operations.  Raises UsageError when none or several do."""
+def _detect_model(operations: list[Operation]) -> str:
+    """Return the name of the model that has all operations of a history. Raise UsageError if none has."""
     from demi.history.invariants import workload_of
     from demi.history.models import MODELS
     from demi.history.workloads import TRANSFERS, are_accounts
 
-    used = {one.f for one in operations}
+    used = {operation.f for operation in operations}
     if used == {"txn"}:
         return workload_of(operations)
     if used <= TRANSFERS and ("transfer" in used or are_accounts(operations)):
         return BANK
     fitting = [name for name, model in MODELS.items() if used <= model.functions]
     if len(fitting) > 1 and "add" in used:  # a set's read gives elements, a counter's a number
-        numbers = any(one.f == "read" and isinstance(one.result, int) for one in operations)
+        numbers = any(
+            operation.f == "read" and isinstance(operation.result, int) for operation in operations
+        )
         fitting = ["counter" if numbers else "set"]
     if not fitting:
         raise UsageError(
@@ -194,11 +200,15 @@ def _guess(operations: list[Operation]) -> str:
     return fitting[0]
 
 
-def _objects(
-    session: CommandSession, file: Path, operations: list[Operation], model: Model, seconds: float,
-    told_first: bool,
-) -> ExitCode:  # fmt: skip
-    """told_first: the user has said what the keys begin with."""
+def _check_objects(
+    session: CommandSession,
+    file: Path,
+    operations: list[Operation],
+    model: Model,
+    seconds: float,
+    has_initial: bool,
+) -> ExitCode:
+    """Check linearizability. `has_initial` says whether the user has given the keys' initial value."""
     from demi.console.messages import command, summary
     from demi.history.linearizability import (
         Judgement,
@@ -207,48 +217,52 @@ def _objects(
         worst,
     )
 
-    for one in operations:
-        if one.f not in model.functions:
+    for operation in operations:
+        if operation.f not in model.functions:
             raise UsageError(
-                f"model {model.name} has no operation {one.f!r}",
-                where=f"{file}, line {one.at}",
+                f"model {model.name} has no operation {operation.f!r}",
+                where=f"{file}, line {operation.at}",
                 remedy=f"known: {', '.join(sorted(model.functions))}",
             )
     try:
         findings = check_linearizable(model, operations, seconds=seconds)
         answer = worst(findings)
-        if answer is Judgement.NO and not told_first:
+        if answer is Judgement.NO and not has_initial:
             begins = infer_initial_value(model, operations, findings, seconds)
             if begins is not None:
-                return _asked(session, file, model, begins, len(operations))
+                return _report_missing_initial(session, file, model, begins, len(operations))
     except (TypeError, ValueError) as error:
         raise TraceError(
             f"model {model.name} cannot apply an operation: {error}",
             where=str(file),
-            remedy="look at the values: a cas wants [old new], a counter adds numbers",
+            remedy="check the values: a cas needs [old new], and a counter adds numbers",
         ) from None
     for finding in findings:
         if finding.answer is not Judgement.YES:
-            session.writer.emit(_finding(finding, session.verbose))
+            session.writer.emit(_finding_message(finding, session.verbose))
     code = _CODES[answer.value]
     keys = plural(len(findings), "key")
     text = {
         Judgement.YES: f"linearizable: {plural(len(operations), 'operation')} on {keys}",
         Judgement.NO: "not linearizable",
-        Judgement.UNKNOWN: "unknown: the budget was not enough to tell. This is no verdict.",
+        Judgement.UNKNOWN: "unknown: the budget ran out before there was a verdict.",
     }[answer]
     more = [command("check-history", file, "--max-time", f"{seconds * 10:g}s")]
     session.writer.emit(
         summary(
-            answer.value, code, (Line("result", text, _STYLES[answer.value]),),
-            more if answer is Judgement.UNKNOWN else (), operations=len(operations), keys=len(findings),
+            answer.value,
+            code,
+            (Line("result", text, _STYLES[answer.value]),),
+            more if answer is Judgement.UNKNOWN else (),
+            operations=len(operations),
+            keys=len(findings),
         )
-    )  # fmt: skip
+    )
     return code
 
 
-def _model(name: str, initial: str) -> Model:
-    """The model, with what it begins with.  Raises UsageError."""
+def _make_model(name: str, initial: str) -> Model:
+    """Return the named model with its initial value. Raise UsageError."""
     import msgspec
 
     from demi.history.models import KeyValue, Register, find_model
@@ -265,13 +279,15 @@ def _model(name: str, initial: str) -> Model:
         raise UsageError(
             f"a {name} begins empty",
             where="--initial",
-            remedy="only register and kv have a first value",
+            remedy="only register and kv have an initial value",
         )
     return replace(model, initial=value)
 
 
-def _asked(session: CommandSession, file: Path, model: Model, begins: Any, count: int) -> ExitCode:
-    """The history says only half of what the verdict needs."""
+def _report_missing_initial(
+    session: CommandSession, file: Path, model: Model, begins: Any, count: int
+) -> ExitCode:
+    """Report that the verdict depends on an initial value which the history does not state."""
     import msgspec
 
     from demi.console.messages import command, summary
@@ -282,17 +298,18 @@ def _asked(session: CommandSession, file: Path, model: Model, begins: Any, count
         "the history does not say which"
     )
     line = Line("unknown", text, "warn")
-    ways = [
-        command("check-history", file, "--model", model.name, "--initial", one)
-        for one in (value, "null")
+    commands = [
+        command("check-history", file, "--model", model.name, "--initial", initial)
+        for initial in (value, "null")
     ]
     session.writer.emit(
-        summary("unknown", ExitCode.NOTHING, (line,), ways, operations=count, begins=begins)
+        summary("unknown", ExitCode.NOTHING, (line,), commands, operations=count, begins=begins)
     )
     return ExitCode.NOTHING
 
 
-def _finding(finding: PartFinding, verbose: bool) -> Message:
+def _finding_message(finding: PartFinding, verbose: bool) -> Message:
+    """Report one key whose history is not linearizable, or could not be decided."""
     from demi.history.linearizability import Judgement
 
     bad = finding.answer is Judgement.NO
@@ -305,29 +322,38 @@ def _finding(finding: PartFinding, verbose: bool) -> Message:
         size = f"{count(len(finding.prefix))} of {plural(finding.operations, 'operation')}"
         lines.append(Line("prefix", f"the smallest failing one ends at line {at}: {size}{where}"))
         shown = finding.prefix if verbose else finding.prefix[-SHOWN_MAX:]
-        lines += [Line("", f"{_span(one)}  {one.text}", wrap=False) for one in shown]
+        lines += [
+            Line("", f"{_line_range(operation)}  {operation.text}", wrap=False)
+            for operation in shown
+        ]
     data: dict[str, Any] = {
-        "verdict": finding.answer.value, "key": finding.key, "operations": finding.operations,
-        "text": finding.text, "line": at, "prefix": [one.text for one in finding.prefix],
-    }  # fmt: skip
+        "verdict": finding.answer.value,
+        "key": finding.key,
+        "operations": finding.operations,
+        "text": finding.text,
+        "line": at,
+        "prefix": [operation.text for operation in finding.prefix],
+    }
     return Message("finding", data, tuple(lines))
 
 
-def _span(one: Operation) -> str:
-    return f"{one.at:>6}-{one.ended_at or '':<6}"
+def _line_range(operation: Operation) -> str:
+    """Return the lines of the file on which an operation starts and ends."""
+    return f"{operation.at:>6}-{operation.ended_at or '':<6}"
 
 
-def _transactions(
+def _check_transactions(
     session: CommandSession, operations: list[Operation], workload: str, level: str, seconds: float
 ) -> ExitCode:
+    """Check a history of transactions against an isolation level."""
     from demi.console.messages import summary
     from demi.history.cycles import STRICT
     from demi.history.invariants import find_anomalies, find_order
     from demi.history.linearizability import Judgement
 
     anomalies = find_anomalies(operations, level, workload)
-    for one in anomalies:
-        session.writer.emit(_anomaly(one))
+    for anomaly in anomalies:
+        session.writer.emit(_anomaly_message(anomaly))
     what = plural(len(operations), "transaction")
     if anomalies:
         answer, text = Judgement.NO, f"not {level}: {len(anomalies)} found"
@@ -337,7 +363,7 @@ def _transactions(
         finding = find_order(operations, seconds)
         answer = finding.answer
         if answer is Judgement.NO:
-            session.writer.emit(_finding(finding, session.verbose))
+            session.writer.emit(_finding_message(finding, session.verbose))
         text = {
             Judgement.YES: f"{level}: one order explains {what}",
             Judgement.NO: f"not {level}",
@@ -351,7 +377,8 @@ def _transactions(
     return code
 
 
-def _bank(session: CommandSession, operations: list[Operation]) -> ExitCode:
+def _check_bank(session: CommandSession, operations: list[Operation]) -> ExitCode:
+    """Check that every read of all accounts adds up to the same total."""
     from demi.console.messages import summary
     from demi.history.workloads import check_totals
 
@@ -366,22 +393,27 @@ def _bank(session: CommandSession, operations: list[Operation]) -> ExitCode:
     bad = bool(found.wrong)
     code = ExitCode.VIOLATION if bad else ExitCode.OK if found.reads else ExitCode.NOTHING
     text = (
-        f"{len(found.wrong)} of {plural(found.reads, 'read')} with another total" if bad
+        f"{len(found.wrong)} of {plural(found.reads, 'read')} with another total"
+        if bad
         else f"{plural(found.reads, 'read')}, each with a total of {found.total:g}; single balances "
-        "are not checked" if found.reads
-        else "no read of the accounts ended, so nothing was checked"
-    )  # fmt: skip
+        "are not checked"
+        if found.reads
+        else "no read of the accounts completed, so nothing was checked"
+    )
     verdict = "violated" if bad else "holds" if found.reads else "unknown"
     line = Line("result", text, _STYLES[verdict])
     session.writer.emit(summary(verdict, code, (line,), operations=len(operations)))
     return code
 
 
-def _anomaly(one: Anomaly) -> Message:
-    lines = [Line("VIOLATED", one.text, "bad")]
-    lines += [Line("", step, hang=2) for step in one.steps]
+def _anomaly_message(anomaly: Anomaly) -> Message:
+    """Report one isolation anomaly with the dependencies that form it."""
+    lines = [Line("VIOLATED", anomaly.text, "bad")]
+    lines += [Line("", step, hang=2) for step in anomaly.steps]
     data = {
-        "name": one.name, "text": one.text, "steps": list(one.steps),
-        "lines": [transaction.at for transaction in one.transactions],
-    }  # fmt: skip
+        "name": anomaly.name,
+        "text": anomaly.text,
+        "steps": list(anomaly.steps),
+        "lines": [transaction.at for transaction in anomaly.transactions],
+    }
     return Message("anomaly", data, tuple(lines))

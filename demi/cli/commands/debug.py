@@ -1,7 +1,4 @@
-"""`demi debug TRACE`: a debugger at any step of a recorded run.
-
-Not here: what happens at its prompt (`demi/debugger`).
-"""
+"""`demi debug TRACE`: stop in a debugger at any step of a recorded run. The prompt is `demi/debugger`."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli.commands.replay import ReplayJob, tell_diverged
+from demi.cli.commands.replay import ReplayJob, report_divergence
 from demi.cli.options import Sets, TargetOption, TraceFile
 from demi.console.messages import command
 from demi.console.session import CommandSession
@@ -35,20 +32,20 @@ def debug(
         str, typer.Option(help="A step: its number or its event id [the step that violates].")
     ] = "",
     node: Annotated[
-        str, typer.Option(help="Look at this node, also where it does not run in the step.")
+        str, typer.Option(help="Inspect this node, even if it does not run in the step.")
     ] = "",
     break_: Annotated[
         str,
         typer.Option(
             "--break",
-            help="Stop at this line, wherever the run reaches it first, or the NTH time.",
+            help="Stop when the run reaches this line for the first or the NTH time.",
             metavar="FILE:LINE[:NTH]",
         ),
     ] = "",
     listen: Annotated[
         int | None,
         typer.Option(
-            help="Wait at this port of 127.0.0.1 for an editor, such as VS Code.",
+            help="Wait on this port of 127.0.0.1 for an editor, such as VS Code.",
             metavar="PORT",
             min=0,
             max=65535,
@@ -57,7 +54,7 @@ def debug(
     do: Annotated[
         list[str] | None,
         typer.Option(
-            help="Type this at the prompt; repeatable.  The debugger ends behind the last."
+            help="Enter this at the prompt; repeatable. The debugger exits after the last."
         ),
     ] = None,
     lenient: Annotated[
@@ -69,13 +66,14 @@ def debug(
     set_: Sets = None,
     target: TargetOption = "",
 ) -> int:
-    """Stop in a debugger at one moment of a recorded run.
+    """Stop in a debugger at any step of a recorded run.
 
-    The prompt is that of pdb, with `back` (a line back), `at N` (to another step), `node NAME` and `thread N`
-    (where a node that does not run waits) and `event`.
+    For Python the debugger is pdb, with these further commands: `back` steps back one line, `at N`
+    jumps to another step, `node NAME` and `thread N` show where others wait, and `event` shows the
+    current event.
 
-    For programs in other languages it is gdb, where `continue` and `reverse-continue` move in the recorded
-    run. Without --at it begins where the program ended, or at the end of the run.
+    For programs in other languages it is gdb, in which `continue` and `reverse-continue` move through
+    the recorded run. Without --at, it starts where the program crashed or at the end of the run.
 
     \b
     Examples:
@@ -107,19 +105,20 @@ def debug(
         nodes = inside(subject.world)
         if nodes is None and listen:
             raise UsageError(
-                "an editor stops in nodes in Python", where="--listen",
-                remedy="leave it out: programs in other languages open gdb",
-            )  # fmt: skip
+                "an editor can debug only nodes that are written in Python",
+                where="--listen",
+                remedy="leave it out, and demi opens gdb",
+            )
         if nodes is None:
             return _debug_program(job, visit, do or (), break_, end=not at, lenient=lenient)
         if listen:
-            return _in_editor(job, nodes, visit.step, listen)
+            return _debug_in_editor(job, nodes, visit.step, listen)
         files = ProgramFiles(subject.target, nodes)
         where = (Breakpoint(*breakpoint_of(files, break_)),) if break_ else ()
         resting = node and run.entries[visit.step - 1].name.node != node
         line = None if break_ else 0 if resting else 1
         typed = tuple(do) if do else None
-        with printed(bool(do) and isinstance(session.writer, JsonWriter)) as (out, text):
+        with debugger_output(bool(do) and isinstance(session.writer, JsonWriter)) as (out, text):
             first = DebuggerVisit(
                 *(visit.step, line, visit.node, where), lenient=lenient, typed=typed, out=out
             )
@@ -128,14 +127,15 @@ def debug(
     if not ended.stopped and (lenient or ended.divergence is None):
         if not break_:
             raise UsageError(
-                f"step {visit.step} does not happen any more", where=run.entries[visit.step - 1].id,
+                f"step {visit.step} does not happen any more",
+                where=run.entries[visit.step - 1].id,
                 remedy=command("replay", *job.arguments, "--lenient"),
-            )  # fmt: skip
+            )
         raise UsageError(
             f"the run does not reach {break_}",
             remedy=command("watch", *job.arguments, "--line", ":".join(break_.split(":")[:2])),
         )
-    return ended_run(job, ended, said, lenient)
+    return report_end(job, ended, said, lenient)
 
 
 def _debug_request(
@@ -154,11 +154,11 @@ def _debug_request(
     job.session.writer.emit(
         Message("step", {"step": step}, (Line("", title(job.trace, step), room=0),))
     )
-    with printed(bool(do) and isinstance(job.session.writer, JsonWriter)) as (out, text):
+    with debugger_output(bool(do) and isinstance(job.session.writer, JsonWriter)) as (out, text):
         replayed = debug_request(job.subject, job.trace, step, (0, out), list(do) if do else None)
         data = {"text": text(), "left": replayed is None}
     if replayed is not None and replayed.divergence is not None:
-        tell_diverged(job, replayed.divergence)
+        report_divergence(job, replayed.divergence)
         return ExitCode.DIVERGED
     violation = replayed and replayed.outcome.violation
     lines = (Line("ended", f"as recorded: {violation.fingerprint}"),) if violation else ()
@@ -166,14 +166,18 @@ def _debug_request(
     return ExitCode.OK
 
 
-def _in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:
-    """The run for an editor that attaches."""
+def _debug_in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:
+    """Wait for an editor to attach, and replay the run under its debugger."""
     from demi.debugger.editor import LOOPBACK, attached, follow_in_editor
 
     place = {"host": LOOPBACK, "port": port}
     entry = {
-        "name": "demi", "type": "debugpy", "request": "attach", "connect": place, "justMyCode": False,
-    }  # fmt: skip
+        "name": "demi",
+        "type": "debugpy",
+        "request": "attach",
+        "connect": place,
+        "justMyCode": False,
+    }
     lines = [
         Line("waits", f"for an editor at {LOOPBACK}:{port}; in .vscode/launch.json of VS Code:"),
         Line("", json.dumps({"version": "0.2.0", "configurations": [entry]}), wrap=False),
@@ -181,7 +185,7 @@ def _in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:
     attached(port, lambda: job.session.writer.emit(Message("listen", entry, tuple(lines))))
     seen = follow_in_editor(job.subject, job.trace, nodes, step)
     if seen.divergence is not None:
-        tell_diverged(job, seen.divergence)
+        report_divergence(job, seen.divergence)
         return ExitCode.DIVERGED
     found = seen.outcome.violation
     said = f"as recorded: {found.fingerprint if found else 'no violation'}"
@@ -189,12 +193,15 @@ def _in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:
     return ExitCode.OK
 
 
-_PLACES = "name FILE:LINE or a function of the program"
+_BREAK_REMEDY = "name FILE:LINE or a function of the program"
 
 
 @contextmanager
-def printed(kept: bool) -> Iterator[tuple[int, Callable[[], str]]]:
-    """The descriptor on which a debugger prints, and what it has printed, where that is kept."""
+def debugger_output(kept: bool) -> Iterator[tuple[int, Callable[[], str]]]:
+    """Yield the descriptor on which the debugger prints, and a function that returns its output.
+
+    The output is captured only if `kept` is true.
+    """
     if not kept:
         yield sys.stdout.fileno(), str
         return
@@ -210,7 +217,7 @@ def printed(kept: bool) -> Iterator[tuple[int, Callable[[], str]]]:
 def _debug_program(
     job: ReplayJob, visit: Visit, do: Sequence[str], break_: str, *, end: bool, lenient: bool
 ) -> int:
-    """gdb, for a program in any language.  end: at the end of the run, or of its program."""
+    """Debug a traced process with gdb. If `end` is true, stop where it or the run ends."""
     from demi.debugger import native
     from demi.debugger.visits import Visit
 
@@ -223,7 +230,7 @@ def _debug_program(
         visit, end = Visit(1, visit.node), False
         why = native.refused(job.subject, job.trace, visit, place)
         if why:
-            raise UsageError(why, where="--break", remedy=_PLACES)
+            raise UsageError(why, where="--break", remedy=_BREAK_REMEDY)
     if not do and sys.stdin.isatty() and not isinstance(job.session.writer, JsonWriter):
         return native.debug(job.subject, job.trace, visit, first, end=end, lenient=lenient)
     commands = [*first, *(do or ["backtrace"])]
@@ -234,27 +241,41 @@ def _debug_program(
     return ExitCode.OK
 
 
-def ended_run(job: ReplayJob, ended: VisitEnd, said: str, lenient: bool) -> int:
-    """Say how a run went on that somebody has left to itself; the exit code.  said: at the prompt."""
+def report_end(job: ReplayJob, ended: VisitEnd, said: str, lenient: bool) -> int:
+    """Report how the run ended after the debugger, and return the exit code.
+
+    `said` is the captured output of the prompt.
+    """
     if ended.left:
         job.session.writer.emit(Message("debug", {"text": said, "left": True}))
         return ExitCode.OK
-    away = ended.divergence
-    if away is not None and not ended.changed and not lenient:
-        tell_diverged(job, away, again="debug")
+    divergence = ended.divergence
+    if divergence is not None and not ended.changed and not lenient:
+        report_divergence(job, divergence, again="debug")
         return ExitCode.DIVERGED
     verdict = ended.violation or "no violation"
     lines = [Line("ended", f"as recorded: {verdict}")]
-    if away is not None:
+    if divergence is not None:
         wanted = job.trace.violation.fingerprint if job.trace.violation else "no violation"
         missing = f"; {plural(ended.absent, 'event')} could not happen" if ended.absent else ""
         lines = [
-            Line("changed", f"the run is another one from {away.title}{missing}", "warn"),
-            Line("ended", f"with {verdict}, " + ("as before" if verdict == wanted else f"not {wanted}")),
-        ]  # fmt: skip
+            Line(
+                "changed",
+                f"the run differs from the recording at {divergence.title}{missing}",
+                "warn",
+            ),
+            Line(
+                "ended",
+                f"with {verdict}, " + ("as before" if verdict == wanted else f"not {wanted}"),
+            ),
+        ]
     data = {
-        "text": said, "left": False, "violation": ended.violation or None,
-        "changed": away is not None, "absent": ended.absent, "step": away.step + 1 if away else None,
-    }  # fmt: skip
+        "text": said,
+        "left": False,
+        "violation": ended.violation or None,
+        "changed": divergence is not None,
+        "absent": ended.absent,
+        "step": divergence.step + 1 if divergence else None,
+    }
     job.session.writer.emit(Message("debug", data, tuple(lines)))
     return ExitCode.OK

@@ -1,9 +1,8 @@
-"""`demi decide`: what the target's decision procedure says can go wrong, and whether a run shows it.
+"""`demi decide`: run a target's own decision procedure, and confirm its findings by running
+them.
 
-A procedure reasons about more than can be run, so it may be wrong in one direction only:
-where it finds nothing, nothing can happen; what it finds is run before anybody is told that it is so.
-
-Not here: the procedures, which are the targets' own.
+A procedure over-approximates. If it finds nothing, nothing can go wrong; what it does find is
+reported as a violation only after a run has shown it.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 IN_ORDER, ANY_ORDER = "fifo", "pos"
-ORDERS = 300  # runs in random orders, where none shows the proposal in which each input waits for the last
+RANDOM_RUNS = 300  # tried if sending the inputs sequentially does not show the violation
 
 
 def decide(
@@ -39,10 +38,10 @@ def decide(
     minimize: Minimize = None,
     out: Out = None,
 ) -> int:
-    """Decide what can go wrong at all, without search, and confirm each answer by a run.
+    """Run a target's own decision procedure, and confirm each finding by a run.
 
-    For targets that have a decision procedure, such as `boxes`.  The exit code is 0 when nothing can go
-    wrong, 1 when a run shows that something does, and 5 when something may, but the run did not show it.
+    Only some targets have such a procedure, for example `boxes`. The exit code is 0 if nothing can go
+    wrong, 1 if a run shows a violation, and 5 if a proposed violation could not be confirmed.
 
     \b
     Examples:
@@ -53,63 +52,63 @@ def decide(
 
     session: CommandSession = context.obj
     loaded = session.load(target)
-    whole = loaded.target
-    if whole.decide is None:
+    base_target = loaded.target
+    if base_target.decide is None:
         raise UsageError(
-            f"{whole.name} has no decision procedure",
+            f"{base_target.name} has no decision procedure",
             where=target,
             remedy="demi explore runs every order within a bound",
         )
-    sets = [*(set_ or []), *own_options(context, whole)]
+    sets = [*(set_ or []), *own_options(context, base_target)]
     config = session.config(loaded, bug, sets)
     settings = session.settings(target, {"minimize": minimize, "out": out})
-    subject = make_subject(whole, config)
+    subject = make_subject(base_target, config)
     with session.progress() as progress:
-        progress.update(f"decide {whole.name}")
-        decision = whole.decide(config, subject.world)
+        progress.update(f"decide {base_target.name}")
+        decision = base_target.decide(config, subject.world)
     about = [Line(head, text) for head, text in decision.about.items()]
     session.writer.emit(Message("decision", dict(decision.about), tuple(about)))
     lines: list[Line] = []
     open_questions: list[Proposal] = []
     for proposal in decision.proposals:
-        own = make_subject(judging(whole, config, [proposal.invariant]), config)
-        trace = confirmed(own, proposal)
+        checking = make_subject(judging(base_target, config, [proposal.invariant]), config)
+        trace = confirm_proposal(checking, proposal)
         if trace is None:
             open_questions.append(proposal)
         else:
-            keep_and_show(session, loaded, own, settings, trace, "decide")
-        own.world.close()
+            keep_and_show(session, loaded, checking, settings, trace, "decide")
+        checking.world.close()
     subject.world.close()
     shown = len(decision.proposals) - len(open_questions)
-    for one in open_questions:
-        asked = ", ".join(external.id for external in one.inputs)
-        said = f"{one.invariant}: {one.text}. A run of {asked} does not show it"
-        lines.append(Line("spurious", said, "warn"))
-    verdict, code, said, style = "holds", ExitCode.OK, "nothing can go wrong", "good"
+    for question in open_questions:
+        inputs = ", ".join(external.id for external in question.inputs)
+        text = f"{question.invariant}: {question.text}. A run of {inputs} does not show it"
+        lines.append(Line("spurious", text, "warn"))
+    verdict, code, text, style = "holds", ExitCode.OK, "nothing can go wrong", "good"
     if shown:
         verdict, code, style = "violated", ExitCode.VIOLATION, "bad"
-        said = f"{plural(shown, 'proposal')} confirmed by a run; the rest holds"
+        text = f"{plural(shown, 'proposal')} confirmed by a run; the rest holds"
     if open_questions:
         verdict, code = ("unknown", ExitCode.NOTHING) if not shown else (verdict, code)
-        said = (
+        text = (
             f"{count(shown)} of {plural(len(decision.proposals), 'proposal')} confirmed by a run; "
         )
-        said += "the others are unknown, which does not mean that all is well"
+        text += "the others may or may not be real"
         style = "warn"
-    names = [word for one in open_questions for word in ("--invariant", one.invariant)]
+    names = [word for question in open_questions for word in ("--invariant", question.invariant)]
     again = command("fuzz", loaded.spec, *session.setting_options, *dict.fromkeys(names))
     data = {
-        "target": whole.name,
+        "target": base_target.name,
         "confirmed": shown,
-        "spurious": [one.text for one in open_questions],
+        "spurious": [question.text for question in open_questions],
     }
-    lines.append(Line("result", said, style))
+    lines.append(Line("result", text, style))
     session.writer.emit(summary(verdict, code, lines, [again] if open_questions else [], **data))
     return int(code)
 
 
-def confirmed(subject: Subject, proposal: Proposal) -> Trace | None:
-    """A run of the inputs that shows what was proposed: one after the other, or else in some order."""
+def confirm_proposal(subject: Subject, proposal: Proposal) -> Trace | None:
+    """Return a run that shows a proposed violation, with sequential inputs or in a random order."""
     from demi.core.events import Kind, Wait
     from demi.core.target import Profile
     from demi.fuzzer.plan import FuzzPlan
@@ -117,7 +116,7 @@ def confirmed(subject: Subject, proposal: Proposal) -> Trace | None:
     from demi.fuzzer.run import one_run
 
     steps = subject.target.profile(subject.config).steps
-    for strategy, runs in ((IN_ORDER, 1), (ANY_ORDER, ORDERS)):
+    for strategy, runs in ((IN_ORDER, 1), (ANY_ORDER, RANDOM_RUNS)):
         items: list[Item] = []
         for external in proposal.inputs:
             waits = strategy == IN_ORDER or external.kind != Kind.INJECT

@@ -1,9 +1,4 @@
-"""`demi demo [SYSTEM]`: a bug in a system of one's own kind, found, minimized and shown as a page.
-
-Each is a plain hunt on a real system, on whatever release is installed, from a seed that anybody may change.
-
-Not here: targets to begin with (`start.py`).
-"""
+"""`demi demo [SYSTEM]`: find and minimize a bug in a real system, and show it here and as a page."""
 
 from __future__ import annotations
 
@@ -28,7 +23,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Demonstration:
-    """A bug of a target.  about: the system.  seconds: one that takes longer has failed."""
+    """A known bug of an installed target.
+
+    about: a description of the system.
+    seconds: the time limit of the search.
+    """
 
     target: str
     bug: str
@@ -38,15 +37,20 @@ class Demonstration:
 
 
 SYSTEMS = {
-    "library": Demonstration("pysyncobj", "84", "three nodes of the Raft library pysyncobj, unmodified"),
+    "library": Demonstration(
+        "pysyncobj", "84", "three nodes of the Raft library pysyncobj, unmodified"
+    ),
     "services": Demonstration("shop", "timeout-budget", "eight services of a shop, unmodified"),
     "network": Demonstration("sdn", "R1", "a controller, three switches and three hosts"),
     "processes": Demonstration(
-        "redis", "lost_write", "a primary, a replica and a sentinel of Redis, unmodified, and two clients",
-        seed=1005, seconds=180.0,
+        "redis",
+        "lost_write",
+        "a primary, a replica and a sentinel of Redis, unmodified, and two clients",
+        seed=1005,
+        seconds=180.0,
     ),
     "raft": Demonstration("raft", "raft-45", "the Raft that demi includes, four nodes"),
-}  # fmt: skip
+}
 """In the order of a tour."""
 LAST_RELEASE = "0.3.15"  # of pysyncobj that has the bug
 RUNS = 20_000
@@ -63,7 +67,7 @@ def demo(
     seed: Annotated[
         int | None, typer.Option(help="The seed of the first run.", min=0, show_default=False)
     ] = None,
-    out: Annotated[str, typer.Option(help="The folder for traces and pages.")] = OUT,
+    out: Annotated[str, typer.Option(help="The directory for traces and pages.")] = OUT,
 ) -> int:
     """Find, minimize and show a real bug, in the kind of system that you name.
 
@@ -74,7 +78,7 @@ def demo(
     processes  Redis servers that lose a write
     raft       a Raft with a published bug, written for demi
 
-    The exit code is 0 when the bug was found and shown, or when the system cannot run here.
+    The exit code is 0 if the bug was found and shown, or if the system cannot run here.
 
     \b
     Examples:
@@ -90,10 +94,10 @@ def demo(
     session: CommandSession = context.obj
     if system not in SYSTEMS:
         remedy = nearest(system, list(SYSTEMS))
-        raise UsageError(f"no demonstration {system!r}", where="demi demo", remedy=remedy)
+        raise UsageError(f"there is no demonstration {system!r}", where="demi demo", remedy=remedy)
     names = list(SYSTEMS)
     following = names[(names.index(system) + 1) % len(names)]
-    why, remedy = _absent(system)
+    why, remedy = _missing_requirement(system)
     if why:
         lines = (Line("skipped", why), Line("remedy", remedy))
         session.writer.emit(
@@ -102,7 +106,7 @@ def demo(
         return int(ExitCode.OK)
     if system == "library" and not _has_bug():
         system = "raft"
-        more = f"with a library as released: pip install pysyncobj=={LAST_RELEASE}"
+        more = f"to see the bug in a released library: pip install pysyncobj=={LAST_RELEASE}"
         session.writer.note(notice("more", more))
     shown = SYSTEMS[system]
     seed = shown.seed if seed is None else seed
@@ -132,39 +136,39 @@ def demo(
         if not finished.findings:
             session.writer.emit(summarize(job, finished))
             return int(verdict_of(finished).exit_code)
-        return _shown(session, job, finished.findings[0], system, following)
+        return _show_finding(session, job, finished.findings[0], system, following)
 
 
-def _shown(
+def _show_finding(
     session: CommandSession,
     job: PreparedHunt,
-    small: MinimizedViolation,
+    finding: MinimizedViolation,
     system: str,
     following: str,
 ) -> int:
-    """Show the run here and as a page.  following: the system that comes next in the tour."""
+    """Print the finding, write its page, and suggest `following`, the next system of the tour."""
     from demi.cli.commands.view import picture
     from demi.console.messages import command, notice, summary
     from demi.console.violation import raise_minimizer_error, write_finding
     from demi.export.registry import FORMATS
     from demi.export.steps import Source
 
-    write_finding(session.writer, job.subject, small, ())
-    raise_minimizer_error(session, job.loaded, small)
-    for message in picture(small.trace, WIDTH):
+    write_finding(session.writer, job.subject, finding, ())
+    raise_minimizer_error(session, job.loaded, finding)
+    for message in picture(finding.trace, WIDTH):
         session.writer.emit(message)
-    path, original = small.original_path, small.original
+    path, original = finding.original_path, finding.original
     page = Path(job.settings.out) / f"{system}.html"
-    source = Source(small.trace, small.path.name, original if small.report else None)
+    source = Source(finding.trace, finding.path.name, original if finding.report else None)
     write_file(page, FORMATS["html"].write(source))
     session.writer.emit(notice("page", f"{page}, to be opened in a browser", saved=str(page)))
-    often = [] if job.subject.world.capabilities.exact else ["--lenient"]
+    lenient = [] if job.subject.world.capabilities.exact else ["--lenient"]
     commands = [
-        command("replay", small.path, "--times", 20, *often),
-        command("view", small.path),
+        command("replay", finding.path, "--times", 20, *lenient),
+        command("view", finding.path),
         command("demo", following),
     ]
-    code = ExitCode.INTERRUPTED if small.interrupted else ExitCode.OK
+    code = ExitCode.INTERRUPTED if finding.interrupted else ExitCode.OK
     session.writer.emit(
         summary("demonstrated", code, (), commands, saved=str(path), page=str(page))
     )
@@ -172,20 +176,20 @@ def _shown(
 
 
 def _has_bug() -> bool:
-    """Is a release of the library installed in which there is something to find?"""
+    """Tell whether the installed release of pysyncobj has the bug."""
     from importlib.metadata import version
 
     if importlib.util.find_spec("pysyncobj") is None:
         return False
-    return _numbers(version("pysyncobj")) <= _numbers(LAST_RELEASE)
+    return _version_numbers(version("pysyncobj")) <= _version_numbers(LAST_RELEASE)
 
 
-def _numbers(release: str) -> list[int]:
+def _version_numbers(release: str) -> list[int]:
     return [int(number) for number in re.findall(r"\d+", release)[:3]]
 
 
-def _absent(system: str) -> tuple[str, str]:
-    """Why a system cannot be shown here, and what to do; both empty where it can."""
+def _missing_requirement(system: str) -> tuple[str, str]:
+    """Return why a system cannot run here and what to do about it, or two empty strings."""
     from demi.engine.importing import missing_packages
     from demi.interpose.processes.launch import missing
 

@@ -1,4 +1,4 @@
-"""`demi export`, `demi report` and `demi diff`: a trace for another tool, for a ticket, beside another."""
+"""`demi export`, `demi report` and `demi diff`: convert, summarize and compare traces."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 
 def formats(incomplete: str) -> list[str]:
-    """Names of formats that begin so, for the shell's completion."""
+    """Return the export formats that start with a text, for the shell's completion."""
     from demi.export.registry import FORMATS
 
     return [name for name in FORMATS if name.startswith(incomplete)]
 
 
-IN_JSON = ("chrome", "otlp")  # formats that are one JSON value
+JSON_FORMATS = ("chrome", "otlp")  # formats that are one JSON value
 
 
 def export(
@@ -92,16 +92,16 @@ def export(
 
 
 def deliver(session: CommandSession, kind: str, form: str, text: str) -> None:
-    """A whole text on stdout, or in one NDJSON message: as data where the format is JSON."""
+    """Print a document. With `--json` it is one message, which holds JSON formats as data."""
     import msgspec
 
-    given = {"data": msgspec.json.decode(text)} if form in IN_JSON else {"text": text}
+    given = {"data": msgspec.json.decode(text)} if form in JSON_FORMATS else {"text": text}
     lines = tuple(Line("", row, room=0, wrap=False) for row in text.removesuffix("\n").split("\n"))
     session.writer.emit(Message(kind, {"format": form, "saved": None, **given}, lines))
 
 
 def check_parent(run: Trace, original: Trace, path: Path) -> None:
-    """Refuse another trace as the original of a minimized one."""
+    """Raise UsageError unless a trace was minimized from the given original."""
     from demi.trace.codec import digest
 
     if run.header.parent != digest(original):
@@ -125,7 +125,7 @@ def report(
     brief: Annotated[
         bool,
         typer.Option(
-            "--brief", help="Write a summary for the page of a CI job; a folder may be empty."
+            "--brief", help="Write a summary for a CI job's page; a directory may be empty."
         ),
     ] = False,
     out: Annotated[
@@ -133,9 +133,9 @@ def report(
     ] = "-",
     target: TargetOption = "",
 ) -> int:
-    """Write a report for a ticket in Markdown: the bug on one page, its steps, how to reproduce it.
+    """Write a Markdown report for a ticket: the violation, its steps, and how to reproduce it.
 
-    It has the last 200 steps, and 40 in its picture. The target is not run; --target is only written
+    It lists the last 200 steps and draws 40. The target is not run; --target is only written
     into the commands of the report.
 
     \b
@@ -164,7 +164,7 @@ def report(
 
 
 def _traces_in(path: Path, may_lack: bool) -> list[Path]:
-    """A trace file itself, or those of a folder.  Raises UsageError for a folder without any."""
+    """Return a trace file, or those of a directory, which may be empty only if `may_lack`."""
     from demi.trace.codec import trace_files
 
     if path.is_file() or (not path.is_dir() and not may_lack):
@@ -174,9 +174,9 @@ def _traces_in(path: Path, may_lack: bool) -> list[Path]:
     return trace_files(str(path), Path())
 
 
-RUN_MAX = 6  # rows of one kind in a row; a longer run is folded
-EDGE = 2  # rows that a folded run still shows at each end
-HEADER = (
+MAX_UNFOLDED_ROWS = 6  # rows of one kind in a row; a longer run is folded
+ROWS_AT_EDGE = 2  # rows that a folded run still shows at each end
+COMPARED_HEADER_FIELDS = (
     "target",
     "target_version",
     "versions",
@@ -188,7 +188,7 @@ HEADER = (
     "strategy",
     "seed",
 )
-_WORDS = {"-": "removed", "+": "added", " ": "equal", "~": "changed"}
+_MARK_NAMES = {"-": "removed", "+": "added", " ": "equal", "~": "changed"}
 
 
 def diff(
@@ -233,58 +233,61 @@ def diff(
         line = Line("saved", out, wrap=False)
         session.writer.emit(Message("export", {"format": "html", "saved": out}, (line,)))
         return int(ExitCode.OK)
-    for message in _heads(left, right):
+    for message in _header_differences(left, right):
         session.writer.emit(message)
     pairs = align(left, right)
     rows = [_row(pair, left, right) for pair in pairs]
-    for message in rows if whole else _folded(rows):
+    for message in rows if whole else _fold(rows):
         session.writer.emit(message)
     counts = dict.fromkeys(("equal", "changed", "removed", "added", "moved"), 0)
     for pair, row in zip(pairs, rows, strict=True):
         moved = pair.moved is not None
         if not moved or pair.right is None:  # a moved event is two rows, and counts once
-            counts["moved" if moved else _WORDS[row.data["mark"]]] += 1
-    verdicts = _ending(left), _ending(right)
+            counts["moved" if moved else _MARK_NAMES[row.data["mark"]]] += 1
+    verdicts = _describe_ending(left), _describe_ending(right)
     counted = ", ".join(f"{number} {word}" for word, number in counts.items())
     lines = (Line("events", counted), Line("ends", f"A {verdicts[0]}; B {verdicts[1]}"))
     session.writer.emit(summary("compared", ExitCode.OK, lines, (), **counts, ends=list(verdicts)))
     return int(ExitCode.OK)
 
 
-def _ending(trace: Trace) -> str:
+def _describe_ending(trace: Trace) -> str:
+    """Describe how a run ended."""
     if trace.violation is not None:
         return f"violates {trace.violation.fingerprint} at step {trace.violation.step + 1}"
     return trace.footer.verdict.of_run if trace.footer else "was interrupted"
 
 
-def _heads(left: Trace, right: Trace) -> Iterator[Message]:
+def _header_differences(left: Trace, right: Trace) -> Iterator[Message]:
+    """Yield the header fields in which two traces differ."""
     from demi.render.cells import brief
 
-    for key in HEADER:
-        one, other = getattr(left.header, key), getattr(right.header, key)
-        if one != other:
-            text = f"{key} {brief(one, 200)} -> {brief(other, 200)}"
-            data = {"key": key, "left": one, "right": other}
+    for key in COMPARED_HEADER_FIELDS:
+        first, second = getattr(left.header, key), getattr(right.header, key)
+        if first != second:
+            text = f"{key} {brief(first, 200)} -> {brief(second, 200)}"
+            data = {"key": key, "left": first, "right": second}
             yield Message("header", data, (Line("header", text, "warn"),))
 
 
 def _row(pair: Pair, left: Trace, right: Trace) -> Message:
+    """Return the row of one event, which is in one of the traces or in both."""
     from demi.render.differences import COMPARED, differences
 
     changed: list[str] = []
     values: dict[str, Any] = {}
     if pair.left is not None and pair.right is not None:
-        one, other = left.entries[pair.left], right.entries[pair.right]
-        changed = differences(one, other)
+        first, second = left.entries[pair.left], right.entries[pair.right]
+        changed = differences(first, second)
         values = {
-            part: [getattr(one, part), getattr(other, part)]
+            part: [getattr(first, part), getattr(second, part)]
             for part in COMPARED
-            if getattr(one, part) != getattr(other, part)
+            if getattr(first, part) != getattr(second, part)
         }
         mark = "~" if changed else " "
     else:
         mark = "-" if pair.right is None else "+"
-    numbers = ["" if at is None else str(at + 1) for at in (pair.left, pair.right)]
+    numbers = ["" if index is None else str(index + 1) for index in (pair.left, pair.right)]
     text = f"{mark} {numbers[0]:>6} {numbers[1]:>6}  {pair.id}"
     if pair.moved is not None:
         text += f"  (there at step {pair.moved + 1})"
@@ -292,26 +295,32 @@ def _row(pair: Pair, left: Trace, right: Trace) -> Message:
     lines = [Line("", text, style, room=0, wrap=False)]
     lines += [Line("", " " * 18 + change, room=0, wrap=False) for change in changed]
     data: dict[str, Any] = {
-        "mark": mark, "event": pair.id, "left": _step(pair.left), "right": _step(pair.right),
-        "moved": _step(pair.moved), "changes": values,
-    }  # fmt: skip
+        "mark": mark,
+        "event": pair.id,
+        "left": _step(pair.left),
+        "right": _step(pair.right),
+        "moved": _step(pair.moved),
+        "changes": values,
+    }
     return Message("row", data, tuple(lines))
 
 
-def _step(at: int | None) -> int | None:
-    return None if at is None else at + 1
+def _step(index: int | None) -> int | None:
+    return None if index is None else index + 1
 
 
-def _folded(rows: Sequence[Message]) -> Iterator[Message]:
-    """The rows; people read the middle of each long run of one mark as its length."""
+def _fold(rows: Sequence[Message]) -> Iterator[Message]:
+    """Yield the rows, with the middle of each long stretch of one mark replaced by its length."""
     for mark, group in groupby(rows, lambda row: str(row.data["mark"])):
         run = list(group)
-        if len(run) <= RUN_MAX:
+        if len(run) <= MAX_UNFOLDED_ROWS:
             yield from run
             continue
-        hidden = len(run) - 2 * EDGE
-        text = f"{mark} {'···':>13}  {plural(hidden, 'event')} {_WORDS[mark]}; --all shows them"
-        yield from run[:EDGE]
-        yield replace(run[EDGE], lines=(Line("", text, room=0, wrap=False),))
-        yield from (replace(row, lines=()) for row in run[EDGE + 1 : -EDGE])
-        yield from run[-EDGE:]
+        hidden = len(run) - 2 * ROWS_AT_EDGE
+        text = (
+            f"{mark} {'···':>13}  {plural(hidden, 'event')} {_MARK_NAMES[mark]}; --all shows them"
+        )
+        yield from run[:ROWS_AT_EDGE]
+        yield replace(run[ROWS_AT_EDGE], lines=(Line("", text, room=0, wrap=False),))
+        yield from (replace(row, lines=()) for row in run[ROWS_AT_EDGE + 1 : -ROWS_AT_EDGE])
+        yield from run[-ROWS_AT_EDGE:]

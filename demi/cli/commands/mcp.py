@@ -1,7 +1,4 @@
-"""`demi mcp`: the commands for coding agents, over the Model Context Protocol.
-
-Not here: the server (`demi/cli/mcp_server.py`).
-"""
+"""`demi mcp`: offer the commands to a coding agent. The server is `cli/mcp_server.py`."""
 
 from __future__ import annotations
 
@@ -13,10 +10,10 @@ from demi.core.errors import UsageError
 
 
 def mcp(context: typer.Context) -> int:
-    """Answer a coding agent on standard input and output, until it closes them.
+    """Serve a coding agent over the Model Context Protocol, on standard input and output.
 
-    It hunts, minimizes, views, watches, debugs and asks "what if" as the commands do, and its answers are
-    those of --json. An agent starts it by itself, in the folder of the project. In its settings:
+    Its tools run the commands of the same names and return their --json output. The agent starts the
+    server itself, in the project's directory. Add this to the agent's settings:
 
     {"mcpServers": {"demi": {"command": "demi", "args": ["mcp"]}}}
 

@@ -1,9 +1,7 @@
-"""`demi replay TRACE`: does it happen again, exactly (strict), or at all (lenient)?
+"""`demi replay TRACE`: run a recorded trace again, strictly or leniently.
 
-Strict replay answers "is this record true here?", lenient replay "does this sequence still
-break it?"; the second is the one to ask of another release.
-
-`--watch` prints what values were after each step that changed them (`demi/debugger/expressions.py`).
+A strict replay checks that every step happens as recorded. A lenient replay skips what cannot
+happen, and so tells whether the same events still break changed code.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 
-NAMES_MAX = 8  # absent events that are named without -v
+MAX_ABSENT_SHOWN = 8  # absent events that are named without -v
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +60,7 @@ class ReplayJob:
 def replay(
     context: typer.Context,
     trace: TraceFile = None,
-    times: Annotated[int, typer.Option(help="Replay so many times.", min=1, max=1_000_000)] = 1,
+    times: Annotated[int, typer.Option(help="Replay this many times.", min=1, max=1_000_000)] = 1,
     until: Annotated[
         str | None, typer.Option(help="Stop after this step: its number from 1, or its event id.")
     ] = None,
@@ -81,7 +79,7 @@ def replay(
     orders: Annotated[
         int,
         typer.Option(
-            help="With --lenient: if no violation appears, try so many random orders of the same inputs,"
+            help="With --lenient: if no violation appears, try this many random orders of the same inputs,"
             " at most 20,000 events in all.",
             min=0,
             max=1_000_000,
@@ -103,7 +101,7 @@ def replay(
 ) -> int:
     """Run a recorded trace again and compare every step with the record.
 
-    The exit code is 1 when the violation appears, 0 when none does, 4 when a step differs.
+    The exit code is 1 if a violation appears, 0 if none does, and 4 if a step differs.
     Settings of the target can follow the trace as options.
 
     \b
@@ -140,19 +138,21 @@ def replay(
         text = f"{recorded}; today's defaults: {' '.join(today)}" if recorded else "as recorded"
         session.writer.detail(notice("settings", text, recorded=recorded, today=today))
     if orders and driver_for(loaded.target).recheck_replaces_replay:
-        return int(concluded(job, *_recheck(job, len(run), orders, seconds), expect, is_strict))
+        return int(_conclude(job, *_recheck(job, len(run), orders, seconds), expect, is_strict))
     code, seen = (
-        _lenient(job, stop, times, expect) if lenient else _strict(job, stop, times, watching)
+        _replay_leniently(job, stop, times, expect)
+        if lenient
+        else _replay_strictly(job, stop, times, watching)
     )
-    whole = subject.target.profile(subject.config).again is not None  # only such runs can be judged
+    whole = subject.target.profile(subject.config).again is not None  # its inputs come from `again`
     if orders and (whole or seen is None):
         code, seen = _recheck(job, stop, orders, seconds)
     subject.world.close()
-    return int(concluded(job, code, seen, expect, is_strict))
+    return int(_conclude(job, code, seen, expect, is_strict))
 
 
 def step_number(trace: Trace, until: str | None) -> int:
-    """`--until` as a number of events.  Raises UsageError when it is none of the trace."""
+    """Return the number of events that `--until` selects. Raise UsageError for an unknown step."""
     if until is None:
         return len(trace)
     if until.isascii() and until.isdigit() and 1 <= int(until[:18]) <= len(trace):
@@ -168,20 +168,20 @@ def step_number(trace: Trace, until: str | None) -> int:
 
 
 def python_nodes(job: ReplayJob) -> Inside:
-    """How to look into the nodes.  Raises UsageError where they are no Python of this process."""
+    """Return the means to inspect the nodes. Raise UsageError unless they run in this process."""
     from demi.interpose.python.inspection import inside
 
     found = inside(job.subject.world)
     if found is None:
         raise UsageError(
-            f"{job.subject.target.name} runs processes; expressions need nodes in Python",
+            f"{job.subject.target.name} runs processes, but expressions need Python nodes",
             remedy="watch a field that the trace shows, or a variable with `demi watch --node`",
         )
     return found
 
 
-def check_innocent(job: ReplayJob, watching: Watching, found: Divergence | None) -> None:
-    """Raises UsageError where a run is another one because an expression has changed the program."""
+def reject_side_effects(job: ReplayJob, watching: Watching, found: Divergence | None) -> None:
+    """Raise UsageError if a replay diverged because a watched expression changed the program."""
     from demi.scheduler.replay import replay as replay_strictly
 
     if found is None or not watching.expressions:
@@ -191,12 +191,12 @@ def check_innocent(job: ReplayJob, watching: Watching, found: Divergence | None)
         word = watching.guilty(job.subject, python_nodes(job)) or "all together"
         raise UsageError(
             f"{word!r} changes the program: {found.title}",
-            remedy="ask for a value, and change nothing; `demi debug` can try a change",
+            remedy="use an expression without side effects, or try the change in `demi debug`",
         )
 
 
 def known_cause(job: ReplayJob) -> str:
-    """Why a strict replay cannot but diverge, if we know."""
+    """Return why a strict replay was bound to diverge, or "" if no reason is known."""
     from demi.scheduler.sources import differences, own_code_of, versions_of
 
     header, subject = job.trace.header, job.subject
@@ -214,10 +214,10 @@ def known_cause(job: ReplayJob) -> str:
     return ""
 
 
-def tell_diverged(
+def report_divergence(
     job: ReplayJob, found: Divergence, times: str = "", again: str = "replay"
 ) -> None:
-    """Where a replay left the record, why if we know, and the command that follows the trace all the same."""
+    """Report a divergence, and suggest the lenient form of the command `again`."""
     from demi.console.messages import command, diverged
 
     cause = known_cause(job)
@@ -226,9 +226,10 @@ def tell_diverged(
     job.session.writer.emit(diverged(found, times, commands, cause))
 
 
-def _strict(
+def _replay_strictly(
     job: ReplayJob, stop: int, times: int, watching: Watching | None
 ) -> tuple[ExitCode, Violation | None]:
+    """Replay strictly, and return the exit code and the violation that appeared."""
     from demi.console.messages import new_value
     from demi.scheduler.replay import replay as replay_strictly
 
@@ -244,12 +245,12 @@ def _strict(
                 break
             seen = result.outcome.violation
     if watching is not None:
-        check_innocent(job, watching, result.divergence)
+        reject_side_effects(job, watching, result.divergence)
         for value in watching.values(result.entries):
             job.session.writer.emit(new_value(value))
     if result.divergence is not None:
         times_text = f" (replay {number} of {times})" if times > 1 else ""
-        tell_diverged(job, result.divergence, times_text)
+        report_divergence(job, result.divergence, times_text)
         return ExitCode.DIVERGED, result.outcome.violation
     steps = result.outcome.steps
     text = f"{count(steps)} of {plural(len(job.trace), 'event')}, {plural(times, 'time')}, each "
@@ -262,18 +263,18 @@ def _strict(
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 
-def _rate(job: ReplayJob, hits: int, times: int) -> None:
-    """How often it failed in the recorded way, where that may differ from run to run."""
+def _report_rate(job: ReplayJob, hits: int, times: int) -> None:
+    """Report in how many replays the recorded violation appeared."""
     from demi.minimizer.oracles import Rate
 
     if times > 1 and job.trace.violation is not None:
         job.session.writer.emit(rated(Rate(hits, times), "the recorded violation appears in"))
 
 
-def _lenient(
+def _replay_leniently(
     job: ReplayJob, stop: int, times: int, expect: str
 ) -> tuple[ExitCode, Violation | None]:
-    """The first run that showed what was expected decides, else the first violation."""
+    """Replay leniently, and return the exit code and the expected violation, or else the first."""
     from demi.scheduler.candidate import trace_to_candidate
     from demi.scheduler.execute import execute
     from demi.scheduler.lenient import FollowRecorded
@@ -288,27 +289,36 @@ def _lenient(
         outcome = execute(job.subject, strategy, job.trace.header.seed, observer=strategy)
         found += [outcome.violation] if outcome.violation else []
         hits += is_same_violation(wanted, outcome.violation)
-    absent = [plan[at].name for at in strategy.absent]
-    left = len(plan) - len(strategy.used) - len(absent)  # behind the violation
+    absent = [plan[index].name for index in strategy.absent]
+    left = len(plan) - len(strategy.used) - len(absent)  # after the violation
     text = f"{count(len(strategy.used))} of {plural(len(plan), 'event')} used"
     text += f" ({len(strategy.alike)} matched by type only)" if strategy.alike else ""
     text += f", {len(absent)} absent" + (f", {left} left over" if left else "")
     lines = [Line("replayed", text)]
     if absent:
-        shown = absent if job.session.verbose else absent[:NAMES_MAX]
+        shown = absent if job.session.verbose else absent[:MAX_ABSENT_SHOWN]
         more = f" and {len(absent) - len(shown)} more (-v)" if len(shown) < len(absent) else ""
         lines.append(Line("absent", ", ".join(shown) + more))
     data = {
-        "lenient": True, "times": times, "used": len(strategy.used), "absent": absent,
-        "alike": [plan[at].name for at in strategy.alike], "left": left, "steps": outcome.steps,
+        "lenient": True,
+        "times": times,
+        "used": len(strategy.used),
+        "absent": absent,
+        "alike": [plan[index].name for index in strategy.alike],
+        "left": left,
+        "steps": outcome.steps,
         "fingerprint": found[0].fingerprint if found else None,
-    }  # fmt: skip
+    }
     job.session.writer.emit(Message("replay", data, tuple(lines)))
-    _rate(job, hits, times)
-    met = [one for one in found if expect and matches_expected(expect, one.fingerprint)]
+    _report_rate(job, hits, times)
+    met = [
+        violation
+        for violation in found
+        if expect and matches_expected(expect, violation.fingerprint)
+    ]
     if expect and times > 1:
-        said = f"{count(len(met))} of {plural(times, 'run')} showed {expect}"
-        job.session.writer.emit(notice("expected", said, showed=len(met), times=times))
+        message = f"{count(len(met))} of {plural(times, 'run')} showed {expect}"
+        job.session.writer.emit(notice("expected", message, showed=len(met), times=times))
     seen = next(iter([*met, *found]), None)
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
@@ -349,10 +359,10 @@ def _recheck(
     return (ExitCode.VIOLATION if seen else ExitCode.OK), seen
 
 
-def concluded(
+def _conclude(
     job: ReplayJob, code: ExitCode, seen: Violation | None, expect: str, strict: bool
 ) -> ExitCode:
-    """The verdict and the exit code; with `--expect` only that fingerprint counts."""
+    """Print the verdict and return the exit code. With `--expect`, only that fingerprint counts."""
     from demi.console.messages import command, command_lines, debug_command, summary, violated
 
     commands = [command("view", *job.session.trace_arguments(job.loaded, job.trace))]

@@ -1,6 +1,6 @@
-"""`demi run TARGET`: one run, saved and shown whether it breaks something or not.
+"""`demi run TARGET`: make one run, and save and show it whether or not it fails.
 
-It is run 0 of the hunt with the same seed and settings, so what `demi fuzz` says of a seed can be looked at.
+It is the first run that `demi fuzz` makes with the same seed and settings.
 """
 
 from __future__ import annotations
@@ -35,12 +35,14 @@ def run(
     target: TargetName,
     seed: Annotated[
         str | None,
-        typer.Option(help="The seed from which inputs and order follow [random, printed]."),
+        typer.Option(
+            help="The seed that determines the inputs and the schedule [random, printed]."
+        ),
     ] = None,
     strategy: Strategy = None,
     depth: Depth = None,
     steps: Annotated[
-        int | None, typer.Option(help="End the run after so many events [the target's].")
+        int | None, typer.Option(help="End the run after this many events [the target's].")
     ] = None,
     bug: Bug = "",
     set_: Sets = None,
@@ -49,7 +51,7 @@ def run(
     out: Out = None,
     strict: Strict = None,
 ) -> int:
-    """Run a target once; save and show the trace.
+    """Run a target once, then save and show the trace.
 
     The exit code is 1 when an invariant is violated. Settings of the target can follow it as options.
 
@@ -74,8 +76,8 @@ def run(
         "out": out,
         "strict": strict,
     }
-    judged = ViolationFilter("", tuple(invariant or ()), tuple(ignore or ()))
-    job = prepare_from_options(context, target, given, bug, set_ or (), judged)
+    wanted = ViolationFilter("", tuple(invariant or ()), tuple(ignore or ()))
+    job = prepare_from_options(context, target, given, bug, set_ or (), wanted)
     seen: list[Inconclusive | None] = []
     prefix = job.plan.profile.prefix
     trace = record_run(
@@ -90,19 +92,25 @@ def run(
         session.writer.emit(message)
     session.writer.emit(replace(last, type="end"))
     session.writer.note(notice("saved", str(path), saved=str(path)))
-    words = target_options(job.loaded, trace)
-    commands = [command(verb, path, *words) for verb in ("view", "replay")]
+    options = target_options(job.loaded, trace)
+    commands = [command(verb, path, *options) for verb in ("view", "replay")]
     fails = trace.violation is not None and trace.violation.severity.fails(job.settings.strict)
     code = ExitCode.VIOLATION if fails else ExitCode.OK
     found = trace.violation.fingerprint if trace.violation else None
     lines = [] if found else [Line("result", "no violation in this run", "good")]
     if unanswered is not None and not found:
-        said = f"inconclusive: {unanswered.why}"
-        lines = [Line("result", said, "bad"), Line("remedy", unanswered.remedy)]
+        text = f"inconclusive: {unanswered.why}"
+        lines = [Line("result", text, "bad"), Line("remedy", unanswered.remedy)]
     session.writer.emit(
         summary(
-            "violated" if fails else "not found", code, lines, commands, steps=len(trace),
-            seed=job.plan.seed, fingerprint=found, saved=str(path),
+            "violated" if fails else "not found",
+            code,
+            lines,
+            commands,
+            steps=len(trace),
+            seed=job.plan.seed,
+            fingerprint=found,
+            saved=str(path),
         )
-    )  # fmt: skip
+    )
     return int(code)

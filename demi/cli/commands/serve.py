@@ -1,4 +1,4 @@
-"""`demi serve`: the findings, hunts and traces of this project as pages in a browser."""
+"""`demi serve`: show the findings, searches and traces of this project in a browser."""
 
 from __future__ import annotations
 
@@ -11,26 +11,27 @@ from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.engine.loader import known_targets
+from demi.engine.references import NO_STORE, NO_STORE_REMEDY
 
 
 def serve(
     context: typer.Context,
     port: Annotated[
-        int, typer.Option(help="The port to listen on; 0 takes a free one.", min=0, max=65535)
+        int, typer.Option(help="The port to listen on; 0 chooses a free one.", min=0, max=65535)
     ] = 8420,
     host: Annotated[
         str,
         typer.Option(
-            help="The address to listen on. Others than 127.0.0.1 can be reached by other"
-            " machines; the printed address then has a token.",
+            help="The address to listen on. Any other than 127.0.0.1 is reachable from other"
+            " machines, so the printed URL then contains a token.",
             metavar="ADDRESS",
         ),
     ] = "127.0.0.1",
     browser: Annotated[bool, typer.Option("--open", help="Open the page in a browser.")] = False,
 ) -> int:
-    """Show the findings, hunts and traces of this project in a browser, until Ctrl-C.
+    """Show the findings, searches and traces of this project in a browser, until Ctrl-C.
 
-    Hunts that run in any terminal are shown with their progress; new ones can be started and stopped.
+    It shows the progress of searches in any terminal, and can start and stop searches itself.
 
     \b
     Examples:
@@ -42,9 +43,9 @@ def serve(
     store = session.configuration.store_folder(settings)
     if store is None:
         raise UsageError(
-            "nothing is remembered, since the setting 'store' is \"none\"",
+            NO_STORE,
             where="demi serve",
-            remedy="name a folder: DEMI_STORE=.demi",
+            remedy=NO_STORE_REMEDY,
         )
     try:
         from demi.dashboard.serving import listen, serve
@@ -67,7 +68,7 @@ def serve(
 
 
 def open_browser(session: CommandSession, address: str) -> None:
-    """Say so where there is none."""
+    """Open an address in the user's browser, or say that there is none."""
     import webbrowser
 
     from demi.console.messages import notice

@@ -1,7 +1,4 @@
-"""`demi shell TRACE`: a node of a recorded run as it was after a step: its files, its memory, its answers.
-
-Not here: getting there (`demi/debugger/stopped_system.py`), debuggers (`debug.py`).
-"""
+"""`demi shell TRACE`: inspect a node's files or memory, or query it, as it was after a step."""
 
 from __future__ import annotations
 
@@ -30,12 +27,14 @@ def shell(
     context: typer.Context,
     trace: TraceFile = None,
     at: Annotated[
-        str, typer.Option(help="After this step: its number or its event id [the last].")
+        str, typer.Option(help="Stop after this step: its number or its event id [the last].")
     ] = "",
-    node: Annotated[str, typer.Option(help="Which node [that of the step].")] = "",
+    node: Annotated[
+        str, typer.Option(help="The node to inspect [the one that ran in the step].")
+    ] = "",
     do: Annotated[
         list[str] | None,
-        typer.Option(help="Run this in the shell; repeatable.  It ends behind the last."),
+        typer.Option(help="Run this in the shell; repeatable. The shell exits after the last."),
     ] = None,
     ask: Annotated[
         str,
@@ -46,15 +45,16 @@ def shell(
     ] = "",
     core: Annotated[
         Path | None,
-        typer.Option(help="Write a core file of each process of the node into this folder."),
+        typer.Option(help="Write a core file of each process of the node into this directory."),
     ] = None,
     set_: Sets = None,
     target: TargetOption = "",
 ) -> int:
-    """Look at a node of a recorded run as it was after a step.
+    """Inspect a node of a recorded run as it was after a step.
 
-    It opens a shell in a copy of the files of the node. Services in Python are asked by HTTP; --core is for
-    nodes that are processes.
+    Without options it opens a shell in a copy of the node's files. --ask sends a command, or an HTTP
+    request for Python services, while the rest of the system is held still; the exit code is 5 if
+    there is no answer. --core works for nodes that are processes.
 
     \b
     Examples:
@@ -89,24 +89,28 @@ def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: s
     """Ask the stopped system, print its output, and return whether it has answered."""
     lines: list[str] = []
 
-    def told(line: str) -> None:
+    def show(line: str) -> None:
         lines.append(line)
         session.writer.emit(Message("said", {"text": line}, (Line("", line, wrap=False, room=0),)))
 
-    done = stopped.ask(node, question, told)
-    how = (
+    done = stopped.ask(node, question, show)
+    outcome = (
         "no answer"
         if done.code is None
         else f"status {done.code}"
         if done.code >= 100
         else f"exit {done.code}"
     )
-    for one in done.failures:
-        row = Line("crashed", f"{one.node} has ended with {one.error}: {one.message}", "bad")
-        session.writer.emit(Message("crashed", {"node": one.node, "error": one.error}, (row,)))
-    later = f"{how}, {plural(done.events, 'event')} later; the recorded run is untouched"
+    for failure in done.failures:
+        row = Line(
+            "crashed", f"{failure.node} has exited with {failure.error}: {failure.message}", "bad"
+        )
+        session.writer.emit(
+            Message("crashed", {"node": failure.node, "error": failure.error}, (row,))
+        )
+    summary_text = f"{outcome}, {plural(done.events, 'event')} later; the recorded run is untouched"
     data = {"code": done.code, "events": done.events, "lines": lines, "released": done.released}
-    rows = [Line("ended", later)]
+    rows = [Line("ended", summary_text)]
     if done.released and done.code is not None:
         text = (
             f"the answer had to wait for {plural(done.released, 'event')} of the rest of the system,"
@@ -120,38 +124,47 @@ def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: s
 def _write_cores(
     session: CommandSession, stopped: StoppedSystem, visit: Visit, folder: Path
 ) -> None:
-    for one in stopped.write_cores(visit.node, folder):
-        size = f"{one.size / 1e6:.1f} MB, {plural(one.threads, 'thread')}"
+    """Write a core file of each process of a node, and print how to open it."""
+    for core in stopped.write_cores(visit.node, folder):
+        size = f"{core.size / 1e6:.1f} MB, {plural(core.threads, 'thread')}"
         lines = (
-            Line("core", f"{one.path}  {size}", wrap=False),
-            Line("next", f"gdb {one.program} {one.path}", wrap=False),
+            Line("core", f"{core.path}  {size}", wrap=False),
+            Line("next", f"gdb {core.program} {core.path}", wrap=False),
         )
         data = {
-            "path": str(one.path), "program": one.program, "threads": one.threads, "bytes": one.size,
-        }  # fmt: skip
+            "path": str(core.path),
+            "program": core.program,
+            "threads": core.threads,
+            "bytes": core.size,
+        }
         session.writer.emit(Message("core", data, lines))
 
 
 def _open_shell(
     session: CommandSession, stopped: StoppedSystem, visit: Visit, commands: Sequence[str]
 ) -> None:
-    """In a copy, so that nothing that is done there reaches the run."""
-    for_program = isinstance(session.writer, JsonWriter)
-    if for_program and not commands:
+    """Open a shell or run commands in a copy of a node's files, so that the run is not affected."""
+    is_json = isinstance(session.writer, JsonWriter)
+    if is_json and not commands:
         raise UsageError(
             "a shell cannot be opened for --json",
             remedy=command("shell", session.trace, "--do", "ls -l"),
         )
-    with tempfile.TemporaryDirectory(prefix=f"demi-{visit.node}-") as place:
-        folder = Path(place) / visit.node
+    with tempfile.TemporaryDirectory(prefix=f"demi-{visit.node}-") as temporary:
+        folder = Path(temporary) / visit.node
         stopped.copy_files(visit.node, folder)
         if not commands:
             subprocess.run([os.environ.get("SHELL", "sh")], cwd=folder, check=False)
-        for one in commands:
+        for line in commands:
             done = subprocess.run(
-                ["sh", "-c", one], cwd=folder, check=False, text=True, errors="replace",
-                stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            )  # fmt: skip
+                ["sh", "-c", line],
+                cwd=folder,
+                check=False,
+                text=True,
+                errors="replace",
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+            )
             lines = [Line("", row, wrap=False, room=0) for row in done.stdout.splitlines()]
-            data = {"command": one, "code": done.returncode, "text": done.stdout}
+            data = {"command": line, "code": done.returncode, "text": done.stdout}
             session.writer.emit(Message("shell", data, tuple(lines)))

@@ -1,8 +1,7 @@
-"""`demi init [KIND] [FILE]`: a target that works, to be changed into one's own.
+"""`demi init [KIND] [FILE]`: write a working target that the user can change into their own.
 
-Each skeleton is a small system with a defect, an invariant that can fail, and the setting that repairs it.
-The skeletons are texts beside this file; `{{name}}`, `{{file}}`, `{{program}}` and its `{{module}}` are
-filled in.  Kinds whose system is a program that knows nothing of demi write two files.
+Each template in `cli/skeletons` is a small system with a bug, an invariant that finds it, and a
+setting that fixes it. Kinds whose system is a program that does not import demi have two files.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ KINDS = {
     "process": "atomic",
     "openflow": "forgets",
 }
-"""kind -> the setting that repairs its skeleton."""
+"""For each kind, the setting that fixes the bug of its template."""
 NEEDS = {
     "fastapi": {"fastapi": "fastapi"},
     "openflow": {"os_ken": "os-ken"},
 }
-"""kind -> modules and the packages that have them."""
+"""For each kind, the modules that it needs and the packages that provide them."""
 SKELETONS = files("demi.cli") / "skeletons"
 
 
@@ -54,7 +53,7 @@ def init(
         Path | None,
         typer.Option(
             "--from",
-            help="Write the services and calls of a recording instead (see `demi import`).",
+            help="Generate the target from the services and calls of a recording (see `demi import`).",
             metavar="RECORDING",
         ),
     ] = None,
@@ -73,16 +72,18 @@ def init(
 
     session: CommandSession = context.obj
     if source is not None:
-        return int(_from_recording(session, source, file or (kind if kind.endswith(".py") else "")))
+        return int(
+            _write_from_recording(session, source, file or (kind if kind.endswith(".py") else ""))
+        )
     if kind.endswith(".py") and not file:
         kind, file = "actor", kind
     if kind not in KINDS:
         raise UsageError(
-            f"no skeleton {kind!r}", where="demi init", remedy=nearest(kind, list(KINDS))
+            f"there is no template {kind!r}", where="demi init", remedy=nearest(kind, list(KINDS))
         )
-    path = _named(file or f"my_{kind}.py")
-    texts = _texts(kind, path)
-    _write(texts)
+    path = _check_file_name(file or f"my_{kind}.py")
+    texts = _fill_templates(kind, path)
+    _write_new_files(texts)
     for written in texts:
         session.writer.emit(
             Message("written", {"file": str(written)}, (Line("written", str(written), wrap=False),))
@@ -102,25 +103,25 @@ def init(
         command("targets", target),
     ]
     session.writer.emit(
-        summary("written", ExitCode.OK, (), commands, files=[str(one) for one in texts])
+        summary("written", ExitCode.OK, (), commands, files=[str(file_path) for file_path in texts])
     )
     return int(ExitCode.OK)
 
 
-def _from_recording(session: CommandSession, source: Path, file: str) -> ExitCode:
-    """Write the target of a recording, or of a trace."""
+def _write_from_recording(session: CommandSession, source: Path, file: str) -> ExitCode:
+    """Generate a target from a recording or a trace, and write it."""
     from demi.console.messages import command, summary
     from demi.importers.registry import read_recording
     from demi.importers.skeleton import skeleton
 
-    path = _named(file or "my_services.py")
+    path = _check_file_name(file or "my_services.py")
     try:
         run = session.read(source)
     except TraceError as error:
         if not error.reader:  # the file of another tool has one
             raise
         run = read_recording(source)[0]
-    _write({path: skeleton(run, path.name, source.name)})
+    _write_new_files({path: skeleton(run, path.name, source.name)})
     written = Message("written", {"file": str(path)}, (Line("written", str(path), wrap=False),))
     session.writer.emit(written)
     commands = [command("fuzz", path), command("targets", path)]
@@ -128,7 +129,8 @@ def _from_recording(session: CommandSession, source: Path, file: str) -> ExitCod
     return ExitCode.OK
 
 
-def _named(file: str) -> Path:
+def _check_file_name(file: str) -> Path:
+    """Return the path of a new target. Raise UsageError unless it is a safe name for a module."""
     path = Path(file)
     if path.suffix != ".py" or not path.stem.isidentifier():
         stem = re.sub(r"\W", "_", path.stem if path.suffix == ".py" else path.name)
@@ -138,18 +140,18 @@ def _named(file: str) -> Path:
             where="FILE",
             remedy=f"for example {path.with_name(stem + '.py')}",
         )
-    hidden = _hidden_by(path)
+    hidden = _shadowed_module(path)
     if hidden:
         raise UsageError(
-            f"{path.name} would hide {hidden} from every program in that folder",
+            f"{path.name} would hide {hidden} from every program in that directory",
             where="FILE",
             remedy=f"for example {path.with_name(f'my_{path.name}')}",
         )
     return path
 
 
-def _hidden_by(path: Path) -> str:
-    """The module that Python would no longer find beside a file of this name; empty for none."""
+def _shadowed_module(path: Path) -> str:
+    """Name the module that a file of this name would shadow, or return "" if there is none."""
     if path.stem in sys.stdlib_module_names:
         return f"the module {path.stem!r} of the standard library"
     found = PathFinder.find_spec(path.stem)  # whatever this process has imported
@@ -158,28 +160,31 @@ def _hidden_by(path: Path) -> str:
     return f"the installed module {path.stem!r}"
 
 
-def _texts(kind: str, path: Path) -> dict[Path, str]:
+def _fill_templates(kind: str, path: Path) -> dict[Path, str]:
+    """Fill in the templates of a kind, and return their texts by path."""
     program = path.with_name(f"{path.stem}_program.py")
     texts = {path: SKELETONS / f"{kind}.txt", program: SKELETONS / f"{kind}_program.txt"}
     filled = {
-        "{{name}}": path.stem, "{{file}}": str(path), "{{program}}": program.name,
+        "{{name}}": path.stem,
+        "{{file}}": str(path),
+        "{{program}}": program.name,
         "{{module}}": program.stem,
-    }  # fmt: skip
-    made = {}
+    }
+    results = {}
     for where, text in texts.items():
         if text.is_file():
-            made[where] = text.read_text("utf-8")
+            results[where] = text.read_text("utf-8")
             for mark, value in filled.items():
-                made[where] = made[where].replace(mark, value)
-    return made
+                results[where] = results[where].replace(mark, value)
+    return results
 
 
-def _write(texts: dict[Path, str]) -> None:
-    """All or, where one of them exists, none."""
+def _write_new_files(texts: dict[Path, str]) -> None:
+    """Write all files, or none if one of them exists."""
     for path in texts:
         if path.exists():
             raise UsageError(
-                f"{path} exists, and nothing is overwritten",
+                f"{path} already exists, and demi does not overwrite it",
                 where="FILE",
                 remedy="name another file, or move it away",
             )

@@ -1,9 +1,7 @@
-"""`demi view TRACE`: the run as lanes, one row per step: a screen with keys, or rows for a pager.
+"""`demi view TRACE`: show a run with a column for each node and a row for each step.
 
-Who can press keys gets the screen, and everybody else (a pipe, a dumb or tiny terminal,
-a program) gets the same steps as rows or, with `--json`, as data, so no question has to be asked.
-
-Not here: the screen (`demi/viewer`), the rows (`demi/render`).
+In a terminal it opens the interactive viewer (`demi/viewer`). For a pipe or a very small terminal
+it prints the same steps as rows (`demi/render`), and with `--json` as data.
 """
 
 from __future__ import annotations
@@ -34,9 +32,9 @@ if TYPE_CHECKING:
     from demi.viewer.target_process import Live
 
 
-WIDTH_MIN, WIDTH_MAX = 20, 1000  # below, nothing can be read; above, no terminal is
+WIDTH_MIN, WIDTH_MAX = 20, 1000  # narrower is unreadable, and no terminal is wider
 
-AROUND = 10  # steps before and behind `--at` that are printed
+CONTEXT_STEPS = 10  # steps that are printed before and after `--at`
 
 
 def view(
@@ -65,7 +63,7 @@ def view(
     width: Annotated[
         int | None,
         typer.Option(
-            help="Print rows of so many columns [those of the terminal, else 80].",
+            help="Print rows of this width [the terminal's, else 80].",
             min=WIDTH_MIN,
             max=WIDTH_MAX,
         ),
@@ -78,11 +76,14 @@ def view(
     ] = None,
     target: TargetOption = "",
 ) -> int:
-    """Show a trace: one column per node, one row per step. The key ? lists all keys.
+    """Show a trace, with a column for each node and a row for each step.
+
+    In the viewer, the key ? lists all keys.
 
     \b
     Examples:
-      demi view traces/raft/raft-45.min.jsonl
+      demi view                         # the latest finding
+      demi view 3
       demi view traces/raft/raft-45.min.jsonl --at 20 --filter "node:n1"
       demi view traces/raft/raft-45.jsonl.gz traces/raft/raft-45.min.jsonl
       demi view traces/raft/raft-45.jsonl.gz --plain | less -R
@@ -99,7 +100,7 @@ def view(
     trace = session.resolve(trace)
     other = session.resolve(other) if other is not None else None
     if trace.is_dir():
-        for message in listing(trace):
+        for message in list_directory(trace):
             session.writer.emit(message)
         return int(ExitCode.OK)
     if calls:
@@ -114,9 +115,9 @@ def view(
         )
         spec = session.stored_target(target)
         words = ("--target", spec) if spec else ()
-        wish = ViewRequest(other, at, filter_, ascii_only, theme, words)
+        request = ViewRequest(other, at, filter_, ascii_only, theme, words)
         colour = wants_color(session.color, sys.stdout)
-        return show(trace, wish, colour, lambda path: subject_of(session, path, target))
+        return run_viewer(trace, request, colour, lambda path: subject_of(session, path, target))
     if other is not None:
         if at or filter_ or first or last:
             raise UsageError(
@@ -129,56 +130,56 @@ def view(
             session.writer.emit(message)
         return int(ExitCode.OK)
     run = session.read(trace)
-    shown = _window(run, trace, at, first, last)
+    shown = _step_range(run, trace, at, first, last)
     for message in picture(run, columns, ascii_only, *shown, filter_):
         session.writer.emit(message)
     return int(ExitCode.OK)
 
 
-def listing(folder: Path) -> list[Message]:
-    """One row for each trace in a folder; a minimized one stands for its original.  Raises DemiError."""
+def list_directory(folder: Path) -> list[Message]:
+    """Return a row for each trace in a directory. A minimized trace replaces its original."""
     from demi.console.messages import command, summary
     from demi.console.writer import columns
     from demi.trace.codec import load, trace_files
 
     files = trace_files(str(folder), Path.cwd())
-    told = []
+    rows = []
     for file in files:
         try:
             run = load(file)
         except TraceError as error:
-            told.append((file.name, "", "", error.what))
+            rows.append((file.name, "", "", error.what))
         else:
             violation = run.violation.fingerprint if run.violation else "no violation"
-            told.append((file.name, run.header.target, str(len(run)), violation))
-    table = columns([("trace", "target", "steps", "violation"), *told], frozenset({2}))
+            rows.append((file.name, run.header.target, str(len(run)), violation))
+    table = columns([("trace", "target", "steps", "violation"), *rows], frozenset({2}))
     keys = ("file", "target", "steps", "violation")
     return [
         Message("note", {}, (Line("", table[0], room=0, wrap=False),)),
         *(
             Message(
-                "trace", dict(zip(keys, one, strict=True)), (Line("", row, room=0, wrap=False),)
+                "trace", dict(zip(keys, cells, strict=True)), (Line("", row, room=0, wrap=False),)
             )
-            for one, row in zip(told, table[1:], strict=True)
+            for cells, row in zip(rows, table[1:], strict=True)
         ),
-        summary("listed", ExitCode.OK, (), [command("view", files[0])], traces=len(told)),
+        summary("listed", ExitCode.OK, (), [command("view", files[0])], traces=len(rows)),
     ]
 
 
-def _window(
+def _step_range(
     run: Trace, path: object, at: str, first: int | None, last: int | None
 ) -> tuple[int | None, int | None]:
-    """The steps to print, None for the outline of the run.  Raises UsageError when there are none such."""
+    """Return the first and last step to print, or None for the run's outline. Raise UsageError."""
     from demi.console.messages import command
 
     if at:
-        step = _step(run, at)
-        first, last = first or max(1, step - AROUND), last or step + AROUND
+        step = _find_step(run, at)
+        first, last = first or max(1, step - CONTEXT_STEPS), last or step + CONTEXT_STEPS
     if first is None and last is None:
         return None, None
     first = first or 1
     if last is not None and first > last:
-        raise UsageError(f"--from {first} is behind --to {last}", remedy="swap them")
+        raise UsageError(f"--from {first} comes after --to {last}", remedy="swap them")
     if len(run) and first > len(run):
         raise UsageError(
             f"--from {first} is after the end: the trace has {len(run)} steps",
@@ -187,13 +188,18 @@ def _window(
     return first, last
 
 
-def _step(run: Trace, at: str) -> int:
+def _find_step(run: Trace, at: str) -> int:
+    """Return the step that `--at` names by its number or by the start of its event id."""
     if at.isascii() and at.isdigit():
         return max(1, min(int(at[:12]), len(run)))
     for step, entry in enumerate(run.entries, 1):
         if entry.id.startswith(at):
             return step
-    raise TraceError(f"no event {at!r} in the trace", where="--at", remedy="a number works as well")
+    raise TraceError(
+        f"no event {at!r} in the trace",
+        where="--at",
+        remedy="give an event id or the number of a step",
+    )
 
 
 def picture(
@@ -204,7 +210,7 @@ def picture(
     last: int | None = None,
     filter_: str = "",
 ) -> list[Message]:
-    """The rows of a trace as messages; with a filter, of the steps that pass."""
+    """Return the rows of a trace as messages, without its secrets. A filter selects among all steps."""
     from demi.render.lanes import rows
     from demi.trace.masking import mask_trace
 
@@ -221,16 +227,16 @@ def picture(
 
 
 def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]:
-    """The header, one message an event, and the summary, each with its rows.
+    """Yield the header, a message for each event, and the summary, each with its rows.
 
-    first: from this step on also events without a row of their own; 0 for only those with one.
+    From step `first` on, events without a row of their own are included. With 0, none is.
     """
     import msgspec
 
     from demi.console.messages import summary
     from demi.trace.codec import entry_line, header_line
 
-    steps = [at for at, row in enumerate(shown) if row.step]
+    steps = [index for index, row in enumerate(shown) if row.step]
     begin, end = (steps[0], steps[-1] + 1) if steps else (len(shown), len(shown))
     header = msgspec.json.decode(header_line(run.header))
     yield Message("trace", header, tuple(map(_line, shown[:begin])))
@@ -238,17 +244,22 @@ def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]
     for step in range(first, max(of_step, default=0) + 1) if first else of_step:
         event = msgspec.json.decode(entry_line(run.entries[step - 1]))
         yield Message("event", {"step": step, **event}, tuple(map(_line, of_step.get(step, ()))))
-    found = run.violation
+    violation = run.violation
     verdict = run.footer.verdict.value if run.footer else "interrupted"
-    at = found.step + 1 if found and len(run) else 0  # from 1, as everywhere; 0 is the start
+    index = (
+        violation.step + 1 if violation and len(run) else 0
+    )  # from 1, as everywhere; 0 is the start
     yield summary(
-        verdict, ExitCode.OK, tuple(map(_line, shown[end:])), steps=len(run),
-        violation={**violation_to_json(found), "at": at} if found else None,
-    )  # fmt: skip
+        verdict,
+        ExitCode.OK,
+        tuple(map(_line, shown[end:])),
+        steps=len(run),
+        violation={**violation_to_json(violation), "at": index} if violation else None,
+    )
 
 
 def side_by_side(left: Path, right: Path, columns: int, ascii_only: bool) -> list[Message]:
-    """Two traces aligned by event id, with runs of steps that only one has in one row each."""
+    """Align two traces by event id. Consecutive steps that only one of them has share a row."""
     from demi.console.messages import notice
     from demi.viewer.comparison import compared, opened
     from demi.viewer.lanes import Picture
@@ -264,7 +275,7 @@ def side_by_side(left: Path, right: Path, columns: int, ascii_only: bool) -> lis
 
 
 def call_tree(run: Trace, path: object, columns: int, ascii_only: bool) -> list[Message]:
-    """The calls of a trace as messages.  Raises UsageError when there are none."""
+    """Return the HTTP calls of a trace as messages. Raise UsageError if it has none."""
     from demi.console.messages import command
     from demi.render.call_tree import CallPicture
 
@@ -272,7 +283,7 @@ def call_tree(run: Trace, path: object, columns: int, ascii_only: bool) -> list[
     shown = tree.rows(columns, ascii_only)
     if not shown:
         raise UsageError(
-            "the trace has no calls: it has no requests of HTTP/1.1",
+            "the trace has no calls, because it has no HTTP/1.1 requests",
             where=str(path),
             remedy=command("view", path),
         )
@@ -293,14 +304,14 @@ def _line(row: Row) -> Line:
     return Line("", row.text, room=0, wrap=False, painted=ansi(row))
 
 
-# ---- the screen
-
-
 @dataclass(frozen=True, slots=True)
 class ViewRequest:
-    """What the user asked for.
+    """The options of the interactive viewer.
 
-    other: a second trace.  at: a step's number or an event's id.  words: `--target`, for commands.
+    other: a second trace to compare with.
+    at: the number or event id of the step to start at.
+    plain: use ASCII characters only.
+    words: the `--target` option, for the commands that the viewer suggests.
     """
 
     other: Path | None = None
@@ -311,55 +322,62 @@ class ViewRequest:
     words: tuple[str, ...] = ()
 
 
-def prepared(path: Path, wish: ViewRequest, live: Live | None = None) -> Viewer:
-    """The application for a trace.  Raises TraceError and UsageError before the screen changes."""
+def make_viewer(path: Path, request: ViewRequest, live: Live | None = None) -> Viewer:
+    """Build the viewer. Mistakes are raised here, before it takes over the terminal."""
     from demi.viewer.app import Viewer  # after the fork: the other process needs no screen
     from demi.viewer.comparison import compared, opened
     from demi.viewer.model import ViewerModel
 
     facts = opened(path)
-    if wish.other is not None:
-        model = compared(facts, opened(wish.other), wish.plain, live)
+    if request.other is not None:
+        model = compared(facts, opened(request.other), request.plain, live)
     else:
-        model = ViewerModel(facts, plain=wish.plain, live=live)
-    if wish.filter:
-        model.set_filter(wish.filter)
-    elif wish.at:
-        model.goto(wish.at)
-    viewer = Viewer(model, str(path), wish.words)
-    if wish.theme and wish.theme not in viewer.available_themes:
+        model = ViewerModel(facts, plain=request.plain, live=live)
+    if request.filter:
+        model.set_filter(request.filter)
+    elif request.at:
+        model.goto(request.at)
+    viewer = Viewer(model, str(path), request.words)
+    if request.theme and request.theme not in viewer.available_themes:
         raise UsageError(
-            f"no theme {wish.theme!r}",
+            f"there is no theme {request.theme!r}",
             where="--theme",
-            remedy=nearest(wish.theme, viewer.available_themes),
+            remedy=nearest(request.theme, viewer.available_themes),
         )
-    viewer.theme = wish.theme or viewer.theme
+    viewer.theme = request.theme or viewer.theme
     return viewer
 
 
-def show(path: Path, wish: ViewRequest, colour: bool, make: Callable[[Path], Subject]) -> int:
-    """Show a trace until the user leaves; returns the exit code.  Raises what broke inside.
+def run_viewer(
+    path: Path, request: ViewRequest, colour: bool, make: Callable[[Path], Subject]
+) -> int:
+    """Run the viewer until the user leaves it, and return the exit code.
 
-    make: builds the target of a trace file; called in another process, when it is first asked for.
+    `make` builds the target of a trace file. It is called in another process, on first use.
     """
     from demi.viewer.target_process import NoTarget, TargetProcess
 
     try:
         live = TargetProcess(make)
     except OSError as error:
-        return _run(path, wish, colour, NoTarget(f"no other process: {error.strerror or error}"))
+        return _run_with(
+            path,
+            request,
+            colour,
+            NoTarget(f"cannot start another process: {error.strerror or error}"),
+        )
     try:
-        return _run(path, wish, colour, live)
+        return _run_with(path, request, colour, live)
     finally:
         live.close()
 
 
-def _run(path: Path, wish: ViewRequest, colour: bool, live: Live) -> int:
+def _run_with(path: Path, request: ViewRequest, colour: bool, live: Live) -> int:
     if not colour:
         os.environ["NO_COLOR"] = "1"  # how Textual is told
     else:
         os.environ.pop("NO_COLOR", None)  # --color always
-    viewer: Viewer = prepared(path, wish, live)
+    viewer: Viewer = make_viewer(path, request, live)
     code = viewer.run()
     for facts in viewer.model.sides:
         facts.source.close()

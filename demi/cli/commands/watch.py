@@ -1,7 +1,4 @@
-"""`demi watch TRACE EXPRESSION...`: prints that nobody put into the program, over a whole recorded run.
-
-Not here: evaluating (`demi/debugger/expressions.py`).
-"""
+"""`demi watch TRACE EXPRESSION...`: print how values change during a recorded run."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli.commands.replay import ReplayJob, check_innocent, python_nodes, tell_diverged
+from demi.cli.commands.replay import ReplayJob, python_nodes, reject_side_effects, report_divergence
 from demi.cli.options import Sets, TargetOption, TraceFile, names_trace
 from demi.console.messages import command, new_value
 from demi.console.session import CommandSession
@@ -26,34 +23,32 @@ if TYPE_CHECKING:
 def watch(
     context: typer.Context,
     trace: TraceFile = None,
-    words: Annotated[
+    expressions: Annotated[
         list[str] | None,
         typer.Argument(
-            help="NODE.FIELD, or any expression; the names of nodes are the nodes.",
+            help="NODE.FIELD, or any Python expression over the names of the nodes.",
             metavar="EXPRESSION...",
         ),
     ] = None,
     line: Annotated[
         str,
         typer.Option(
-            help="Print whenever the run reaches this line, with the names that are known there.",
+            help="Evaluate the expressions at this line, each time the run reaches it.",
             metavar="FILE:LINE",
         ),
     ] = "",
     node: Annotated[
         str,
-        typer.Option(
-            help="For a program in another language: its node, and variables of it as expressions."
-        ),
+        typer.Option(help="For a program in another language: the node whose variables to watch."),
     ] = "",
     set_: Sets = None,
     target: TargetOption = "",
 ) -> int:
-    """Print values over a whole recorded run, whenever they change.
+    """Print values whenever they change during a recorded run.
 
-    What the trace shows needs no target; for everything else the run happens again.
+    Fields that the trace records need no target. For other expressions the run is replayed.
 
-    For programs in other languages it is each write to a variable, with the functions that did it.
+    For programs in other languages, it prints each write to a variable with the stack that made it.
 
     \b
     Examples:
@@ -65,12 +60,14 @@ def watch(
 
     session: CommandSession = context.obj
     if trace is not None and not names_trace(trace):  # an expression about the latest finding
-        words, trace = [str(trace), *(words or ())], None
+        expressions, trace = [str(trace), *(expressions or ())], None
     run = session.read(trace)
-    if not words and not line:
-        raise UsageError("nothing to watch", remedy="name an expression, as in n1.role, or --line")
+    if not expressions and not line:
+        raise UsageError(
+            "there is nothing to watch", remedy="name an expression, as in n1.role, or --line"
+        )
     visit_of(run, node=node)
-    watching = None if line or node else Watching(run, words or ())
+    watching = None if line or node else Watching(run, expressions or ())
     if watching is not None and not watching.expressions:
         for value in watching.values(run.entries):
             session.writer.emit(new_value(value))
@@ -80,45 +77,55 @@ def watch(
     with subject:
         session.warn_of_other_version(run, subject)
         if node and not line:
-            return _writes(job, node, words or [])
-        return _line(job, line, words or []) if watching is None else _values(job, watching)
+            return _watch_writes(job, node, expressions or [])
+        return (
+            _watch_line(job, line, expressions or [])
+            if watching is None
+            else _watch_expressions(job, watching)
+        )
 
 
-def _values(job: ReplayJob, watching: Watching) -> int:
+def _watch_expressions(job: ReplayJob, watching: Watching) -> int:
+    """Replay the run, and print each change of the watched expressions."""
     with job.session.progress():
         seen = watching.run(job.subject, python_nodes(job))
-    check_innocent(job, watching, seen.divergence)
+    reject_side_effects(job, watching, seen.divergence)
     for value in watching.values(seen.entries):
         job.session.writer.emit(new_value(value))
-    return _ended(job, seen.divergence)
+    return _exit_code(job, seen.divergence)
 
 
-def _writes(job: ReplayJob, node: str, variables: list[str]) -> int:
-    """Who wrote to variables of a program."""
+def _watch_writes(job: ReplayJob, node: str, variables: list[str]) -> int:
+    """Print each write to the variables of a traced process, with the stack that made it."""
     from demi.debugger.writes import writes
     from demi.interpose.python.inspection import inside
 
     if inside(job.subject.world) is not None:
         remedy = command("watch", *job.arguments, f"{node}.{variables[0]}")
-        raise UsageError(f"{node} is Python, where expressions name their nodes", remedy=remedy)
+        raise UsageError(
+            f"{node} is written in Python, so its name is part of the expression", remedy=remedy
+        )
     for variable in variables:
-        for one in writes(job.subject, job.trace, node, variable):
-            event = job.trace.entries[one.step - 1].id if one.step else "start"
+        for write in writes(job.subject, job.trace, node, variable):
+            event = job.trace.entries[write.step - 1].id if write.step else "start"
             job.session.writer.emit(
                 new_value(
-                    NewValue(one.step, variable, one.value, event, (node, variable), one.stack)
+                    NewValue(
+                        write.step, variable, write.value, event, (node, variable), write.stack
+                    )
                 )
             )
     return ExitCode.OK
 
 
-def _line(job: ReplayJob, place: str, words: list[str]) -> int:
+def _watch_line(job: ReplayJob, place: str, expressions: list[str]) -> int:
+    """Print the expressions each time the run reaches a source line."""
     from demi.debugger.expressions import reached
     from demi.debugger.program import ProgramFiles, line_in
 
     nodes, times = python_nodes(job), 0
 
-    def tell(found: LineReached) -> None:
+    def show(found: LineReached) -> None:
         nonlocal times
         times += 1
         values = ", ".join(f"{word} = {value}" for word, value in found.values.items())
@@ -128,15 +135,16 @@ def _line(job: ReplayJob, place: str, words: list[str]) -> int:
         job.session.writer.emit(Message("line", data, (row,)))
 
     files = ProgramFiles(job.subject.target, nodes)
-    seen = reached(job.subject, job.trace, nodes, line_in(files, place), words, tell)
+    seen = reached(job.subject, job.trace, nodes, line_in(files, place), expressions, show)
     if not times:
-        said = f"{place} is not reached in {plural(len(seen.entries), 'step')}"
-        job.session.writer.emit(Message("line", {"time": 0}, (Line("line", said),)))
-    return _ended(job, seen.divergence)
+        text = f"{place} is not reached in {plural(len(seen.entries), 'step')}"
+        job.session.writer.emit(Message("line", {"time": 0}, (Line("line", text),)))
+    return _exit_code(job, seen.divergence)
 
 
-def _ended(job: ReplayJob, found: Divergence | None) -> int:
+def _exit_code(job: ReplayJob, found: Divergence | None) -> int:
+    """Report a divergence, if there was one, and return the exit code."""
     if found is None:
         return ExitCode.OK
-    tell_diverged(job, found)
+    report_divergence(job, found)
     return ExitCode.DIVERGED

@@ -1,7 +1,4 @@
-"""`demi what-if TRACE`: a recorded run with another event in place of one of its steps.
-
-Not here: running it (`demi/viewer/target_process.py`, where the viewer asks the same).
-"""
+"""`demi what-if TRACE`: rerun a trace with another event in place of one of its steps."""
 
 from __future__ import annotations
 
@@ -26,7 +23,7 @@ def what_if(
         str, typer.Argument(help="The id of an event; without one, list those that could happen.")
     ] = "",
     at: Annotated[
-        str, typer.Option(help="In place of this step: its number or its event id [the last].")
+        str, typer.Option(help="The step to replace: its number or its event id [the last].")
     ] = "",
     out: Annotated[
         Path | None, typer.Option("--out", "-o", help="Save the other run.", metavar="FILE")
@@ -34,7 +31,7 @@ def what_if(
     set_: Sets = None,
     target: TargetOption = "",
 ) -> int:
-    """Run a trace with another event in place of a step, and the rest as far as it can happen.
+    """Rerun a trace with another event in place of a step, followed by what is still possible.
 
     The exit code is 1 when a violation appears.
 
@@ -54,8 +51,8 @@ def what_if(
     run = session.read(trace)
     step = visit_of(run, at).step
     recorded = run.entries[step - 1].id
-    if event.startswith("ext:") and "#" not in event:  # the next of its name
-        before = [one.id for one in run.entries[: step - 1] if one.id.startswith(f"{event}#")]
+    if event.startswith("ext:") and "#" not in event:  # the next input of this name
+        before = [name.id for name in run.entries[: step - 1] if name.id.startswith(f"{event}#")]
         event += f"#{len(before) + 1}"
     _, subject = session.recorded(run, target, list(set_ or []))
     with subject, tempfile.TemporaryDirectory() as folder:
@@ -64,10 +61,12 @@ def what_if(
         if not event:
             known = server.known(trace, step)
             if known.problem:
-                raise UsageError(known.problem, where="--at", remedy="demi minimize makes it short")
-            others = [one for one in known.enabled if one != recorded]
+                raise UsageError(
+                    known.problem, where="--at", remedy="shorten the trace with demi minimize"
+                )
+            others = [name for name in known.enabled if name != recorded]
             lines = [Line("recorded", recorded, wrap=False)]
-            lines += [Line("" if n else "or", one, wrap=False) for n, one in enumerate(others)]
+            lines += [Line("" if n else "or", name, wrap=False) for n, name in enumerate(others)]
             data = {"step": step, "recorded": recorded, "enabled": others}
             session.writer.emit(Message("choices", data, tuple(lines)))
             return ExitCode.OK
@@ -80,14 +79,20 @@ def what_if(
         f"{seen.fingerprint} at step {seen.step + 1} of {len(other)}" if seen else "no violation"
     )
     missing = f"; {plural(found.absent, 'event')} could not happen" if found.absent else ""
-    told = f"{event} in place of step {step}: {ended}{missing}"
+    text = f"{event} in place of step {step}: {ended}{missing}"
     code = ExitCode.VIOLATION if seen else ExitCode.OK
     session.writer.emit(
         summary(
-            "violated" if seen else "not found", code, [Line("what if", told)],
+            "violated" if seen else "not found",
+            code,
+            [Line("what if", text)],
             [command("view", session.trace, out)] if out else (),
-            step=step, event=event, fingerprint=seen.fingerprint if seen else None,
-            at=seen.step + 1 if seen else None, steps=len(other), absent=found.absent,
+            step=step,
+            event=event,
+            fingerprint=seen.fingerprint if seen else None,
+            at=seen.step + 1 if seen else None,
+            steps=len(other),
+            absent=found.absent,
         )
-    )  # fmt: skip
+    )
     return code

@@ -1,7 +1,4 @@
-"""`demi why TRACE`: which step decided the failure, from random futures of each.
-
-Not here: sampling (`demi/debugger/futures.py`).
-"""
+"""`demi why TRACE`: find the step that decided a failure. `debugger/futures.py` does the sampling."""
 
 from __future__ import annotations
 
@@ -34,8 +31,8 @@ def why(
 ) -> int:
     """Show which step decided the failure, and mark it in the trace.
 
-    After each step, the run goes on in random orders without new faults; the step that changes how many of
-    them fail has decided it.  Where only the last steps do, the trace says as much.
+    From each step, demi runs many random continuations without new faults, and measures how often
+    they fail. The step at which that rate jumps is the likely cause.
 
     \b
     Example:
@@ -48,7 +45,7 @@ def why(
     trace = session.resolve(trace)
     run = session.read(trace)
     if run.violation is None or not len(run):
-        raise UsageError("the trace has no violation that a step decided", where=str(trace))
+        raise UsageError("the trace has no violation to explain", where=str(trace))
     limit = session.settings("", {"max_time": max_time}).max_time or SECONDS
     loaded, subject = session.recorded(run, target, list(set_ or []))
     with subject, session.progress() as progress:
@@ -56,23 +53,25 @@ def why(
             subject, run, limit, lambda now: progress.update(f"{count(now.runs)} random orders")
         )
     turns = deciding(run, found)
-    tell = session.writer.emit if turns else session.writer.detail
-    for message in _rates(run, found, {one.step for one in turns}):
-        tell(message)
+    write = session.writer.emit if turns else session.writer.detail
+    for message in _rates(run, found, {turn.step for turn in turns}):
+        write(message)
     if not found.complete:
         session.writer.emit(notice("limit", f"{limit:g} s were not enough; raise --max-time"))
-    for one in turns:
-        text = f"step {one.step} of {len(run)}, {one.event}: {one.before.text} failed before it,"
-        text += f" {one.after.text} after it"
+    for turn in turns:
+        text = f"step {turn.step} of {len(run)}, {turn.event}: {turn.before.text} failed before it,"
+        text += f" {turn.after.text} after it"
         data = {
-            "step": one.step, "event": one.event, "before": list(one.before.interval),
-            "after": list(one.after.interval),
-        }  # fmt: skip
+            "step": turn.step,
+            "event": turn.event,
+            "before": list(turn.before.interval),
+            "after": list(turn.after.interval),
+        }
         session.writer.emit(Message("decided", data, (Line("decided", text, hang=2),)))
     if turns:
         save(marked(run, turns), trace)
-        told = f"in {trace}; the random orders had no new faults and at most {found.longest} steps"
-        session.writer.note(notice("marked", told))
+        text = f"in {trace}; the random orders had no new faults and at most {found.longest} steps"
+        session.writer.note(notice("marked", text))
     else:
         text, is_inconclusive = describe_undecided(found)
         session.writer.emit(notice("decided", text, inconclusive=is_inconclusive))
@@ -83,17 +82,17 @@ def why(
 
 
 def _rates(run: Trace, found: Futures, turns: set[int]) -> list[Message]:
-    """One row for each step that was asked."""
-    told = []
+    """Return a row for each sampled step, with the share of its continuations that fail."""
+    messages = []
     for step, rate in sorted(found.rates.items()):
-        low, high = (round(100 * one) for one in rate.interval)
+        low, high = (round(100 * bound) for bound in rate.interval)
         event = run.entries[step - 1].id if step else "start"
         share = round(100 * rate.hits / rate.tries)
         mark = "▸" if step in turns else " "
         text = f"{share:>3} %  {f'({low}-{high})':<9}{mark}{step:>4}  {event}"
         data = {"step": step, "event": event, "failed": rate.hits, "of": rate.tries}
-        told.append(Message("future", data, (Line("fails", text, wrap=False),)))
-    return told
+        messages.append(Message("future", data, (Line("fails", text, wrap=False),)))
+    return messages
 
 
 def describe_undecided(found: Futures) -> tuple[str, bool]:

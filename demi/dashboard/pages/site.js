@@ -38,7 +38,7 @@ function told(news) {
 
 function hunts(live, running) {
   live.replaceChildren();
-  if (!running.length) put(live, "p", "No hunt runs in this project.");
+  if (!running.length) put(live, "p", "No search is running in this project.");
   for (const hunt of running) {
     const part = put(live, "article"), {counts, points} = hunt;
     put(part, "h3", hunt.title);

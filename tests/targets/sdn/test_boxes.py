@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from work import lines_of
 
-from demi.cli.commands.decide import confirmed
+from demi.cli.commands.decide import confirm_proposal
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind, Program, number
 from demi.core.target import Decision, Proposal, configure, judging
@@ -64,7 +64,7 @@ def test_a_defect_is_proposed_and_confirmed(
     assert proposal.invariant == invariant
     assert [external.id for external in proposal.inputs] == inputs
     target = judging(TARGET, subject.config, [invariant])
-    trace = confirmed(Subject(target, subject.config), proposal)
+    trace = confirm_proposal(Subject(target, subject.config), proposal)
     assert trace is not None
     assert trace.externals == len(inputs)
 
@@ -81,7 +81,7 @@ def test_without_a_solver_the_proposal_stays_and_the_missing_package_is_named(
     without_z3(monkeypatch)
     decision, subject = decided(topology="shop", defect="full-table")
     (proposal,) = decision.proposals
-    assert confirmed(subject, proposal) is None
+    assert confirm_proposal(subject, proposal) is None
     assert "pip install 'demi-debugger[solver]'" in decision.about["note"]
 
 
@@ -99,7 +99,7 @@ def test_a_lost_flow_is_renewed_by_asking_again() -> None:
     (proposal,) = decision.proposals
     first, second = (external.id for external in proposal.inputs)
     assert second == first.replace("#1", "#2")
-    trace = confirmed(subject, proposal)
+    trace = confirm_proposal(subject, proposal)
     assert trace is not None and trace.externals == 2
 
 
@@ -118,7 +118,7 @@ def test_the_solver_agrees_with_every_order_of_few_questions(
     decision, subject = decided(topology=str(path))
     assert [len(proposal.inputs) for proposal in decision.proposals] == [fewest] * (size > 0)
     if decision.proposals:
-        assert confirmed(subject, decision.proposals[0]) is not None
+        assert confirm_proposal(subject, decision.proposals[0]) is not None
     asked = [
         External(Kind.INJECT, (src,), "send", {"to": dst})
         for src, dst in (("h1", "trap"), ("h3", "trap"), ("trap", "h1"))
@@ -140,14 +140,14 @@ def test_a_question_after_a_ban_does_not_arrive(tmp_path: Path) -> None:
     decision, subject = decided(topology=str(path))
     (proposal,) = decision.proposals
     assert [external.args for external in proposal.inputs] == [{"to": "trap"}, {"to": "h2"}]
-    assert confirmed(subject, proposal) is not None
+    assert confirm_proposal(subject, proposal) is not None
 
 
 def test_a_cache_answers_in_place_of_the_server() -> None:
     """So the question of a second member is served, though it never reaches the server."""
     asked = [External(Kind.INJECT, (host,), "send", {"to": "db"}) for host in ("h1", "h3")]
     _, subject = decided(topology="library")
-    assert confirmed(subject, Proposal("Reachability", tuple(asked), "")) is None
+    assert confirm_proposal(subject, Proposal("Reachability", tuple(asked), "")) is None
 
 
 def test_a_cache_before_the_firewall_leaks_and_one_behind_it_does_not(tmp_path: Path) -> None:
