@@ -15,6 +15,7 @@ import gc
 import importlib
 import json
 import os
+import pkgutil
 import runpy
 import signal
 import subprocess
@@ -172,32 +173,40 @@ def _become(request: dict[str, Any]) -> None:
             os.dup2(file.fileno(), number)
 
 
+PRELOADED_PACKAGES = ("console", "engine", "export", "minimizer", "render", "scheduler", "store")
+PRELOADED_MODULES = (
+    "demi.authoring.builder",
+    "demi.cli.commands.fuzz",
+    "demi.cli.commands.replay",
+    "demi.cli.main",
+    "demi.debugger.expressions",
+    "demi.dpor.explore",
+    "demi.fuzzer.checkpoint",
+    "demi.fuzzer.record",
+    "demi.interpose.actors.world",
+    "demi.interpose.network.world",
+    "demi.testing",
+    "importlib.metadata",
+    "multiprocessing.popen_fork",
+    "psutil",
+    "ssl",
+)
+_NOT_PRELOADED = ("demi.engine.races",)  # slow to import, and few commands need it
+
+
+def _preload() -> None:
+    """Import what commands import lazily, so that no fork has to."""
+    names = list(PRELOADED_MODULES)
+    for package in PRELOADED_PACKAGES:
+        path = importlib.import_module(f"demi.{package}").__path__
+        names += [module.name for module in pkgutil.walk_packages(path, f"demi.{package}.")]
+    for name in names:
+        if name not in _NOT_PRELOADED:
+            importlib.import_module(name)
+
+
 if __name__ == "__main__":
-    for name in (
-        "demi.authoring.builder",
-        "demi.cli.commands.fuzz",
-        "demi.cli.commands.replay",
-        "demi.cli.main",
-        "demi.debugger",
-        "demi.dpor.explore",
-        "demi.fuzzer.record",
-        "demi.interpose.actors.world",
-        "demi.interpose.network.world",
-        "demi.minimizer.oracles",
-        "demi.minimizer.pipelines",
-        "demi.render.summary",
-        "demi.scheduler.confirm",
-        "demi.scheduler.strategies.published",
-        "demi.store.findings",
-        "demi.render.timeline",
-        "demi.engine.api",
-        "demi.console.hunt",
-        "importlib.metadata",
-        "multiprocessing.popen_fork",
-        "psutil",
-        "ssl",
-    ):
-        importlib.import_module(name)  # what commands import by themselves, later
+    _preload()
     gc.collect()
     gc.freeze()  # a command at its end need not look through all that, nor copy the memory
 
