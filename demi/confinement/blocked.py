@@ -125,7 +125,9 @@ class BlockedLog:
     """The log that the supervisor writes and that each confined process reads its own entries from."""
 
     def __init__(self) -> None:
-        self.descriptor = os.memfd_create("demi-blocked")
+        from demi.confinement.syscalls import create_memory_file  # `ctypes` is slow to import.
+
+        self.descriptor = create_memory_file("demi-blocked")
         self._offset = 0
 
     def append(self, pid: int, thread: int, connection: BlockedConnection) -> None:

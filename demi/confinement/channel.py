@@ -28,13 +28,16 @@ class Channel:
     """The pipe from the confined processes to their supervisor, made before the fork."""
 
     def __init__(self) -> None:
+        from demi.confinement.syscalls import create_memory_file  # `ctypes` is slow to import.
+
+        self._create_file = create_memory_file
         self.reader, self.writer = os.pipe()
         self._handles: set[int] = set()
 
     def call(self, function: Callable[..., object], *args: object, **kwargs: object) -> object:
         """In a confined process, have the supervisor call a function. All values are pickled."""
         # During a run, the functions of `os` are those of a simulated machine; `posix` is real.
-        message = posix.memfd_create("demi-request")
+        message = self._create_file("demi-request")
         wait, wake = posix.pipe()
         try:
             _store(message, pickle.dumps((function, args, kwargs)))

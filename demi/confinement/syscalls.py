@@ -32,6 +32,7 @@ _NUMBERS: dict[str, tuple[int, int | None]] = {
     "lchown": (94, None),
     "lremovexattr": (198, 15),
     "lsetxattr": (189, 6),
+    "memfd_create": (319, 279),
     "mmap": (9, 222),
     "mq_open": (240, 180),
     "mq_unlink": (241, 181),
@@ -81,6 +82,7 @@ AUDIT_ARCHITECTURE = _AUDIT_ARCHITECTURES[_COLUMN]
 NUMBERS = {name: number for name, row in _NUMBERS.items() if (number := row[_COLUMN]) is not None}
 NAMES = {number: name for name, number in NUMBERS.items()}
 
+_CLOSE_ON_EXEC = 1
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 PR_SET_NO_NEW_PRIVS = 38
@@ -104,3 +106,8 @@ def syscall(name: str, *arguments: Argument) -> int:
         code = ctypes.get_errno()
         raise OSError(code, f"{name}: {os.strerror(code)}")
     return result
+
+
+def create_memory_file(name: str) -> int:
+    """Like `os.memfd_create`, which conda's builds of Python lack."""
+    return syscall("memfd_create", name.encode(), _CLOSE_ON_EXEC)
