@@ -28,6 +28,7 @@ from demi.core.errors import (
     DemiError,
     DivergenceError,
     EngineGone,
+    EnvironmentFailure,
     ExitCode,
     StoreError,
     TargetError,
@@ -39,6 +40,7 @@ from demi.core.errors import (
     is_users,
     line_of,
     meant_keyword,
+    reports_full_disk,
 )
 from demi.core.secrets import mask_arguments, secret_arguments
 from demi.engine.settings import renamed_option
@@ -62,6 +64,9 @@ def explain(error: BaseException, session: CommandSession) -> tuple[Message, int
     if isinstance(error, MemoryError):
         remedy = "use a smaller file or a shorter run, or allow more memory (ulimit -v)"
         return failure("out of memory", "", remedy, int(ExitCode.USAGE), []), int(ExitCode.USAGE)
+    if reports_full_disk(str(error)):
+        where = str(getattr(error, "filename", None) or tempfile.gettempdir())
+        return explain(EnvironmentFailure.full_disk("write its files", where), session)
     text = whole_traceback(error)
     frame = find_user_frame(text)
     if frame is None:

@@ -6,6 +6,7 @@ afterwards from another thread; an application that merely has the wrong address
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import ipaddress
 import os
@@ -18,7 +19,7 @@ from pathlib import Path
 
 from demi.confinement.blocked import BlockedConnection
 from demi.confinement.policy import Endpoint, is_inside
-from demi.confinement.seccomp import METADATA_CALLS, SIGNAL_CALLS
+from demi.confinement.seccomp import METADATA_CALLS, SERVER_CALLS, SIGNAL_CALLS
 
 _AF_NETLINK = 16
 _AT_FDCWD = -100
@@ -90,6 +91,7 @@ class Referee:
         self._writable = writable
         self._endpoints: set[Endpoint] = set()
         self._name_lookups: set[str] = set()
+        self._own_servers: set[str] = set()
         for endpoint in endpoints:
             self.allow_endpoint(endpoint)
 
@@ -106,11 +108,20 @@ class Referee:
         try:
             if call.name in METADATA_CALLS:
                 return self._decide_change(call)
+            if call.name in SERVER_CALLS:
+                return self._note_server(call)
             if call.name in SIGNAL_CALLS:
                 return self._decide_signal(call)
             return self._decide_network(call)
         except (OSError, ValueError, OverflowError, struct.error):
             return Decision(errno.EACCES, BlockedConnection() if call.name == "connect" else None)
+
+    def _note_server(self, call: Call) -> Decision:
+        descriptor = f"/proc/{call.thread}/fd/{call.signed(0)}"
+        with contextlib.suppress(OSError):
+            if _protocol(descriptor) != "NETLINK":
+                self._own_servers.add(os.readlink(descriptor))
+        return ALLOW
 
     def _decide_change(self, call: Call) -> Decision:
         folder_index, path_index = METADATA_CALLS[call.name]
@@ -129,7 +140,7 @@ class Referee:
         target = call.signed(0)
         if call.name == "kill" and not call.signed(1):
             return ALLOW  # Signal 0 only asks whether the process exists.
-        if target and not os.path.exists(f"/proc/{abs(target)}") and target > 0:
+        if target > 0 and not os.path.exists(f"/proc/{target}"):
             return Decision(errno.ESRCH)
         # A process group counts as inside if its leader is.
         return ALLOW if self._is_confined(abs(target)) else Decision(errno.EPERM)
@@ -171,23 +182,16 @@ class Referee:
 
     def _listens_inside(self, endpoint: Endpoint, descriptor: str) -> bool:
         """Return whether the socket at an address belongs to one of the confined processes."""
-        if isinstance(endpoint, str) and not endpoint.startswith("@"):
+        if not self._own_servers:
+            return False
+        if isinstance(endpoint, str):
             # The first writable folder is the private one, in which nobody else can have a socket.
             if self._writable and is_inside(endpoint, self._writable[0]):
                 return True
-        elif not isinstance(endpoint, str) and not ipaddress.ip_address(endpoint[0]).is_loopback:
+        elif not ipaddress.ip_address(endpoint[0]).is_loopback:
             return False
         sockets = {f"socket:[{inode}]" for inode in _bound_sockets(endpoint, _is_udp(descriptor))}
-        return bool(sockets) and sockets <= set(self._open_files())
-
-    def _open_files(self) -> Iterator[str]:
-        for pid in filter(str.isdigit, os.listdir("/proc")):
-            if self._is_confined(int(pid)):
-                for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
-                    try:
-                        yield os.readlink(descriptor)
-                    except OSError:
-                        continue
+        return bool(sockets) and sockets <= self._own_servers
 
 
 def process_of(thread: int) -> int:
@@ -205,8 +209,12 @@ def _status_field(pid: int, name: str) -> int:
     return int(status.partition(f"\n{name}:".encode())[2].split()[0])
 
 
+def _protocol(descriptor: str) -> str:
+    return os.getxattr(descriptor, "system.sockprotoname").rstrip(b"\0").decode()
+
+
 def _is_udp(descriptor: str) -> bool:
-    return os.getxattr(descriptor, "system.sockprotoname").startswith(b"UDP")
+    return _protocol(descriptor).startswith("UDP")
 
 
 def _addresses(call: Call) -> Iterator[bytes]:

@@ -51,6 +51,8 @@ METADATA_CALLS: dict[str, tuple[int | None, int | None]] = {
     **dict.fromkeys(("setxattrat", "removexattrat", "file_setattr"), (0, 1)),
 }
 """Calls that change a file in ways Landlock may not see -> positions of their descriptor and path."""
+SERVER_CALLS = ("bind", "listen")
+"""These are always allowed. They show the supervisor which servers are inside."""
 SIGNAL_CALLS = ("kill", "tkill", "tgkill", "rt_sigqueueinfo", "rt_tgsigqueueinfo")
 _IO_URING_CALLS = ("io_uring_setup", "io_uring_enter", "io_uring_register")
 _IPC_CALLS = (
@@ -142,6 +144,8 @@ def connection_rules(*, supervised: bool, handover: int = -1) -> Iterator[Rule]:
         yield Rule("sendmsg", _ALLOW, [_Equals(0, handover)])
         yield Rule("sendmsg", _NOTIFY)
         yield Rule("sendmmsg", _NOTIFY)
+        for call in SERVER_CALLS:
+            yield Rule(call, _NOTIFY)
     else:
         # The address of a message is out of sight, so there must be no socket that accepts one.
         yield Rule("sendmsg", decide, [_Equals(2, _MSG_FASTOPEN, _MSG_FASTOPEN)])

@@ -38,6 +38,7 @@ class Access(Enum):
     REPLACE = auto()
     """It removes or truncates the file, whose content is therefore not needed."""
     CHANGE = auto()
+    REMOVE_FOLDER = auto()
     MOVE = auto()
     """It needs everything below a folder, too."""
 
@@ -81,6 +82,8 @@ class Shadow:
             EnvironmentFailure: If the copy cannot be made.
         """
         ending = "/" if path.endswith("/") else ""
+        if ending and access is Access.REPLACE:
+            access = Access.CHANGE  # The call fails for a file, which must keep its content.
         virtual, passed_shadow = self._resolve(path, follow=follow, pid=pid)
         if access is not Access.READ and not self._is_exempt(virtual):
             try:
@@ -159,7 +162,7 @@ class Shadow:
                     self._make_placeholder(path)
             if path in self._placeholders:
                 self._copy_up(path, with_content=access is not Access.REPLACE)
-        elif path in self._merged and access in (Access.REPLACE, Access.MOVE):
+        elif path in self._merged and access in (Access.REMOVE_FOLDER, Access.MOVE):
             self._adopt_folder(path)
         if access is Access.MOVE:
             self._copy_tree(path)

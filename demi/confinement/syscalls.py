@@ -9,6 +9,7 @@ from functools import cache
 
 # Name -> (number on x86-64, number on arm64). arm64 lacks the older forms of many calls.
 _NUMBERS: dict[str, tuple[int, int | None]] = {
+    "bind": (49, 200),
     "chmod": (90, None),
     "chown": (92, None),
     "connect": (42, 203),
@@ -30,6 +31,7 @@ _NUMBERS: dict[str, tuple[int, int | None]] = {
     "landlock_create_ruleset": (444, 444),
     "landlock_restrict_self": (446, 446),
     "lchown": (94, None),
+    "listen": (50, 201),
     "lremovexattr": (198, 15),
     "lsetxattr": (189, 6),
     "memfd_create": (319, 279),

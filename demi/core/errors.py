@@ -183,7 +183,7 @@ class EnvironmentFailure(DemiError):
     @classmethod
     def from_os_error(cls, action: str, error: OSError, where: str = "") -> EnvironmentFailure:
         """Describe an error that occurred while demi tried an action, such as "copy the project"."""
-        if error.errno is None and os.strerror(errno.ENOSPC) in str(error):
+        if error.errno is None and reports_full_disk(str(error)):
             error = OSError(
                 errno.ENOSPC, os.strerror(errno.ENOSPC)
             )  # `shutil.Error` keeps only texts
@@ -197,6 +197,19 @@ class EnvironmentFailure(DemiError):
         return cls(
             f"demi cannot {action}: {error.strerror or error}"[:300], where=place, remedy=remedy
         )
+
+    @classmethod
+    def full_disk(cls, action: str, where: str) -> EnvironmentFailure:
+        """Describe a full disk that was noticed without an OSError."""
+        return cls.from_os_error(action, OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)), where)
+
+
+def reports_full_disk(text: str) -> bool:
+    """Return whether an error message, of demi or of another program, says that a disk is full."""
+    return any(words in text for words in _FULL_DISK)
+
+
+_FULL_DISK = ("No space left on device", "Disk quota exceeded", "database or disk is full")
 
 
 class DivergenceError(DemiError):

@@ -9,16 +9,19 @@ import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.errors import (
     MISSING,
     DemiError,
+    EnvironmentFailure,
     TargetError,
     TargetImportError,
     is_users,
     meant_keyword,
 )
+from demi.core.project_environment import advise_on_missing_package, use_project_packages
 from demi.interpose.python.process_setup import ImportLimit
 
 if TYPE_CHECKING:
@@ -71,11 +74,12 @@ def guarded_import(spec: str) -> Iterator[None]:
     Args:
         spec: The target's name as the user wrote it.
     """
+    use_project_packages(Path.cwd())
     try:
         with ImportLimit("the import of the target"):
             yield
     except (Exception, SystemExit) as error:
-        if isinstance(error, DemiError) and error.where:
+        if isinstance(error, EnvironmentFailure) or (isinstance(error, DemiError) and error.where):
             raise
         raise explain_import_error(error, spec) from error
 
@@ -97,6 +101,8 @@ def explain_import_error(error: BaseException, spec: str) -> TargetError:
             remedy = f"pip install {' '.join(missing)}"
         elif (error.name or "").startswith("demi."):
             remedy = "import from demi itself: import demi"
+        else:
+            remedy = advise_on_missing_package(Path.cwd()) or MISSING
     elif variable := _find_missing_variable(error):
         remedy = f"it may need the variable {variable}: {variable}=... demi fuzz {spec}"
     text = f"cannot import the target: {type(error).__name__}: {error}"

@@ -14,7 +14,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from demi.core.errors import DemiError, TargetError, TargetRequiredError, UsageError, meant_keyword
+from demi.core.errors import (
+    DemiError,
+    EnvironmentFailure,
+    TargetError,
+    TargetRequiredError,
+    UsageError,
+    meant_keyword,
+    reports_full_disk,
+)
 from demi.core.secrets import MASK, is_masked
 from demi.core.target import Bug, Target, as_target, configure, configure_recorded, find, names
 from demi.engine.applications import loading_recorded
@@ -136,6 +144,8 @@ def make_subject(target: Target, config: dict[str, Any]) -> Subject:
     except DemiError:
         raise
     except Exception as error:
+        if isinstance(error, OSError) and reports_full_disk(str(error)):
+            raise EnvironmentFailure.from_os_error("prepare a run", error) from error
         frame = traceback.extract_tb(error.__traceback__)[-1]
         raise TargetError(
             f"{target.name} cannot be built: {type(error).__name__}: {error}"[:300],

@@ -25,7 +25,7 @@ from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, numbe
 
 _REGISTERS = (RDI, RSI, RDX, R10, R8, R9)
 _AT_FDCWD = -100
-_AT_SYMLINK_NOFOLLOW, _AT_SYMLINK_FOLLOW = 0x100, 0x400
+_AT_SYMLINK_NOFOLLOW, _AT_REMOVEDIR, _AT_SYMLINK_FOLLOW = 0x100, 0x200, 0x400
 
 
 class _Path(NamedTuple):
@@ -42,7 +42,7 @@ class _Path(NamedTuple):
     """The position of flags that may contain `AT_SYMLINK_NOFOLLOW` or `AT_SYMLINK_FOLLOW`."""
 
 
-_READ, _CREATE, _REPLACE, _CHANGE, _MOVE = Access
+_READ, _CREATE, _REPLACE, _CHANGE, _REMOVE_FOLDER, _MOVE = Access
 
 
 def _calls(names: str, *paths: _Path) -> dict[str, Sequence[_Path]]:
@@ -62,7 +62,8 @@ _PATHS: dict[str, Sequence[_Path]] = {
     **_calls("mkdirat mknodat", _Path(1, _CREATE, 0, follows=False)),
     **_calls("symlink", _Path(1, _CREATE, follows=False)),
     **_calls("symlinkat", _Path(2, _CREATE, 1, follows=False)),
-    **_calls("unlink rmdir", _Path(0, _REPLACE, follows=False)),
+    **_calls("unlink", _Path(0, _REPLACE, follows=False)),
+    **_calls("rmdir", _Path(0, _REMOVE_FOLDER, follows=False)),
     **_calls("unlinkat", _Path(1, _REPLACE, 0, follows=False)),
     **_calls("truncate chmod chown utime utimes setxattr removexattr", _Path(0, _CHANGE)),
     **_calls("lchown lsetxattr lremovexattr", _Path(0, _CHANGE, follows=False)),
@@ -156,6 +157,8 @@ def _paths_of(name: str, arguments: Sequence[int]) -> Iterator[_Path]:
             yield path._replace(
                 access=access, follows=not flags & os.O_NOFOLLOW and access is not _CREATE
             )
+        elif name == "unlinkat" and arguments[2] & _AT_REMOVEDIR:
+            yield path._replace(access=_REMOVE_FOLDER)
         elif path.flags is not None:
             reverses = _AT_SYMLINK_NOFOLLOW if path.follows else _AT_SYMLINK_FOLLOW
             yield path._replace(follows=path.follows != bool(arguments[path.flags] & reverses))

@@ -229,6 +229,9 @@ class Copies:
             return
         if "time" in youth.facts and not process.recurs:  # nobody will begin at that time
             return
+        folder = os.readlink(f"/proc/{process.pid}/cwd")
+        if folder not in (f"{run}{node.name}" for run in map(_real_folder, node.own[:2])):
+            return  # It has changed its folder, and a copy would begin in that of its node.
         kept = {*_KERNEL_FILES, *map(str, process.files)}
         if len(process.threads) > 1 or {*os.listdir(f"/proc/{process.pid}/fd")} - kept:
             return
@@ -278,6 +281,10 @@ def _rights(pid: int) -> list[str]:
     """Who a process is, and what it may do: `memcached -u nobody` gives up both."""
     with open(f"/proc/{pid}/status", encoding="utf-8") as file:
         return [line for line in file if line.startswith(("Uid:", "CapEff:"))]
+
+
+def _real_folder(path: str) -> str:
+    return os.path.realpath(path) + "/"
 
 
 def _may_copy(node: ProcessNode) -> bool:

@@ -36,7 +36,7 @@ from typing import TYPE_CHECKING, Any
 
 from demi.confinement.scratch import remove_tree
 from demi.confinement.shadow import Shadow
-from demi.core.errors import TargetError
+from demi.core.errors import EnvironmentFailure, TargetError
 from demi.core.world import Reply
 from demi.history.operations import FAIL, INFO, OK, Journal
 from demi.interpose.processes.launch import Command, ids_of
@@ -475,6 +475,13 @@ class Workspace:
                 remove_tree(one.path)
             else:
                 os.unlink(one.path)
+
+    def check_room(self, needed: int = 1) -> None:
+        """Raise EnvironmentFailure if the real disk is full, so that no program is blamed for that."""
+        room = os.statvfs(self.path)
+        free = room.f_bavail if os.geteuid() else room.f_bfree
+        if room.f_blocks and free * room.f_frsize < needed:
+            raise EnvironmentFailure.full_disk("store the files of a run", str(self.path.parent))
 
     def shadow(self, name: str) -> Shadow:
         """Return the copy-on-write view of this name, which lasts until the folder is emptied."""
