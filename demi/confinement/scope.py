@@ -429,6 +429,17 @@ def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, R
     return scoped
 
 
+def call_separately(function: Callable[..., Result], *args: object) -> Result:
+    """Make a `confinable` call that does not take the rest of an enclosing one into its child."""
+    enclosing = _thread.call
+    if enclosing is not None and not enclosing.child:
+        _thread.call = None
+    try:
+        return confinable(function)(*args)
+    finally:
+        _thread.call = enclosing
+
+
 @contextmanager
 def refusing_to_fork() -> Iterator[None]:
     """Raise ChildNeeded where a target needs confinement, for callers whose result cannot be pickled."""

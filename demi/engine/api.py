@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from demi.confinement.scope import share
 from demi.core.errors import NothingTested, TargetRequiredError, UnknownTargetError, UsageError
 from demi.core.events import External, Program
 from demi.core.target import RUNS, Target, configure, configure_recorded
@@ -366,6 +367,7 @@ def _load(target: Targets) -> tuple[Project, LoadedTarget]:
     is_name = isinstance(target, str | Path)
     project = Project(configuration=_configured_targets() if is_name else Configuration())
     loaded = project.load(target)
+    share(loaded.target)
     if is_name:
         remember_origin(loaded)
     return project, loaded
@@ -406,6 +408,7 @@ def _trace(run: Recorded, target: Targets | None) -> tuple[Trace, Target]:
     name = trace.header.target
     with loading_recorded(trace.header):
         loaded = _load_recorded(name, target)
+    share(loaded.target)
     if not target or isinstance(target, str | Path):
         remember_origin(loaded)
     return trace, as_recorded(loaded.target, trace.header)

@@ -72,7 +72,7 @@ class Site:
     """A project, a folder of the user's data beside it, and a temporary folder, all of one user."""
 
     def __init__(self, top: Path, user: pwd.struct_passwd | None) -> None:
-        self.top, self._user = top, user
+        self.top, self._user, self.is_other_user = top, user, user is not None
         self.project, self.data, self.temporary = (top / name for name in ("shop", "data", "tmp"))
         for folder in (self.project, self.data, self.temporary):
             folder.mkdir()
@@ -115,6 +115,17 @@ class Site:
             finally:
                 process.kill()
         return process.returncode, " ".join(output.split())
+
+    def demi_until(self, text: str, *arguments: str) -> str:
+        """Return demi's output up to the first line that contains a text, and stop it there."""
+        lines = []
+        with self.start([sys.executable, "-m", "demi", *arguments]) as process:
+            for line in process.stdout:
+                lines.append(line)
+                if text in " ".join("".join(lines).split()):
+                    process.kill()
+                    break
+        return " ".join("".join(lines).split())
 
     def python(self, *arguments: str) -> tuple[int, str]:
         return self.run(sys.executable, *arguments)

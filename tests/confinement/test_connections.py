@@ -5,6 +5,7 @@ Each test also shows that it can fail: without the confinement, the same client 
 
 from __future__ import annotations
 
+import importlib.util
 import itertools
 
 import pytest
@@ -69,7 +70,7 @@ THREADS = 'import demi\nTARGET = demi.programs("dialer", {"a": "program:main"})\
 
 def write_client(site: Site, client: str, transport: str = "tcp") -> CountingServer:
     pytest.importorskip("flask")
-    if client in DATABASE_CLIENTS and site.python("-c", f"import {client}")[0]:
+    if client in DATABASE_CLIENTS and importlib.util.find_spec(client) is None:
         pytest.skip(f"{client} is not installed")
     server = site.listen(transport)
     source = CLIENT.format(port=server.port, path=server.path, statement=CLIENTS[client])
@@ -82,7 +83,7 @@ def write_application(site: Site, when: str) -> None:
     (site.project / "app.py").write_text(APPLICATION.format(**calls))
 
 
-QUICK = {("psycopg", "at_import", "tcp", USERS[0]), ("ctypes", "lazily", "tcp", USERS[1])}
+QUICK = {("psycopg", "at_import", "tcp", USERS[0]), ("ctypes", "at_import", "tcp", USERS[1])}
 
 
 @pytest.mark.parametrize(
@@ -101,12 +102,14 @@ def test_an_application_reaches_no_server(client, when, transport, site):
         command = ["fuzz", "app:app", "--seed", "1", "-n", "2", "-j", "1", "--max-time", "20s"]
     command += ["--allow-escape", "subprocess"] * (client == "subprocess")
 
-    _, output = site.demi(*command)
+    output = site.demi_until("starting again beside", *command)
 
     assert server.connections == 0
     assert f"a connection to {server.address} was blocked, asked from {DIALING_LINE}" in output
     is_database = client in DATABASE_CLIENTS or transport == "unix"  # The socket's name says so.
     assert ("starting again beside" in output) == is_database
+    if site.is_other_user:
+        return  # The same case with the own user shows that it can fail.
     if client in IN_PYTHON:
         site.python("-c", "import client; client.dial()")
     else:
@@ -114,8 +117,9 @@ def test_an_application_reaches_no_server(client, when, transport, site):
     assert server.connections > 0
 
 
-@pytest.mark.parametrize("client", ["ctypes", pytest.param("psycopg", marks=pytest.mark.slow)])
-@pytest.mark.parametrize("runtime", ["asyncio", pytest.param("threads", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("client", ["ctypes", "psycopg"])
+@pytest.mark.parametrize("runtime", ["asyncio", "threads"])
 def test_a_hand_written_target_reaches_no_server(site, runtime, client):
     server = write_client(site, client)
     (site.project / "program.py").write_text(PROGRAM)
@@ -165,11 +169,8 @@ def hit():
 BUILT = "import demi\nTARGET = demi.application('app:app')\nTARGET.check(demi.Serial())\n"
 
 
-@pytest.mark.parametrize(
-    "prelude",
-    ["TARGET = 'app:app'", pytest.param(BUILT, marks=pytest.mark.slow)],
-    ids=["by name", "built"],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("prelude", ["TARGET = 'app:app'", BUILT], ids=["by name", "built"])
 def test_the_caller_of_the_api_gets_its_results_and_stays_free(site, prelude):
     server = write_client(site, "ctypes")
     (site.project / "app.py").write_text(RACY)
@@ -258,9 +259,8 @@ def add():
 """
 
 
-@pytest.mark.parametrize(
-    "site", [pytest.param(USERS[0], marks=pytest.mark.slow), USERS[1]], indirect=True
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("site", USERS, indirect=True)
 def test_compiled_code_of_an_application_changes_no_file(site):
     pytest.importorskip("flask")
     (site.data / "upload").write_text("kept")

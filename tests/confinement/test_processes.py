@@ -45,7 +45,7 @@ def run_node(*arguments: str, private_files: bool = True) -> tuple[list[str], tu
         world.close()
 
 
-@pytest.mark.parametrize("seed", one_in(12, range(24)))
+@pytest.mark.parametrize("seed", one_in(24, range(24)))
 def test_a_program_sees_what_it_would_see_on_real_files(tmp_path, seed):
     real = [sys.executable, "-S", OPERATIONS, fill(tmp_path / "real"), str(seed)]
     expected = subprocess.run(real, capture_output=True, text=True, check=True).stdout.strip()

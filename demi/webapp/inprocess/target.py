@@ -17,7 +17,7 @@ from typing import Any, Unpack
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import bind
 from demi.authoring.options import TargetOptions
-from demi.confinement.scope import confinable
+from demi.confinement.scope import call_separately, confinable
 from demi.core.errors import TargetError, user_frame, user_line
 from demi.core.events import External, Item, Program
 from demi.core.invariant import Invariant
@@ -175,7 +175,7 @@ class ApplicationBuilder(TargetBuilder):
         """The frozen form.  Raises TargetError where the application does not come to serve."""
         plain = super().target
         if not self._look.is_large:  # a large one is checked when its template starts
-            check_start(self._look, plain)
+            call_separately(check_start, self._look, plain)
         scope = ApplicationScope(
             self._describe_start,
             lambda config, seed, runs: "",
