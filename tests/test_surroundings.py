@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import pytest
 
-from demi.core.errors import TargetError
 from demi.interpose.processes.program import Server
 from demi.servers.installed import installed
 from demi.webapp.multiprocess.command import served_application
@@ -45,21 +43,16 @@ CODE = "from fastapi import FastAPI\nimport asyncpg, os\nURL = os.environ['DATAB
             ("postgres",),
             ["postgresql+asyncpg://postgres:postgres@localhost/app"],
         ),
-        ({"tests/a.py": "'postgres://localhost/b'", "b.py": "f'postgres://{x}/y'"}, (), None),
+        ({"tests/a.py": "'postgres://localhost/b'", "b.py": "f'postgres://{x}/y'"}, (), []),
     ],
 )
 def test_addresses_are_found(
-    files: dict[str, str], wanted: tuple[str, ...], addresses: list[str] | None, tmp_path: Path
+    files: dict[str, str], wanted: tuple[str, ...], addresses: list[str], tmp_path: Path
 ) -> None:
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text, "utf-8")
-    if addresses is None:
-        with pytest.raises(TargetError, match="no address of a database") as raised:
-            detect_environment(tmp_path, wanted)
-        assert "--with postgres" in raised.value.remedy
-    else:
-        assert detect_environment(tmp_path, wanted).addresses == addresses
+    assert detect_environment(tmp_path, wanted).addresses == addresses
 
 
 def test_only_variables_that_the_project_names_are_passed_on(
@@ -73,34 +66,18 @@ def test_only_variables_that_the_project_names_are_passed_on(
     assert found.addresses == ["postgres://real.example.com/shop"]
 
 
-@pytest.mark.parametrize(
-    ("code", "place", "words"),
-    [
-        (CODE, "shop:app", ["-m", "uvicorn", "shop:app", "--port", "8000"]),
-        (CODE, "shop:make()", ["-m", "uvicorn", "shop:make", "--port", "8000", "--factory"]),
-        ("from flask import Flask\nimport psycopg2", "shop:app", ["shop:app", "8000"]),
-        ("import asyncpg", "shop:app", None),
-        ("from fastapi import FastAPI", "shop:app", None),
-    ],
-)
 @pytest.mark.skipif(installed("redis-server") is None, reason="redis-server is not installed")
-def test_an_application_with_a_server_is_started_as_by_hand(
-    code: str, place: str, words: list[str] | None, tmp_path: Path
-) -> None:
-    (tmp_path / "shop.py").write_text(code, "utf-8")
-    if words is None or "asyncpg" in code or "psycopg2" in code:
-        (tmp_path / ".env").write_text("DATABASE_URL=redis://localhost\n", "utf-8")
-    if code == "from fastapi import FastAPI":
-        (tmp_path / ".env").unlink()
-    target = served_application(place, tmp_path)
-    if words is None:
-        assert target is None
-        return
-    assert target is not None
-    assert target.started is not None
-    command = target.started(target.defaults).servers["api"].command
-    assert command[0] == sys.executable
-    assert command[-len(words) :] == words
+def test_the_env_file_above_the_project_names_its_servers(tmp_path: Path) -> None:
+    (tmp_path / "backend").mkdir()
+    (tmp_path / "backend/shop.py").write_text(CODE, "utf-8")
+    (tmp_path / ".env").write_text("DATABASE_URL=redis://localhost\n", "utf-8")
+    target = served_application("shop:app", tmp_path / "backend")
+    deployment = target.started(target.defaults)
+    assert list(deployment.databases) == ["redis"]
+    copy = Path(deployment.servers["api"].folder)
+    assert (copy / "backend/shop.py").is_file()
+    assert (copy / "backend/../.env").read_text("utf-8") == "DATABASE_URL=redis://localhost\n"
+    assert not target.started({**target.defaults, "with": "none"}).databases
 
 
 @pytest.mark.parametrize(

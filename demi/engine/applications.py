@@ -8,6 +8,7 @@ Compose file. `engine/loader.py` asks here before it treats a name as an ordinar
 from __future__ import annotations
 
 import ast
+import importlib.util
 import re
 import sys
 from collections.abc import Iterator
@@ -18,7 +19,6 @@ from typing import TYPE_CHECKING
 
 from demi.confinement.blocked import server_kind_named
 from demi.confinement.scope import Restart, run_application
-from demi.core.errors import TargetError
 from demi.core.target import Target
 from demi.engine.importing import guarded_import
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 COMPOSE_SUFFIXES = (".yaml", ".yml")
 _USUAL_NAMES = ("app", "application", "api")
-_IMPORT_FAILED, _NO_APPLICATION = "import failed", "no application"
+_NO_APPLICATION = "no application"
 _IMPORTS_DEMI = re.compile(rb"^\s*(import|from)\s+demi\b", re.M)
 
 
@@ -99,66 +99,81 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
         folder: The folder from which the module is imported.
         spec: The target's name as the user wrote it, for error messages.
     """
-    stem = module[:-3] if module.endswith(".py") else module.replace(".", "/")
-    candidates = (folder / f"{stem}.py", folder / stem / "__init__.py")
-    file = next((candidate for candidate in candidates if candidate.is_file()), None)
-    if file is None or _IMPORTS_DEMI.search(file.read_bytes()):
-        return None
-    from demi.webapp.config import API, CLIENTS
-    from demi.webapp.inprocess.discovery import inspect_app
-    from demi.webapp.inprocess.target import target_of
-    from demi.webapp.multiprocess.command import WITH, own_python, served_application
-
     if module.endswith(".py"):
-        folder, module = file.parent, file.stem
-    # Like a web server, search the project first: installed packages may be called `app`, too.
-    if str(folder.resolve()) not in sys.path[:1]:
-        sys.path.insert(0, str(folder.resolve()))
-    import_spec = f"{module}:{attribute}"
-    recorded = _recorded.get()
-    was_in_process = recorded is not None and set(recorded.nodes) <= {API, *CLIENTS}
+        folder, module = (folder / module).parent, Path(module).stem
+    located = _locate(module, folder)
+    if located is None or _IMPORTS_DEMI.search(located[0].read_bytes()):
+        return None
+    from demi.webapp.config import WITH
+    from demi.webapp.multiprocess.command import served_application
+    from demi.webapp.multiprocess.recorded import ORDERS
 
-    def load_confined() -> Target | Restart:
-        with guarded_import(spec):
-            try:
-                info = inspect_app(import_spec)
-            except Exception as error:  # perhaps it needs its database in order to be imported
-                if isinstance(error, ModuleNotFoundError) and not own_python(folder):
-                    raise  # a separate process would lack the package, too
-                if served_application(import_spec, folder, fails=True) is None:
-                    raise
-                return Restart(_IMPORT_FAILED)
-            if info is None:
-                return Restart(_NO_APPLICATION)
-            dialed = tuple(sorted({*filter(None, map(server_kind_named, info.servers))}))
-            if info.servers and served_application(import_spec, folder) is not None:
-                return Restart()
-            if (
-                dialed
-                and not was_in_process
-                and served_application(import_spec, folder, servers=dialed) is not None
-            ):
-                return Restart(servers=dialed)
-            return target_of(info)
+    # Like a web server, search the project first: installed packages may be called `app`, too.
+    if located[1] is not None and str(located[1]) not in sys.path[:1]:
+        sys.path.insert(0, str(located[1]))
+    place, recorded = f"{module}:{attribute}", _recorded.get()
 
     def load_as_processes(restart: Restart) -> Target | None:
         if restart.reason == _NO_APPLICATION:
             return None
         with guarded_import(spec):
-            fails = restart.reason == _IMPORT_FAILED
-            served = served_application(import_spec, folder, fails, restart.servers)
-        if served is None:
-            servers = ",".join(restart.servers) or "postgres"
-            raise TargetError(
-                restart.blocked.describe() if restart.blocked else "it needs a database server",
-                where=spec,
-                remedy=f'name the command that serves it: demi fuzz "COMMAND" --with {servers}',
-            )
-        return served
+            return served_application(place, folder, restart.servers, restart.reason)
 
-    if recorded is not None and (servers := str(recorded.config.get(WITH, ""))):
-        return load_as_processes(Restart(servers=tuple(servers.split(","))))
+    if recorded is not None and ORDERS in recorded.config:
+        servers = str(recorded.config.get(WITH, "")).split(",")
+        return load_as_processes(Restart(servers=tuple(filter(None, servers))))
     loaded: Target | None = run_application(
-        load_confined, load_as_processes, restart_on_dial=not was_in_process
+        lambda: _load_confined(place, folder, spec, may_restart=recorded is None),
+        load_as_processes,
+        restart_on_dial=recorded is None,
     )
     return loaded
+
+
+def _locate(module: str, folder: Path) -> tuple[Path, Path | None] | None:
+    """Find the file of a module as an import would, but without running its packages.
+
+    Return it with the folder that must be added to `sys.path`, which is None for an installed package.
+    """
+    top, *rest = module.split(".")
+    if (
+        not all(part.isidentifier() for part in (top, *rest))
+        and not (folder / f"{module}.py").is_file()
+    ):
+        return None
+    roots: list[tuple[Path, Path | None]] = [
+        (root / top, root) for root in (folder.resolve(), folder.resolve() / "src")
+    ]
+    if top != "demi" and top not in sys.stdlib_module_names and top not in sys.modules:
+        installed = importlib.util.find_spec(top)
+        if installed is not None:
+            places = installed.submodule_search_locations or [
+                str(installed.origin).removesuffix(".py")
+            ]
+            roots += [(Path(place), None) for place in places]
+    for package, root in roots:
+        stem = package.joinpath(*rest)
+        for file in (stem / "__init__.py", stem.with_name(f"{stem.name}.py")):
+            if file.is_file():
+                return file, root
+    return None
+
+
+def _load_confined(place: str, folder: Path, spec: str, may_restart: bool) -> Target | Restart:
+    """Build the in-process target of an application, or ask for it to be run as processes."""
+    from demi.webapp.inprocess.discovery import inspect_app
+    from demi.webapp.inprocess.target import target_of
+    from demi.webapp.multiprocess.fallback import explain_fallback
+
+    with guarded_import(spec):
+        try:
+            info = inspect_app(place)
+            if info is None:
+                return Restart(_NO_APPLICATION)
+            servers = tuple(sorted({*filter(None, map(server_kind_named, info.servers))}))
+            return Restart(servers=servers) if servers and may_restart else target_of(info)
+        except Exception as error:
+            reason = explain_fallback(error, folder) if may_restart else ""
+            if not reason:
+                raise
+            return Restart(reason)

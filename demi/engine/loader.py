@@ -150,7 +150,7 @@ def load_code(code: str, folder: Path, spec: str, name: str) -> LoadedTarget:
     place, _, attribute = code.rpartition(":") if ":" in code else (code, "", ATTRIBUTE)
     known = place in sys.modules
     asked = attribute if ":" in code else find_application_name(folder / place)
-    made_of = load_application(place, asked, folder, spec) if asked else None
+    made_of = load_application(place, asked, folder, spec) if asked not in ("", ATTRIBUTE) else None
     if made_of is not None:
         return LoadedTarget(made_of, name, f"{place}:{asked}")
     if place.endswith(".py"):

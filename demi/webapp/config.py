@@ -1,15 +1,18 @@
 """Node names and settings that all backends of the web test share."""
 
+from collections.abc import Mapping
+
 API = "api"
 """The node of the application."""
 CLIENTS = ("c1", "c2", "c3")
 """The nodes that send requests. The first one also sends the setup requests and the final reads."""
 FIRST, AT_ONCE, THEN = "first", "at once", "then"
 """The parts of a scenario, as the inputs of stored traces name them."""
-SETTINGS = {"login": "", "skip": "", "api": "", "rules": 2}
+SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", "rules": 2}
 """The settings of every web target, with their defaults."""
-REQUEST_SETTINGS = ("header", "host")
-"""Further settings for generating requests. A configuration has them only if the user gave them."""
+WITH, WORKER, SETUP = "with", "worker", "setup"
+OPTIONAL_SETTINGS = ("header", "host", WITH, WORKER)
+"""Further settings. A configuration has them only if the user gave them."""
 
 RULES = "rules"
 """The setting that says by which rules a run is executed and checked, so that old traces replay."""
@@ -20,3 +23,8 @@ Under version 1, which traces without the setting have, any difference from all 
 """
 SINCE = {RULES: 1}
 """The values of the settings that older traces lack."""
+
+
+def lines_of_setting(config: Mapping[str, object], name: str) -> tuple[str, ...]:
+    """Return the values of an option that may be repeated; the command line joins them with newlines."""
+    return tuple(line.strip() for line in str(config.get(name, "")).splitlines() if line.strip())

@@ -69,7 +69,9 @@ def _describe_login(prober: Prober) -> str:
 
 def _describe_refusal(response: HttpResult, exception: str) -> str:
     if not response.status:
-        return "got no response"
+        return "got no response" + (f": {exception}" if exception else "")
+    if 300 <= response.status < 400 and isinstance(response.body, dict):
+        return f"was redirected to {str(response.body.get('location')).partition('?')[0]}"
     body = response.body if isinstance(response.body, str) else json.dumps(response.body or "")
     if re.search(r"<(html|title|body|form)", body, re.I):
         title = re.search(r"<title>(.*?)</title>", body, re.S | re.I)
@@ -109,7 +111,7 @@ def _login_remedy(catalog: Catalog, login: str) -> str:
 def _describe_chance(prober: Prober, serial: SerialRun) -> list[str]:
     """Name the operations whose status differs between equal sequential runs."""
     varying = {}
-    for writer in prober.catalog.writers:
+    for writer in (writer for writer in prober.catalog.writers if prober.probes[writer].can_run):
         scenario = build_single(prober.catalog, writer, prober.probes[writer].variant)
         runs = [serial(scenario, (0,), variant) for variant in (PLAIN, *OTHERS, max(OTHERS) + 1)]
         statuses = {
@@ -141,7 +143,7 @@ class FunnelRecorder:
     def __init__(self, ordering: Ordering) -> None:
         self._ordering = ordering
         self._reported: set[str] = set()
-        self._visits_seen = 0
+        self._visits_seen = self._left_out_seen = 0
 
     def record(self, visit_index: int) -> RunStats:
         """Return the facts that a visit adds."""
@@ -165,7 +167,10 @@ class FunnelRecorder:
             facts.append([_PAIR, pair.first.name, pair.second.name])
         if not self._reported:
             facts.append([_KNOWN, len(catalog.writers)])
-            facts += [[_LEFT_OUT, name, reason] for name, reason in catalog.left_out.items()]
+        facts += [
+            [_LEFT_OUT, *entry] for entry in list(catalog.left_out.items())[self._left_out_seen :]
+        ]
+        self._left_out_seen = len(catalog.left_out)
         if 0 < ordering.pass_length <= visit_index + 1:
             facts.append([_COMPLETE])
         new = [key for key in map(json.dumps, facts) if key not in self._reported]

@@ -10,12 +10,14 @@ The order depends only on sequential runs, so every worker process computes the 
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import count, islice
 
+from demi.core.errors import TargetError
 from demi.history.serial import Scenario
 from demi.webapp.accesses import Access, count_conflicts
 from demi.webapp.probing import Outcome, Prober
@@ -27,6 +29,7 @@ SCHEDULES_PER_SCENARIO = 4
 SEED_PERIOD = 1 << 16
 """Seeds after which the order begins again, with other values."""
 LIKELY_PER_OTHER = 3
+_FORM = re.compile(r"new|add|create|edit|update|regist|sign")
 VARIANTS_PER_PASS = 6
 """A pair is tested plain and prepared, then with varied values, then with a third request."""
 
@@ -58,6 +61,14 @@ class Ordering:
         """Return the n-th visit."""
         while len(self._visits) <= index:
             visit = next(self._sequence)
+            if not {visit.pair.first.name, visit.pair.second.name}.isdisjoint(
+                self.catalog.left_out
+            ):
+                if all(operation.name in self.catalog.left_out for operation in self.operations()):
+                    raise TargetError(
+                        f"no operation can run: {self.catalog.left_out[visit.pair.first.name]}"
+                    )
+                continue
             last = self._visits[-1].schedules if self._visits else 0
             self._first_runs.append(sum(self._first_runs[-1:]) + last)
             self._earlier_runs.append(self._runs_by_pair[visit.pair])
@@ -86,10 +97,18 @@ class Ordering:
 
     def operations(self) -> list[ApiOperation]:
         """Return the operations in the order in which they are probed: creation first, reads last."""
-        return [
-            *sorted(self.catalog.writers, key=lambda writer: writer.path.count("{")),
-            *self.catalog.readers,
-        ]
+        catalog = self.catalog
+
+        def cost(writer: ApiOperation) -> tuple[bool, int, bool]:
+            """Pages take more requests than an API, and a POST to a list is often only its search form."""
+            is_page = catalog.is_page(writer)
+            return (
+                is_page,
+                writer.path.count("{"),
+                is_page and not _FORM.search(writer.last_segment),
+            )
+
+        return [*sorted(catalog.writers, key=cost), *catalog.readers]
 
     def _generate(self) -> Iterator[Visit]:
         likely: list[Pair] = []

@@ -41,6 +41,24 @@ class Observation:
     accesses: tuple[Access, ...] = ()
     exception: str = ""
     """The exception that the request raised, with its file and line."""
+    is_refused: bool = False
+    """The request did something that demi does not allow in a run, such as starting a process."""
+
+    @classmethod
+    def of_unanswered(
+        cls, scenario: Scenario, exception: str, is_refused: bool = False
+    ) -> Observation:
+        """Return the observation of a run that ended early."""
+        results = tuple(
+            HttpResult(request["operation"], 0) for request in (*scenario.first, *scenario.at_once)
+        )
+        count = len(scenario.first)
+        return cls(ServiceRun(results[:count], results[count:], ()), (), exception, is_refused)
+
+    @property
+    def response(self) -> HttpResult:
+        """The response to the request that is under test."""
+        return self.run.at_once[0] or HttpResult("", 0)
 
 
 Observe = Callable[[Scenario], Observation]
@@ -65,6 +83,8 @@ class Probe:
     exception: str = ""
     variant: int = 0
     """Of the scenario; see `build_scenario`."""
+    can_run: bool = True
+    """False if a run with this request would end in an error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +140,7 @@ class Prober:
         if steps:
             last = steps[-1]
             observation = self._run(Scenario(scenario.first[:last], (scenario.first[last],)))
-            responses = (*observation.run.first, _response(observation))
+            responses = (*observation.run.first, observation.response)
             if has_failed(responses[last]):
                 first_failure = next(
                     responses[index] for index in steps if has_failed(responses[index])
@@ -132,7 +152,7 @@ class Prober:
         for (
             witness
         ) in self._witnesses:  # nothing so far has shown that the credentials are accepted
-            response = _response(self._send(witness, RequestStyle(login=method)))
+            response = self._send(witness, RequestStyle(login=method)).response
             if not asks_for_login(response):
                 return LoginResult(method)
         return LoginResult(None, response) if self._witnesses else LoginResult(None)
@@ -153,7 +173,7 @@ class Prober:
         found = [
             entry
             for entry in candidates[:WITNESSES_MAX]
-            if asks_for_login(_response(self._send(entry, RequestStyle())))
+            if asks_for_login(self._send(entry, RequestStyle()).response)
         ]
         catalog.login = login
         return found
@@ -222,7 +242,7 @@ class Prober:
             probe = self._assess(self._run(scenario), variant)
             if best is None or _progress(probe) > _progress(best[1]):
                 best, pending = (style, probe), list(self._alternatives(operation, style, probe))
-            if self._is_enough(operation, probe):
+            if self._is_enough(operation, probe) or not probe.can_run:
                 break
             if asks_for_login(probe.response) and asks_for_login(best[1].response):
                 login = next(logins, None)
@@ -231,6 +251,8 @@ class Prober:
                 pending.insert(0, (corrected, variant))
         assert best is not None  # the first style is always tried
         self.catalog.styles[operation], probe = best
+        if not probe.can_run:
+            self.catalog.leave_out(operation, probe.exception)
         if best[0].login is not None and probe.outcome != Outcome.FAILED and len(self.probes) == 0:
             self.catalog.login = best[0].login  # the first success shows where the token belongs
         return probe
@@ -248,7 +270,7 @@ class Prober:
         )
 
     def _assess(self, observation: Observation, variant: int) -> Probe:
-        response = _response(observation)
+        response = observation.response
         changed = {access.table for access in observation.accesses if access.changed_rows}
         if response.status in (401, 403, 404, 405):
             self._bookkeeping |= changed
@@ -256,7 +278,14 @@ class Prober:
             outcome = Outcome.FAILED
         else:
             outcome = Outcome.WROTE if any(map(self.is_data, changed)) else Outcome.ACCEPTED
-        return Probe(outcome, response, observation.accesses, observation.exception, variant)
+        return Probe(
+            outcome,
+            response,
+            observation.accesses,
+            observation.exception,
+            variant,
+            not observation.is_refused,
+        )
 
     def is_data(self, table: str) -> bool:
         """Does a table hold more than sessions and records of visits?"""
@@ -290,6 +319,8 @@ class Prober:
         ):
             is_json = "json" in (style.media_type or operation.media_type)
             yield replace(style, media_type=URLENCODED if is_json else "application/json"), 0
+        if probe.outcome == Outcome.ACCEPTED and style.fill:
+            return
         for earlier in self._writers_of_tables_read(operation, probe)[:2]:
             yield replace(style, after=(*style.after, earlier)), 0
         yield from other_ids[:1]
@@ -326,10 +357,6 @@ class Prober:
             if accepted != 1:
                 return replace(pair, repeats=accepted - 1) if accepted else None
         return None
-
-
-def _response(observation: Observation) -> HttpResult:
-    return observation.run.at_once[0] or HttpResult("", 0)
 
 
 def _is_alternative(method: LoginMethod, usual: LoginMethod) -> bool:

@@ -173,6 +173,11 @@ def _extensions(app: Any) -> dict[str, Any]:
     return found
 
 
+def framework_facts(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what an inferred document says of the framework, which holds for a given document too."""
+    return {key: document[key] for key in (CSRF_COOKIE, TEST_LOGIN) if key in document}
+
+
 def web_sockets(routes: Any, base: str = "") -> list[str]:
     """Return the paths at which a Starlette or FastAPI application accepts WebSockets."""
     found = []

@@ -25,9 +25,8 @@ from demi.webapp.requests.draft import Draft
 from demi.webapp.requests.login import LoginMethod, parse_headers, users_of
 from demi.webapp.requests.operations import ApiOperation
 from demi.webapp.requests.producers import PARTY
-from demi.webapp.routes import CSRF_COOKIE, TEST_LOGIN
+from demi.webapp.routes import framework_facts
 
-_OF_FRAMEWORK = (CSRF_COOKIE, TEST_LOGIN)
 _SAMPLE_WORD = re.compile(rf"\b({'|'.join(WORDS)})\b")
 
 
@@ -57,9 +56,7 @@ def read_catalog(config: Config, own_document: Mapping[str, Any] | None) -> Cata
     document = own_document or {"paths": {}}
     if config.get("api"):
         given = read_api_document(Path(config["api"]), str(config.get("host", "")))
-        # What demi knows of the framework, such as its CSRF cookie, holds for any document.
-        known = {key: value for key, value in document.items() if key in _OF_FRAMEWORK}
-        document = {**known, **given}
+        document = {**framework_facts(document), **given}
     users, headers = (
         users_of(str(config.get("login", ""))),
         parse_headers(str(config.get("header", ""))),

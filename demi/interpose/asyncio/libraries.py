@@ -64,6 +64,9 @@ def _werkzeug(module: Any) -> None:
 
 def _django(module: Any) -> None:
     module.PBKDF2PasswordHasher.iterations = 1
+    argon2 = module.Argon2PasswordHasher
+    argon2.time_cost, argon2.memory_cost, argon2.parallelism = 1, 8, 1
+    module.BCryptSHA256PasswordHasher.rounds = 4
 
 
 def _django_cache(module: Any) -> None:

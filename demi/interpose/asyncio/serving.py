@@ -45,13 +45,6 @@ def kind_of(app: Any) -> str:
     return WSGI if names[:2] == ["environ", "start_response"] else ""
 
 
-def as_served(app: Any) -> Any:
-    """Return the application to serve. Django is served through WSGI, one thread per request."""
-    if type(app).__module__.startswith("django.core.handlers.asgi"):
-        return importlib.import_module("django.core.wsgi").get_wsgi_application()
-    return app
-
-
 async def _enter_aiohttp_request(request: Any, handler: Any) -> Any:
     enter_request(request.headers.get(REQUEST_HEADER))
     return await handler(request)

@@ -293,6 +293,10 @@ class RunDatabases:
         """Remember a database that can be read only through its own connection."""
         self._in_memory.append((host.index, weakref.ref(connection)))
 
+    def paths(self, host: int) -> list[str]:
+        """Return the paths at which a host sees database files."""
+        return sorted(path for index, path in self._announced if index == host)
+
     def is_database(self, host: int, path: str) -> bool:
         """Return whether a file on the disk of a host stands for a database."""
         return (host, path) in self._announced

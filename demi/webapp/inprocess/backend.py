@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from demi.core.errors import ContractError
 from demi.core.events import External, Kind
 from demi.history.serial import (
     BACK_TO_BACK,
     CLOCK_SHIFT_SECONDS,
     PLAIN,
+    HttpResult,
     Scenario,
     ServiceRun,
     program_key,
@@ -44,13 +46,23 @@ class InProcessBackend:
 
     def observe(self, scenario: Scenario) -> Observation:
         """Run a scenario, and tell what the application did for its concurrent request."""
-        with collect_exceptions() as self._exceptions:
-            run = self._run(scenario, tuple(range(len(scenario.at_once))), PLAIN)
+        try:
+            with collect_exceptions() as self._exceptions:
+                run = self._run(scenario, tuple(range(len(scenario.at_once))), PLAIN)
+        except ContractError as error:
+            return Observation.of_unanswered(
+                scenario, f"{error.what} ({error.where})", is_refused=True
+            )
         statements = self._world.loop.threads.databases.statements[self._statements_before :]
         accesses = (
             access for entry in statements for access in sql_accesses(entry.sql, entry.changed)
         )
         return Observation(run, tuple(accesses), next(iter(self._exceptions), ""))
+
+    def get(self, path: str) -> HttpResult:
+        """Send one GET request to a newly started application."""
+        request = {"operation": f"GET {path}", "method": "GET", "path": path}
+        return self.observe(Scenario((), (request,))).response
 
     def _begin(self, seed: int) -> Any:
         """Return a world in which the application has just started."""

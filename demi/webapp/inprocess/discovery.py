@@ -1,9 +1,7 @@
-"""Looking at a web application: what it is, what it offers, what it is made of, and which databases it wants.
+"""Inspect a web application: its interface, its routes, its own modules and its databases.
 
-To import a program is to run it, so that happens on a host as well: what it writes, connects
-to or starts stays there, and a database that it makes is gone with it.
-
-Not here: serving it (`demi/interpose/asyncio/serving.py`), the target (`applications.py`).
+Importing a program runs it, so that too happens on a simulated host: what it writes, connects to or starts
+stays there.
 """
 
 from __future__ import annotations
@@ -13,10 +11,10 @@ import inspect
 import os
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import FunctionType, ModuleType
+from types import ModuleType
 from typing import Any
 
 from demi.confinement.scope import confine_application
@@ -25,68 +23,67 @@ from demi.core.events import FIRST_EXTERNAL
 from demi.core.invariant import Failure
 from demi.interpose.asyncio.host import HOST, Host, Service
 from demi.interpose.asyncio.libraries import adapt
-from demi.interpose.asyncio.serving import WSGI, as_served, kind_of
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.python.sandbox import refuse_unprotected_clients
 from demi.scheduler.outcome import Observer
-from demi.webapp.django_login import with_test_login
+from demi.webapp.django_login import is_django
 from demi.webapp.inprocess.schema import make_tables, objects_of
-from demi.webapp.routes import TEST_LOGIN, document_of, web_sockets
+from demi.webapp.loading import MissingNameError, evaluate_name, interface_of
+from demi.webapp.route_tables import find_applications
+from demi.webapp.routes import document_of, web_sockets
 
 SHARED = ("sqlmodel",)  # packages that keep a registry of the program's classes
 SMALL_MODULES_MAX, SMALL_PATHS_MAX = 20, 20
-IMPORT_SECONDS = 60.0  # of a program with large packages, on a busy machine
+IMPORT_SECONDS = 300.0  # of a program with large packages, on a busy machine
 _SERVERS = {"uvicorn": "run", "aiohttp.web": "run_app", "flask": "Flask.run"}
 
 
 @dataclass(frozen=True, slots=True)
 class AppInfo:
-    """What is known of `place`, as in `app.main:app` or `app:create_app()`.
-
-    roots: its own modules, and those that go with them; none where their state is in the database only.
-    document: OpenAPI 3, made from its routes where it has none.  servers: addresses of databases that are no
-    files.  databases: those that are, with all tables: path -> content.  file: of its module.
-    sockets: paths of its WebSockets, which no client opens.
-    """
+    """What the first import of an application has shown."""
 
     place: str
+    """Its module and name, as in `app.main:app` or `app:create_app()`."""
     roots: tuple[str, ...]
+    """The packages that each start imports anew. Django has none, since it cannot be imported twice."""
     document: Mapping[str, Any]
+    """OpenAPI 3, derived from its routes. It may have no paths."""
     servers: tuple[str, ...] = ()
+    """The URLs or Django backends of its databases that are not SQLite."""
     databases: Mapping[str, bytes] = field(default_factory=dict)
+    """The content of each SQLite file, by path, with all tables."""
     file: str = ""
     sockets: tuple[str, ...] = ()
+    """The paths of its WebSockets, which no client opens."""
     is_large: bool = False
     """Importing it for each run would cost more than the run, so runs are made in forks."""
 
-    async def made(self, host: Host) -> Any:
-        """The application itself, the host's own copy."""
-        app = as_served(await _attribute(self.module(host), self.place.partition(":")[2]))
-        return with_test_login(app) if TEST_LOGIN in self.document and kind_of(app) == WSGI else app
+    async def load(self, host: Host) -> Any:
+        """Return the host's own copy of the application."""
+        return await _evaluate(self.module(host), self.place.partition(":")[2])
 
     def module(self, host: Host) -> ModuleType:
-        """The module that has it, the host's own copy."""
+        """Return the host's own copy of the application's module."""
         name = self.place.partition(":")[0]
         return host.module(name) if self.roots else importlib.import_module(name)
 
 
-async def _attribute(module: ModuleType, path: str) -> Any:
-    """`app`, `api.app` or `create_app()`.  Raises TargetError for a name that is not there."""
-    found: Any = module
-    for word in path.split("."):
-        name = word.removesuffix("()")
-        if not hasattr(found, name):
-            raise TargetError(
-                f"{module.__name__} has no {path}",
-                where=f"{module.__name__}:{path}",
-                remedy=nearest(name, (one for one in vars(found) if not one.startswith("_"))),
-            )
-        found = getattr(found, name)
-        if word.endswith("()"):
-            found = found()
-            if inspect.isawaitable(found):
-                found = await found
-    return found
+async def _evaluate(module: ModuleType, expression: str) -> Any:
+    """Return the object that a name stands for. Raises TargetError for a name that is not there."""
+    try:
+        found = evaluate_name(module, expression)
+    except MissingNameError as error:
+        known = (name for name in dir(error.obj) if not name.startswith("_"))
+        raise TargetError(
+            f"{module.__name__} has no {expression}",
+            where=f"{module.__name__}:{expression}",
+            remedy=nearest(str(error.name), known),
+        ) from None
+    return await found if inspect.iscoroutine(found) else found
+
+
+class StartError(TargetError):
+    """An application does not start inside demi. It may well start as a process."""
 
 
 _inspected: set[str] = set()
@@ -103,7 +100,7 @@ def prepare_process(info: AppInfo) -> None:
 
 
 def inspect_app(place: str) -> AppInfo | None:
-    """Import it; None where the place names no application.  Raises whatever the program raises."""
+    """Import an application; return None if the name is not one. Raises whatever the program raises."""
     confine_application()
     _inspected.add(place)
     name, _, path = place.partition(":")
@@ -114,30 +111,42 @@ def inspect_app(place: str) -> AppInfo | None:
     async def main(host: Host) -> None:
         try:
             refuse_unprotected_clients()
-            _starts_none(name)
-            app = as_served(await _attribute(importlib.import_module(name), path))
-            if not kind_of(app):
+            _disable_own_server(name)
+            app = await _evaluate(importlib.import_module(name), path)
+            if not interface_of(app):
                 found.append(None)
                 return
-            document = await host.loop.threads.submit(host, document_of, app)
-            roots = () if type(app).__module__.startswith("django") else _own(name, before)
-            await host.loop.threads.submit(host, make_tables, app)
-            databases = host.loop.threads.databases.contents()
-            file = sys.modules[name].__file__ or ""
-            sockets = tuple(web_sockets(getattr(app, "routes", None) or ()))
-            is_large = bool(roots) and _is_large(roots, document)
-            found.append(
-                AppInfo(place, roots, document, _servers(roots), databases, file, sockets, is_large)
+            threads = host.loop.threads
+            document = await threads.submit(host, document_of, app)
+            roots = () if is_django(app) else _own_packages(name, before, app)
+            await threads.submit(host, make_tables, app, roots)
+            info = AppInfo(
+                place,
+                roots,
+                document,
+                _servers(),
+                threads.databases.contents(),
+                sys.modules[name].__file__ or "",
+                tuple(web_sockets(getattr(app, "routes", None) or ())),
+                bool(roots) and _is_large(roots, document),
             )
+            found.append(info)
         except Exception as error:
             failed.append(error)
 
     world = AsyncioWorld({"api": Service(main)}, threads=True, step_seconds=IMPORT_SECONDS)
     try:
-        run_until_quiescent(world)
+        failure = world.current.failure or run_until_quiescent(
+            world, until=lambda: bool(found or failed)
+        )
         if failed:
             raise failed[0]
-        return found[0] if found else None
+        if not found:
+            raise StartError(
+                f"its import {'failed: ' + failure.message if failure else 'does not end'}",
+                where=place,
+            )
+        return found[0]
     finally:
         world.close()
         adapt()
@@ -145,18 +154,25 @@ def inspect_app(place: str) -> AppInfo | None:
         if found:
             roots = found[0].roots if found[0] else ()
         elif name in sys.modules:
-            roots = _own(name, before)
+            roots = _own_packages(name, before)
         for one in set(sys.modules) - before:
             if one.partition(".")[0] in roots and one not in SHARED:
                 del sys.modules[one]
 
 
-STEPS_MAX = 5000  # until a system at rest; more is one that never is
+STEPS_MAX = 5000
+"""Events after which a system that is not quiescent is taken never to be."""
+START_STEPS_MAX = 1_000_000
+"""Each statement of a migration is an event."""
 
 
-def run_until_quiescent(world: AsyncioWorld, observer: Observer | None = None) -> Failure | None:
-    """All happens that can, in the order of its names, until a host fails."""
-    for _ in range(STEPS_MAX):
+def run_until_quiescent(
+    world: AsyncioWorld, observer: Observer | None = None, until: Callable[[], bool] | None = None
+) -> Failure | None:
+    """Take the first enabled event until none is left, a host fails, or `until` holds."""
+    for _ in range(STEPS_MAX if until is None else START_STEPS_MAX):
+        if until is not None and until():
+            return None
         enabled = world.enabled()
         if not enabled or enabled[0][0] >= FIRST_EXTERNAL:
             return None
@@ -181,60 +197,49 @@ def _is_large(roots: tuple[str, ...], document: Mapping[str, Any]) -> bool:
     return len(own) > SMALL_MODULES_MAX or len(document["paths"]) > SMALL_PATHS_MAX
 
 
-def _own(name: str, before: set[str]) -> tuple[str, ...]:
-    """The top modules of the program: those that lie beside the one that was named."""
+def _own_packages(name: str, before: set[str], app: Any = None) -> tuple[str, ...]:
+    """Return the application's top-level packages: the named one, and those that lie beside it."""
     main = sys.modules[name]
     folder = os.path.dirname(os.path.abspath(main.__file__ or ""))
-    for _ in range(name.count(".")):
+    for _ in range(name.count(".") + hasattr(main, "__path__")):
         folder = os.path.dirname(folder)
-    shared = [one for one in SHARED if one in sys.modules]
+    shared = [package for package in SHARED if package in sys.modules]
     tops = [name.partition(".")[0]]
-    for one, module in sys.modules.copy().items():
-        file = getattr(module, "__file__", None) or ""
-        if one not in before and file.startswith(folder + os.sep) and "site-packages" not in file:
-            tops.append(one.partition(".")[0])
+    for loaded, module in sys.modules.copy().items():
+        file = vars(module).get("__file__") or "" if issubclass(type(module), ModuleType) else ""
+        if (
+            loaded not in before
+            and file.startswith(folder + os.sep)
+            and "site-packages" not in file
+        ):
+            tops.append(loaded.partition(".")[0])
+    # A small wsgi.py may call the factory of an installed package, whose state must be fresh as well.
+    for _, inner in find_applications(app):
+        package = (
+            vars(inner).get("import_name", "").partition(".")[0]
+            if hasattr(inner, "__dict__")
+            else ""
+        )
+        if package in sys.modules and package not in before:
+            tops.append(package)
     return tuple(dict.fromkeys([*shared, *tops]))
 
 
-def _servers(roots: tuple[str, ...]) -> tuple[str, ...]:
-    """Database servers that the program would connect to: addresses, or packages that do nothing else."""
+def _servers() -> tuple[str, ...]:
+    """Return the database servers that SQLAlchemy or Django is configured to use.
+
+    Any other server shows when the application connects to it; an import of its driver proves nothing.
+    """
     engines = objects_of("sqlalchemy.engine", "Engine")
-    found = {one.url.render_as_string(hide_password=False) for one in engines}
-    if "django.conf" in sys.modules:
-        databases = sys.modules["django.conf"].settings.DATABASES
-        found |= {
-            one["ENGINE"].rpartition(".")[2] for one in databases.values() if one.get("ENGINE")
-        }
-    for name, module in sys.modules.copy().items():
-        if name.partition(".")[0] in roots:
-            found |= set(map(_package, vars(module).values())) & DRIVERS
-    return tuple(sorted(one for one in found if not one.startswith("sqlite")))
+    found = {engine.url.render_as_string(hide_password=False) for engine in engines}
+    if "django.conf" in sys.modules and sys.modules["django.conf"].settings.configured:
+        connections = importlib.import_module("django.db").connections
+        found |= {connections[alias].vendor for alias in connections} - {"unknown"}
+    return tuple(sorted(server for server in found if not server.startswith("sqlite")))
 
 
-def _package(value: Any) -> str:
-    """Of a class, function or module; "" for an object, which may be a proxy that answers nobody yet."""
-    kind = type(value)  # `isinstance` would ask the proxy
-    if not issubclass(kind, type | FunctionType | ModuleType):
-        return ""
-    name = getattr(value, "__name__" if issubclass(kind, ModuleType) else "__module__", "")
-    return str(name).partition(".")[0]
-
-
-DRIVERS = {
-    "psycopg",
-    "psycopg2",
-    "asyncpg",
-    "pymysql",
-    "aiomysql",
-    "MySQLdb",
-    "redis",
-    "valkey",
-    "pg8000",
-}
-
-
-def _starts_none(name: str) -> None:
-    """A file that starts its server when it is imported goes on behind that line, on hosts."""
+def _disable_own_server(name: str) -> None:
+    """Disable a call such as `app.run()` in a module that starts its server when it is imported."""
     spec = importlib.util.find_spec(name)
     source = Path(spec.origin).read_bytes() if spec and spec.origin else b""
     for module, path in _SERVERS.items() if re.search(rb"\brun(_app)?\(", source) else ():

@@ -1,7 +1,7 @@
-"""The tables that an application expects, where its own instructions would have somebody make them.
+"""Create the tables that an application expects, where its README would have the user do it.
 
-Models know their tables, so what a README asks for (`flask init-db`, `alembic upgrade head`,
-`manage.py migrate`) can be done once, before the first run.  It happens on a host, so in no real database.
+`flask init-db`, `alembic upgrade head` or `manage.py migrate` is done once, before the first run. It happens
+on a simulated host, so only copies of SQLite files are changed.
 """
 
 from __future__ import annotations
@@ -9,35 +9,94 @@ from __future__ import annotations
 import gc
 import importlib
 import sys
+from collections.abc import Collection
 from typing import Any
+
+from demi.core.errors import DemiError, TargetError
+from demi.webapp.django_login import is_django
+from demi.webapp.exceptions import describe_exception
+from demi.webapp.route_tables import find_applications, framework_of
+
+_SYSTEM_SCHEMAS = ("pg_catalog", "information_schema", "sys")
+
+
+class MigrationError(TargetError):
+    """The application was imported, but its tables could not be created."""
 
 
 def objects_of(module: str, name: str) -> list[Any]:
-    """All objects of a class, where its module is loaded."""
-    kind = getattr(sys.modules.get(module), name, None)
-    return [] if kind is None else [one for one in gc.get_objects() if isinstance(one, kind)]
+    """Return all instances of a class, if its module is loaded.
+
+    Only types are tested, since `isinstance` would wake lazy proxies.
+    """
+    wanted = getattr(sys.modules.get(module), name, None)
+    return (
+        []
+        if wanted is None
+        else [entry for entry in gc.get_objects() if issubclass(type(entry), wanted)]
+    )
 
 
-def make_tables(app: Any) -> None:
-    """Add the tables that are missing in SQLite files."""
-    if type(app).__module__.startswith("django"):
-        databases = importlib.import_module("django.db").connections
-        if any(databases[alias].vendor not in ("sqlite", "unknown") for alias in databases):
-            return  # Only SQLite files are copies; a migration may also touch its other databases.
+def make_tables(app: Any, roots: Collection[str]) -> None:
+    """Add the tables that are missing in the application's SQLite files. Raises MigrationError."""
+    try:
+        if is_django(app):
+            _migrate_django()
+        elif not _create_flask_tables(app) and not _migrates_itself(roots):
+            _create_sqlalchemy_tables()
+    except DemiError:
+        raise
+    except Exception as error:
+        raise MigrationError(
+            f"the migration of demi's copy of the database failed: {describe_exception(error)}",
+            where="manage.py migrate" if is_django(app) else "MetaData.create_all",
+            remedy="create the tables by hand; demi then begins every run with a copy of that database",
+        ) from error
+
+
+def _migrate_django() -> None:
+    databases = importlib.import_module("django.db").connections
+    vendors = {databases[alias].vendor for alias in databases}
+    # Only SQLite files are copies; a migration may also touch its other databases.
+    if "sqlite" in vendors and vendors <= {"sqlite", "unknown"}:
         call = importlib.import_module("django.core.management").call_command
         call("migrate", run_syncdb=True, verbosity=0, interactive=False)
-        return
-    extension: Any = getattr(app, "extensions", {}).get("sqlalchemy")
-    if hasattr(extension, "create_all"):  # Flask-SQLAlchemy
-        with app.app_context():
-            if all(str(engine.url).startswith("sqlite") for engine in extension.engines.values()):
-                extension.create_all()
-        return
-    described = [one for one in objects_of("sqlalchemy", "MetaData") if one.tables]
+
+
+def _create_flask_tables(outer: Any) -> bool:
+    """Create the tables of Flask-SQLAlchemy, and return whether the application uses it."""
+    for _, app in find_applications(outer):
+        state = app.extensions.get("sqlalchemy") if framework_of(app) == "flask.Flask" else None
+        extension: Any = getattr(state, "db", state)  # before version 3, it is wrapped
+        if hasattr(extension, "create_all"):
+            with app.app_context():
+                engines = getattr(extension, "engines", None) or {None: extension.engine}
+                if all(str(engine.url).startswith("sqlite") for engine in engines.values()):
+                    extension.create_all()
+            return True
+    return False
+
+
+def _migrates_itself(roots: Collection[str]) -> bool:
+    """Does the application import Alembic's commands? They would fail on tables that exist already."""
+    command = sys.modules.get("alembic.command")
+    own = (module for name, module in sys.modules.copy().items() if name.partition(".")[0] in roots)
+    wanted = () if command is None else (id(command), id(command.upgrade))
+    return any(id(value) in wanted for module in own for value in vars(module).values())
+
+
+def _create_sqlalchemy_tables() -> None:
+    schemas = [
+        metadata
+        for metadata in objects_of("sqlalchemy", "MetaData")
+        if metadata.tables and str(metadata.schema).lower() not in _SYSTEM_SCHEMAS
+    ]
     for engine in objects_of("sqlalchemy.engine", "Engine"):
         path = engine.url.database
         if engine.url.get_backend_name() == "sqlite" and path and "memory" not in path:
             plain = importlib.import_module("sqlalchemy").create_engine(f"sqlite:///{path}")
-            for one in described:
-                one.create_all(plain)
+            for metadata in schemas:
+                metadata.create_all(
+                    plain, [table for table in metadata.tables.values() if not table.schema]
+                )
             plain.dispose()

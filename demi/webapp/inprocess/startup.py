@@ -5,6 +5,8 @@ The application runs with its threads and its SQLite files. The clients are host
 
 from __future__ import annotations
 
+import importlib
+import os
 from collections.abc import Callable
 from inspect import Parameter, Signature
 from pathlib import Path
@@ -15,16 +17,34 @@ from demi.authoring.inputs import InputCall
 from demi.authoring.nodes import services
 from demi.authoring.options import TargetOptions
 from demi.confinement.scope import describe_missing_protection
-from demi.core.errors import TargetError
+from demi.core.errors import DemiError, TargetError
 from demi.core.invariant import Failure
 from demi.core.target import LATE, Target
+from demi.core.text_files import read_text
 from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import serve
 from demi.interpose.asyncio.sqlite import appear
 from demi.interpose.asyncio.world import AsyncioWorld
-from demi.webapp.config import API, CLIENTS, GRADED_RULES, RULES, SETTINGS, SINCE
-from demi.webapp.inprocess.discovery import IMPORT_SECONDS, STEPS_MAX, AppInfo, run_until_quiescent
+from demi.webapp.config import (
+    API,
+    CLIENTS,
+    GRADED_RULES,
+    RULES,
+    SETTINGS,
+    SETUP,
+    SINCE,
+    lines_of_setting,
+)
+from demi.webapp.exceptions import describe_exception
+from demi.webapp.inprocess.discovery import (
+    IMPORT_SECONDS,
+    STEPS_MAX,
+    AppInfo,
+    StartError,
+    run_until_quiescent,
+)
 from demi.webapp.inprocess.effects import begin_graded_run
+from demi.webapp.loading import is_sql_hook, prepare_for_serving, run_python_hook, run_sqlite_hook
 from demi.webapp.outside.rules import load_rules
 
 LIFE_SECONDS = 60.0
@@ -37,7 +57,10 @@ def build_services(
     look: AppInfo, name: str, options: TargetOptions, prepare: InputCall | None = None,
     when: Callable[[], float] = lambda: 0.0,
 ) -> TargetBuilder:  # fmt: skip
-    """The application and its clients.  when: seconds by which the run begins later."""
+    """Return the builder of the application and its clients.
+
+    `when` gives the seconds by which a run begins later.
+    """
     settings = {**SETTINGS, **options.get("settings", {})}
     stub_rules = load_rules(Path.cwd())
 
@@ -47,6 +70,7 @@ def build_services(
             if warning := describe_missing_protection():
                 host.loop.notices.add(warning)
             for path in look.databases:
+                os.makedirs(os.path.dirname(path), exist_ok=True)  # on the host's own disk
                 appear(path)
 
     async def api(host: Host, **config: Any) -> None:
@@ -54,7 +78,12 @@ def build_services(
             begin_graded_run(host, stub_rules)
         if prepare is not None:
             prepare(look.module(host), given=config)
-        await serve(host, await look.made(host))
+        if not look.roots:
+            _clear_django_caches()
+        app = await look.load(host)
+        await serve(host, prepare_for_serving(app))
+        for hook in () if SETUP in options.get("settings", {}) else lines_of_setting(config, SETUP):
+            await host.loop.threads.submit(host, _run_hook, hook, app, host, name="setup")
         host.state = look.module(host) if name else look.place
 
     async def client(host: Host) -> None:
@@ -73,6 +102,28 @@ def build_services(
         isolate=look.roots, prepare=begin, threads=True, databases=look.databases, clients=CLIENTS,
         life=LIFE_SECONDS, **own, **slow_start,
     )  # fmt: skip
+
+
+def _clear_django_caches() -> None:
+    """Django is imported only once, so its caches in memory would survive from run to run."""
+    for cache in importlib.import_module("django.core.cache").caches.all():
+        if type(cache).__name__ == "LocMemCache":
+            cache.clear()
+
+
+def _run_hook(hook: str, app: Any, host: Host) -> None:
+    try:
+        if is_sql_hook(hook):
+            run_sqlite_hook(
+                read_text(Path(hook), TargetError), host.loop.threads.databases.paths(host.index)
+            )
+        else:
+            run_python_hook(hook, app)
+    except DemiError:
+        raise
+    except Exception as error:
+        problem = f"the set-up failed: {describe_exception(error)}"
+        raise TargetError(problem, where=f"--setup {hook}") from None
 
 
 def check_start(look: AppInfo, target: Target) -> None:
@@ -94,7 +145,7 @@ def raise_unless_serving(world: AsyncioWorld, failure: Failure | None, place: st
             if failure
             else next(reversed(world.current.log), "its start does not end")
         )
-        raise TargetError(
+        raise StartError(
             f"the application does not start: {why}"[:300],
             where=place,
             remedy="start it by itself first; it may need a variable, a file or another service",

@@ -17,7 +17,7 @@ from typing import Any, Unpack
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import bind
 from demi.authoring.options import TargetOptions
-from demi.confinement.scope import call_separately, confinable
+from demi.confinement.scope import Restart, call_separately, confinable, request_restart
 from demi.core.errors import TargetError, user_frame, user_line
 from demi.core.events import External, Item, Program
 from demi.core.invariant import Invariant
@@ -29,7 +29,19 @@ from demi.history.serial import (
     program_key,
 )
 from demi.history.serial_invariant import Serial
-from demi.webapp.config import API, AT_ONCE, CLIENTS, REQUEST_SETTINGS, RULES, SETTINGS
+from demi.interpose.python.call_sites import EscapeError
+from demi.webapp.config import (
+    API,
+    AT_ONCE,
+    CLIENTS,
+    OPTIONAL_SETTINGS,
+    RULES,
+    SETTINGS,
+    SETUP,
+    WITH,
+    WORKER,
+    lines_of_setting,
+)
 from demi.webapp.funnel import EARLY_RUNS, describe_start
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.clients import (
@@ -40,16 +52,18 @@ from demi.webapp.inprocess.clients import (
     read,
     serial_invariant,
 )
-from demi.webapp.inprocess.discovery import AppInfo, inspect_app, prepare_process
+from demi.webapp.inprocess.discovery import AppInfo, StartError, inspect_app, prepare_process
 from demi.webapp.inprocess.forked_backend import ForkedBackend
 from demi.webapp.inprocess.preemption_points import CallSite, choose_preemption_points, overtake
 from demi.webapp.inprocess.programs import as_program, asked_again
 from demi.webapp.inprocess.search import ApplicationScope
 from demi.webapp.inprocess.startup import Prepare, build_services, check_start
+from demi.webapp.loading import is_shell_hook
 from demi.webapp.ordering import SEED_PERIOD, Ordering
 from demi.webapp.probing import Prober
 from demi.webapp.routes import not_tried
 from demi.webapp.scenarios import read_catalog
+from demi.webapp.served_document import complete_document
 
 
 def _declare(builder: TargetBuilder) -> None:
@@ -76,7 +90,7 @@ class ApplicationBuilder(TargetBuilder):
         self._serve = partial(build_services, look, name, options, call)
         made = self._serve()
         super().__init__(made.name, made._adapter, made._options)
-        self._look = look
+        self._look, self._options_of_user = look, tuple(options.get("settings", {}))
         added = [*self._choices]  # faults among the options
         _declare(self)
         self._choices[:] = added
@@ -104,7 +118,7 @@ class ApplicationBuilder(TargetBuilder):
         return self._judges[key]
 
     def _key(self, config: Config) -> str:
-        return json.dumps([config.get(name) for name in (*self._settings, *REQUEST_SETTINGS)])
+        return json.dumps([config.get(name) for name in (*self._settings, *OPTIONAL_SETTINGS)])
 
     def _calls(self, config: Config, plan: Scenario) -> list[CallSite]:
         """Return the calls of the longest request, after each of which its thread may be preempted."""
@@ -134,8 +148,13 @@ class ApplicationBuilder(TargetBuilder):
     def _ordering(self, config: Config) -> Ordering:
         key = self._key(config)
         if key not in self._orderings:
-            catalog = read_catalog(config, self._look.document)
-            self._orderings[key] = Ordering(Prober(catalog, self._backend(config).observe))
+            backend, inferred = self._backend(config), self._look.document
+            document = inferred if config["api"] else complete_document(inferred, backend.get)
+            if not self._worlds:
+                backend.close()
+            self._orderings[key] = Ordering(
+                Prober(read_catalog(config, document or inferred), backend.observe)
+            )
         return self._orderings[key]
 
     def _profile(self, config: Config) -> Profile:
@@ -185,6 +204,7 @@ class ApplicationBuilder(TargetBuilder):
         )
 
         def make(config: Config) -> Any:
+            self._check_needs_no_processes(config)
             world: Any = plain.make(
                 {name: value for name, value in config.items() if name not in unlisted}
             )
@@ -194,7 +214,7 @@ class ApplicationBuilder(TargetBuilder):
                 backend.offer_world(world)
             return world
 
-        unlisted = tuple(name for name in REQUEST_SETTINGS if name not in self._settings)
+        unlisted = tuple(name for name in OPTIONAL_SETTINGS if name not in self._settings)
         return replace(
             plain,
             make=make,
@@ -204,6 +224,17 @@ class ApplicationBuilder(TargetBuilder):
             unlisted=(*plain.unlisted, *unlisted),
         )
 
+    def _check_needs_no_processes(self, config: Config) -> None:
+        """Start over as processes if an option needs them."""
+        options = [name for name in (WITH, WORKER) if config.get(name)]
+        options += [SETUP for hook in lines_of_setting(config, SETUP) if is_shell_hook(hook)]
+        if options and options[0] not in self._options_of_user:
+            request_restart(Restart(f"--{options[0]} needs that"))
+            raise TargetError(
+                f"--{options[0]} needs the application to run as a process",
+                remedy=f'say so: demi.application("{self._look.place}", servers=[...])',
+            )
+
     def _describe_start(self, config: Config) -> list[str]:
         look, backend = self._look, self._backend(config)
         files = ", ".join(sorted(os.path.relpath(path) for path in look.databases))
@@ -212,7 +243,12 @@ class ApplicationBuilder(TargetBuilder):
             runs_max = (
                 0 if look.is_large or len(look.document["paths"]) > EARLY_RUNS else EARLY_RUNS
             )
+            if isinstance(backend, ForkedBackend):
+                backend.template()
             first, *notes = describe_start(self._ordering(config), backend, runs_max)
+        except (StartError, EscapeError) as error:
+            request_restart(Restart(f"inside demi {error.what}"))
+            raise
         finally:
             if not (
                 look.is_large and self._worlds

@@ -19,8 +19,9 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from demi.authoring.builder import TargetBuilder
@@ -38,15 +39,16 @@ from demi.servers.compose_config import (
 from demi.servers.databases import DATABASES
 from demi.servers.images import data_of, image_name, program_in, server_of, source_in
 from demi.servers.toml_targets import TargetFile
+from demi.webapp.config import SETUP, WORKER, lines_of_setting
+from demi.webapp.loading import is_sql_hook
 from demi.webapp.multiprocess.deployment import (
     DatabaseNode,
     Deployment,
-    base_environment,
-    copy_project,
     deployment_target,
     when_ready,
-    with_migrations,
+    with_workers_and_hooks,
 )
+from demi.webapp.multiprocess.project import base_environment, copy_project, with_preparation
 
 OURS = "x-demi"
 _ONCE = '"$0" "$@"; while :; do sleep 10000; done'
@@ -106,23 +108,43 @@ class _Compose:
         if self._ours or not databases or not words:
             return None
         asked = max(words, key=lambda name: self._likely(name, databases))
-        needed = [asked, *(name for name in self._needed(asked) if name in words)]
+        self._check_is_web_service(asked, databases)
+        workers = [name for name in words if name != asked and _is_worker(name, words[name])]
+        needed = [
+            asked,
+            *(name for name in self._needed(asked) if name in words and name not in workers),
+        ]
         servers = {name: self._served(name, words[name], databases) for name in needed}
         for name in needed[1:]:  # what is done once, such as migrations, may end
             servers[name] = replace(
                 servers[name], command=["sh", "-c", _ONCE, *servers[name].words]
             )
+        servers |= {
+            name: self._served(name, words[name], databases, is_worker=True) for name in workers
+        }
         for name in databases:
             fields = self._installed(self._services[name]) or {
                 "command": _words_of(self._services[name])
             }
             servers[name] = Server(**fields)
         idle = [name for name in self._services if name not in servers]
-        stack = Deployment(servers, asked, databases)
+        stack = Deployment(servers, asked, databases, workers=tuple(workers))
         said = [f"{', '.join(idle)}: not needed by {asked}, which is asked"] if idle else []
         name = self._config.content.get("name") or self._path.resolve().parent.name
-        made = deployment_target(str(name), lambda config: stack, self._folder)
+        made = deployment_target(str(name), partial(_with_options, stack), self._folder)
         return made, "; ".join([*said, *self._config.notes])
+
+    def _check_is_web_service(self, name: str, databases: Collection[str]) -> None:
+        """Raise TargetError if the best service with a command is a sidecar of one without a command."""
+        services = self._config.content.get("services") or {}
+        others = [other for other in self._services if other not in databases and other != name]
+        published = [other for other in others if all(self._likely(other, databases))]
+        if published and not (services.get(name) or {}).get("ports"):
+            raise self._services[published[0]].wrong(
+                f"the program of {published[0]} is in its image, which demi does not read",
+                f"give the service a command, or run: demi fuzz 'COMMAND' --with {','.join(databases)}",
+                "command",
+            )
 
     def _started_by(self, service: ComposeService) -> list[str]:
         """The command of a service, or that of its Dockerfile; [] where its image alone knows."""
@@ -154,7 +176,11 @@ class _Compose:
         return page is None, bool(needs), bool(said.get("ports"))
 
     def _served(
-        self, name: str, words: Sequence[str], databases: Mapping[str, DatabaseNode]
+        self,
+        name: str,
+        words: Sequence[str],
+        databases: Mapping[str, DatabaseNode],
+        is_worker: bool = False,
     ) -> Server:
         """A service that is no database; it starts when its databases listen."""
         service = self._services[name]
@@ -164,7 +190,7 @@ class _Compose:
         if build:
             source = source_in(source / build.get("dockerfile", "Dockerfile"), source)
         words = [_BRACES.sub(r"{{\1}}", word) for word in words]  # which the program is to see
-        words = with_migrations(words, source)
+        words = words if is_worker else with_preparation(words, source)
         return Server(
             when_ready(words, databases), environment=environment, folder=copy_project(source)
         )
@@ -232,6 +258,28 @@ class _Compose:
             if place.is_dir() and not self._folder.resolve().is_relative_to(place):
                 return os.path.relpath(place, self._folder)
         return ""
+
+
+def _is_worker(name: str, words: Sequence[str]) -> bool:
+    """Schedulers and dashboards are no workers: they act by the clock, not because of a request."""
+    text = " ".join([name, *words]).lower()
+    is_periodic = re.search(r"flower|dashboard|cron|(?<!-)\b(beat|scheduler)\b", text) is not None
+    return (
+        not is_periodic
+        and re.search(r"worker\b(?!-)|\b(arq|dramatiq|huey\w*|consumer|qcluster)\b", text)
+        is not None
+    )
+
+
+def _with_options(deployment: Deployment, config: Mapping[str, object]) -> Deployment:
+    hooks = lines_of_setting(config, SETUP)
+    for hook in (hook for hook in hooks if not is_sql_hook(hook)):
+        raise TargetError(
+            "with a Compose file, --setup takes only SQL files",
+            where=f"--setup {hook}",
+            remedy=f"run it in a service of the file on which {deployment.service} depends",
+        )
+    return with_workers_and_hooks(deployment, lines_of_setting(config, WORKER), hooks)
 
 
 def _words_of(service: ComposeService) -> list[str]:

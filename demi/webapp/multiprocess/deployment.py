@@ -1,44 +1,48 @@
-"""Applications that are started by hand, beside the servers that keep their state: `demi fuzz compose.yaml`.
+"""Describe a web application with its database servers and workers, all run as traced processes.
 
-An application says itself which servers it needs, by their addresses; so nothing has to be
-set up for it, but a world in which these addresses lead to such servers.  A host is the name of a node, and
-`localhost` is shared by all.  Nothing else can be reached, whatever addresses its files have.
-
-Clients are programs of their own (`http_client.py`).  What they are answered is judged by the service itself:
-some order of the requests, one after the other, must give it (`demi/history/serial.py`).  The orders that
-were tried are kept in the setting `orders` of a trace, so that a replay need not try them again.
-
-Not here: what clients ask (`demi/webapp/scenarios.py`), the hunt, which starts all this once (`demi/fuzzer`).
+The database URLs in the application's configuration determine which servers are started. Each host name
+becomes a node and `localhost` is shared, so the application needs no change and cannot reach a real database.
+Clients are programs of their own (`http_client.py`).
 """
 
 from __future__ import annotations
 
+import base64
 import json
-import os
 import re
-import shutil
+import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cache
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.programs import processes_in
-from demi.confinement.scratch import ScratchFolder
-from demi.core.errors import EnvironmentFailure, TargetError
+from demi.core.errors import TargetError
 from demi.core.events import External, Kind, valid_node_name
 from demi.core.target import Choice, Config, Profile, Scope, Target
+from demi.core.text_files import read_text
 from demi.core.world import World
 from demi.importers.api_document import read_api_document
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server, split_command
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
-from demi.webapp.config import CLIENTS, REQUEST_SETTINGS, SETTINGS, SINCE
+from demi.webapp.config import CLIENTS, OPTIONAL_SETTINGS, SETTINGS, SINCE
+from demi.webapp.loading import is_shell_hook, is_sql_hook
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
+from demi.webapp.multiprocess.project import (
+    after_listening,
+    base_environment,
+    copy_project,
+    find_root,
+    in_subfolder,
+    is_server_command,
+    server_command,
+    with_preparation,
+)
 from demi.webapp.multiprocess.recorded import ORDERS, RecordedSerialCheck, looks_into
 from demi.webapp.routes import not_tried
 
@@ -69,14 +73,39 @@ class Deployment:
     document: Mapping[str, Any] | None = None
     folder: Path = field(default_factory=Path)
     one_machine: bool = True
+    subfolder: Path = field(default_factory=Path)
+    """Where the project lies in the folder of its nodes."""
+    workers: tuple[str, ...] = ()
+    """The nodes that run background jobs."""
+    setup: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """For each SQL file of `--setup`, the command that runs it once the application has started."""
+    reason: str = ""
+    """Why the application does not run inside demi, if that is not a database server."""
+
+    @property
+    def has_own_server(self) -> bool:
+        """Is the application served by demi's `server.py`?"""
+        return is_server_command(self.servers[self.service].words)
+
+    def describe(self) -> str:
+        """Say how the application runs, and beside what."""
+        beside = [
+            name if name == node.kind else f"{node.kind} as {name}"
+            for name, node in self.databases.items()
+        ]
+        text = "the application runs as a process" + (
+            f", because {self.reason}," if self.reason else ""
+        )
+        text += (
+            f" beside demi's own {', '.join(beside)}" if beside else " without a database server"
+        )
+        return text + (f"; workers: {', '.join(self.workers)}" if self.workers else "")
 
     @property
     def place(self) -> str:
         """Where an application in Python is, as in `shop:app`; "" for any other."""
-        said = " ".join(self.servers[self.service].words)
-        named = re.search(
-            r"(?:uvicorn|gunicorn|hypercorn|flask|wsgiref).*?\s([\w.]+:[\w.()]+)", said, re.S
-        )
+        said = "" if self.has_own_server else " ".join(self.servers[self.service].words)
+        named = re.search(r"(?:uvicorn|gunicorn|hypercorn|flask).*?\s([\w.]+:[\w.()]+)", said, re.S)
         if named:
             return named[1] + "()" * ("--factory" in said)
         script = re.search(r"python[\d.]*\s+([\w/]+)\.py\b", said)
@@ -87,7 +116,7 @@ class Deployment:
         program = next((one for one in self.servers[self.service].words if one.startswith("/")), "")
         beside = Path(program).parent / "python"
         python = str(beside) if program and beside.exists() else sys.executable
-        return [python, "-c", _PRINT_ROUTES, str(Path(__file__).parents[2]), self.place]
+        return in_subfolder(server_command(python, "document", self.place), self.subfolder)
 
     @property
     def started(self) -> Target:
@@ -122,6 +151,8 @@ class Deployment:
         if looked_into is self.databases and self.place:  # only a hunt asks for them
             served = nodes[self.service]
             nodes[ROUTES] = replace(served, command="")
+        if self.setup:
+            nodes[SETUP_NODE] = Server(environment=base_environment())
         for name in looked_into:
             stored = self.databases[name]
             words = database_kind(stored.kind).asking(f"{{{name}}}", stored.port, stored.data)
@@ -132,8 +163,10 @@ class Deployment:
         made.input(*clients, request=[PLACEHOLDER_REQUEST])(ask)
         if looked_into:  # an input is declared once, for all nodes that take it
             made.input(*map(looks_into, looked_into), line=[""])(look)
-        if ROUTES in nodes:
-            made.input(ROUTES, command=[[""]])(run)
+        if runners := [
+            name for name in (ROUTES, SETUP_NODE) if name in nodes and name not in self.servers
+        ]:
+            made.input(*runners, command=[[""]])(run)
         return made
 
 
@@ -143,20 +176,9 @@ def run(command: list[str]) -> list[str]:
 
 
 ROUTES = "routes"
-_PRINT_ROUTES = """
-import importlib, json, sys, types
-sys.path.insert(0, "")
-for name, folder in (("demi", ""), ("demi.core", "/core"), ("demi.webapp", "/webapp")):
-    sys.modules[name] = types.ModuleType(name)
-    sys.modules[name].__path__ = [sys.argv[1] + folder]
-module, _, path = sys.argv[2].partition(":")
-app = importlib.import_module(module)
-for name in path.split("."):
-    app = getattr(app, name.removesuffix("()"))
-    app = app() if name.endswith("()") else app
-print(json.dumps(importlib.import_module("demi.webapp.routes").document_of(app), default=str), flush=True)
-"""
-"""Reads routes with the interpreter of the application, which need not have what demi needs."""
+SERVICE, SETUP_NODE = "api", "setup"
+_SQL_SERVERS = ("postgres", "mariadb", "mysql")
+_ARGUMENT_MAX = 100_000  # Linux allows 128 KB for one argument
 PLACEHOLDER_REQUEST = {"method": "GET", "path": "/", "port": 8000}
 STEPS = 100_000  # of a run: servers look at their clocks
 
@@ -191,9 +213,12 @@ def deployment_target(
         profile=lambda config: profile,
         defaults={**SETTINGS, **settings},
         since=SINCE,
-        unlisted=(ORDERS, *REQUEST_SETTINGS),
+        unlisted=(ORDERS, *(name for name in OPTIONAL_SETTINGS if name not in settings)),
         files=programs_in(project),
-        scope=Scope(lambda config: not_tried(sockets_in(project)), lambda config, seed, runs: ""),
+        scope=Scope(
+            lambda config: [stack_of(config).describe(), *not_tried(sockets_in(project))],
+            lambda config, seed, runs: "",
+        ),
         pipeline="deviations",
         started=lambda config: _documented(stack_of(config), config),
     )
@@ -238,12 +263,22 @@ def stack_of(
     addresses: Sequence[str],
     environment: Mapping[str, str],
     document: Mapping[str, Any] | None = None,
+    *,
+    workers: Sequence[str] = (),
+    hooks: Sequence[str] = (),
 ) -> Deployment:
-    """An application that a command starts in its folder, and the servers that it looks for.
+    """Return the deployment of an application that a command starts in a folder.
 
-    addresses: of its databases, as it has them: `postgresql://ann:secret@localhost/shop`.  environment: what
-    it finds besides the usual.  document: OpenAPI; None: the service is asked for it.
-    Raises TargetError for a server that is not installed, or is none that demi knows.
+    Args:
+        words: The command.
+        folder: The project.
+        addresses: The URLs of its databases, such as `postgresql://ann:secret@localhost/shop`.
+        environment: Its variables.
+        document: Its OpenAPI document; without one, the application is asked.
+        workers: The commands of its background workers.
+        hooks: The values of `--setup`.
+
+    Raises TargetError for a server that is unknown or not installed.
     """
     found: dict[str, list[DatabaseAddress]] = {}
     for text in addresses:
@@ -260,10 +295,29 @@ def stack_of(
         node: database_kind(one.kind).server(one.data, port=one.port)
         for node, one in databases.items()
     }
-    found_there = {**base_environment(), **environment}
-    words = when_ready(with_migrations(words, folder), databases)
-    servers[SERVICE] = Server(words, environment=found_there, folder=copy_project(folder))
-    return Deployment(servers, SERVICE, databases, document, folder)
+    has_sql_server = any(node.kind in _SQL_SERVERS for node in databases.values())
+    sql_files = [
+        hook
+        for hook in hooks
+        if is_sql_hook(hook) and (has_sql_server or not is_server_command(words))
+    ]
+    others = [hook for hook in hooks if hook not in sql_files]
+    if is_server_command(words):  # it runs Python hooks itself, with the application imported
+        words = [*words, *(hook for hook in others if not is_shell_hook(hook))]
+        others = [hook for hook in others if is_shell_hook(hook)]
+    commands = [
+        f"python {shlex.quote(hook)}" if hook.endswith(".py") and " " not in hook else hook
+        for hook in others
+    ]
+    root = find_root(folder)
+    subfolder = folder.resolve().relative_to(root)
+    words = when_ready(
+        in_subfolder(with_preparation(words, folder, commands), subfolder), databases
+    )
+    variables = {**base_environment(), **environment}
+    servers[SERVICE] = Server(words, environment=variables, folder=copy_project(folder, root))
+    deployment = Deployment(servers, SERVICE, databases, document, folder, subfolder=subfolder)
+    return with_workers_and_hooks(deployment, workers, sql_files, subfolder)
 
 
 def _stored_in(given: Sequence[DatabaseAddress]) -> DatabaseNode:
@@ -279,78 +333,56 @@ def _stored_in(given: Sequence[DatabaseAddress]) -> DatabaseNode:
     return DatabaseNode(first.kind, data, first.port)
 
 
-def with_migrations(words: Sequence[str], folder: Path) -> list[str]:
-    """A command that makes the tables first, where a project has migrations and it does not do so itself."""
-    said = " ".join(words)
-    beside = os.path.dirname(words[0]) + "/" if words[0].startswith("/") else ""
-    if (folder / "alembic.ini").is_file():
-        first = f"{beside}alembic upgrade head"
-    elif (folder / "manage.py").is_file():
-        first = f"{beside}python manage.py migrate --noinput"
-    else:
-        return [*words]
-    if re.search(r"alembic|migrate|\.sh\b", said):
-        return [*words]
-    return ["sh", "-c", f'{first}; exec "$0" "$@"', *words]
-
-
 def when_ready(words: Sequence[str], databases: Mapping[str, DatabaseNode]) -> list[str]:
-    """A command that waits for databases which do not listen in their first step."""
-    late = [
-        f"{{{node}}}:{one.port or database_kind(one.kind).port}"
-        for node, one in databases.items()
-        if database_kind(one.kind).slow
+    """Return a command that waits for the databases that do not listen after their first step."""
+    slow = {name: node for name, node in databases.items() if database_kind(node.kind).slow}
+    ports = {name: node.port or database_kind(node.kind).port for name, node in slow.items()}
+    return after_listening(words, [f"{{{name}}}:{port}" for name, port in ports.items()])
+
+
+def with_workers_and_hooks(
+    deployment: Deployment,
+    workers: Sequence[str],
+    sql_files: Sequence[str],
+    subfolder: Path = Path(),
+) -> Deployment:
+    """Add the commands of `--worker`, which run like the service, and the SQL files of `--setup`."""
+    service = deployment.servers[deployment.service]
+    names = [
+        name for number in range(1, 100) if (name := f"worker{number}") not in deployment.servers
     ]
-    if not late:
-        return [*words]
-    return [sys.executable, "-I", "-S", "-c", _WAIT, str(len(late)), *late, *words]
+    commands = (in_subfolder(split_command(command), subfolder) for command in workers)
+    added = {
+        name: replace(service, command=when_ready(words, deployment.databases))
+        for name, words in zip(names, commands, strict=False)
+    }
+    return replace(
+        deployment,
+        servers={**deployment.servers, **added},
+        workers=(*deployment.workers, *added),
+        setup={file: _sql_command(deployment, file) for file in sql_files},
+    )
 
 
-SERVICE = "api"
-_WAIT = """
-import os, socket, sys, time
-late = int(sys.argv[1])
-for place in sys.argv[2 : 2 + late]:
-    host, _, port = place.rpartition(":")
-    while True:
-        try:
-            socket.create_connection((host, int(port))).close()
-            break
-        except OSError:
-            time.sleep(0.5)
-os.execvp(sys.argv[2 + late], sys.argv[2 + late :])
-"""
-"""Starts a program when others listen: their number, each as HOST:PORT, and the command."""
-
-
-def base_environment() -> dict[str, str]:
-    """What each application finds.  PATH: what it calls may be installed beside demi."""
-    path = os.pathsep.join([os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)])
-    return {"PATH": path, "PYTHONUNBUFFERED": "1"}
-
-
-_LEFT_OUT = (
-    ".git", ".hg", "__pycache__", ".tox", ".nox", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".demi",
-    "traces",
-)  # fmt: skip
-_LINKED = "node_modules", ".venv", "venv"  # packages, which are many files and are only read
-
-
-def copy_project(folder: Path) -> str:
-    """The folder of a node that begins with the files of a project."""
-    return str(_sources(folder.resolve()))
-
-
-@cache
-def _sources(folder: Path) -> Path:
-    """A copy of a project for each start to copy, without what it does not need."""
-    made = ScratchFolder("demi-sources-").path  # It holds `.env`, so it must not outlast a kill.
-    leave = shutil.ignore_patterns(*_LEFT_OUT, *_LINKED)
-    try:
-        shutil.copytree(folder, made, symlinks=True, ignore=leave, dirs_exist_ok=True)
-    except OSError as error:
-        raise EnvironmentFailure.from_os_error("copy the project", error, str(made)) from None
-    for name in _LINKED:
-        if (folder / name).is_dir():
-            (made / name).symlink_to(folder / name)
-    return made
+def _sql_command(deployment: Deployment, file: str) -> list[str]:
+    script = read_text(deployment.folder / file, TargetError)
+    for name, node in deployment.databases.items():
+        if node.kind in _SQL_SERVERS:
+            client = database_kind(node.kind).asking(f"{{{name}}}", node.port, node.data)
+            # Encoded, because braces in a command name nodes.
+            encoded = base64.b64encode(script.encode()).decode()
+            chunks = [
+                encoded[at : at + _ARGUMENT_MAX] for at in range(0, len(encoded), _ARGUMENT_MAX)
+            ]
+            return [
+                "sh",
+                "-c",
+                f'printf %s "$@" | base64 -d | {shlex.join(client)} 2>&1',
+                "sh",
+                *chunks,
+            ]
+    raise TargetError(
+        "there is no SQL server on which to run it",
+        where=f"--setup {file}",
+        remedy=f"name one with --with postgres, or give a command: --setup 'sqlite3 FILE < {file}'",
+    )

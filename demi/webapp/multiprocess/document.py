@@ -6,42 +6,37 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from demi.importers.openapi import base_of
+from demi.core.errors import TargetError
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.deployment import ROUTES, Deployment
-
-DOCUMENTS = (
-    "/openapi.json", "/api/openapi.json", "/swagger.json", "/v3/api-docs", "/api-docs", "/swagger/doc.json",
-    "/api-docs.json", "/docs/json", "/api/schema/?format=json", "/api/v1/openapi.json", "/api-json",
-)  # fmt: skip
-"""Where frameworks offer their OpenAPI document."""
+from demi.webapp.multiprocess.server import DOCUMENT_PATH
+from demi.webapp.routes import framework_facts
+from demi.webapp.served_document import complete_document, without_wrong_base
 
 
-def find_document(backend: ProcessBackend, deployment: Deployment) -> Any:
-    """Return the document that the user gave, that the application serves, or that its routes imply.
+def find_document(backend: ProcessBackend, deployment: Deployment) -> Mapping[str, Any]:
+    """Return the document that the user gave, or else what the application's routes and own document say.
 
-    The document's base path is dropped if the paths work only without it. None means that there is no
-    document.
+    Raises TargetError if there is none.
     """
-    found = deployment.document or _served_document(backend)
-    if not found and deployment.place:
-        found = _document_from_routes(backend, deployment)
-    if isinstance(found, Mapping) and (base := base_of(found, usual=True)):
-        plain = next((path for path in found.get("paths") or () if "{" not in path), None)
-        if plain and backend.get(base + plain).status == 404 != backend.get(plain).status:
-            return {**found, "servers": ()}
+    inferred = None
+    if deployment.has_own_server:
+        response = backend.get(DOCUMENT_PATH)
+        inferred = response.body if response.status == 200 else None
+    if deployment.document:
+        return {
+            **framework_facts(inferred or {}),
+            **without_wrong_base(deployment.document, backend.get),
+        }
+    found = complete_document(inferred, backend.get)
+    if found is None and deployment.place:
+        lines = backend.run_command(ROUTES, deployment.routes()) or ()
+        printed = [json.loads(line) for line in lines if line.startswith('{"paths": {"')]
+        # The user's own server does not answer the path at which demi's server logs in.
+        found = {**printed[-1], "x-test-login": ""} if printed else None
+    if found is None:
+        raise TargetError(
+            "the application has no OpenAPI document at the usual places",
+            remedy="give its document with --api openapi.json, or a recording with --api session.har",
+        )
     return found
-
-
-def _served_document(backend: ProcessBackend) -> Any:
-    for path in DOCUMENTS:
-        response = backend.get(path)
-        if response.status == 200 and isinstance(response.body, dict) and "paths" in response.body:
-            return response.body
-    return None
-
-
-def _document_from_routes(backend: ProcessBackend, deployment: Deployment) -> Any:
-    lines = backend.run_command(ROUTES, deployment.routes()) or ()
-    found = [line for line in lines if line.startswith('{"paths"')]
-    return json.loads(found[-1]) if found else None

@@ -1,10 +1,7 @@
-"""What an application needs around it, as its folder says: variables, and the addresses of its databases.
+"""Find the variables of an application and the addresses of its databases, from its folder.
 
-Whoever starts an application by hand has variables in a file or in the shell, and each of
-them names its databases by their addresses; so nobody has to be asked.  Only variables whose names are in the
-files of the folder are passed on.
-
-Not here: a world in which these addresses lead somewhere (`stacks.py`).
+Whoever starts an application by hand has its variables in a file or in the shell. Of the shell's variables,
+only those that the project's files mention are passed on.
 """
 
 from __future__ import annotations
@@ -20,7 +17,10 @@ from demi.core.errors import TargetError
 from demi.core.text_files import read_loosely
 from demi.servers.databases import DatabaseAddress, database_kind
 from demi.servers.dotenv import read_variables
+from demi.webapp.multiprocess.project import find_root
 
+NO_SERVERS = "none"
+"""The value of `--with` for an application that needs none of the servers that its files name."""
 EXAMPLES = (
     ".env.example",
     ".env.sample",
@@ -62,14 +62,14 @@ class AppEnvironment:
 
 
 def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironment:
-    """What the folder of an application says.  wanted: kinds of servers that it needs in any case.
-
-    Raises TargetError where no server is named, here or there.
-    """
+    """Return what the folder of an application says. `wanted` names servers that it needs in any case."""
     text = texts_of(folder)
     names = set(re.findall(r"\b[A-Z][A-Z0-9_]{2,}\b", text)) - _OF_SHELLS
+    names |= {"PYTHONPATH"}  # without it, a project with a src layout may not be found
     around = {name: value for name, value in os.environ.items() if name in names}
     variables = {**_written(folder), **around}
+    if NO_SERVERS in wanted:
+        return AppEnvironment(variables, [])
     found = [one for value in variables.values() for one in _URL.findall(value)]
     found += _in_parts(variables, text)
     said = _kinds(found)
@@ -81,11 +81,6 @@ def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironme
             address, usual = _usual(kind.name, text)
             variables = {**usual, **variables}
             found.append(address)
-    if not found:
-        raise TargetError(
-            "no address of a database is in this folder or in the variables",
-            remedy="name the server that it needs: --with postgres",
-        )
     return AppEnvironment(variables, [*dict.fromkeys(found)])
 
 
@@ -128,7 +123,7 @@ def _files(folder: Path) -> Iterator[Path]:
 def _written(folder: Path) -> dict[str, str]:
     """The variables of `.env`, or of the file that shows what it needs."""
     for name in (".env", *EXAMPLES):
-        path = folder / name
+        path = (find_root(folder) if name == ".env" else folder) / name
         if path.is_file():
             text = read_loosely(path, TargetError)[0]
             return read_variables(text, os.path.relpath(path), TargetError, os.environ)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from demi.history.serial import PLAIN, HttpResult, Scenario, ServiceRun
+from demi.history.serial import PLAIN, Scenario
 from demi.webapp.exceptions import exception_in_output
 from demi.webapp.multiprocess.backend import NoAnswerError, ProcessBackend
 from demi.webapp.probing import Observation
@@ -21,6 +21,5 @@ def observe(
     except NoAnswerError as error:
         exception = exception_in_output(output[before:]) or error.what
         restart()
-        unanswered = tuple(HttpResult(request["operation"], 0) for request in scenario.first)
-        return Observation(ServiceRun(unanswered, (None,), ()), (), exception)
+        return Observation.of_unanswered(scenario, exception)
     return Observation(run, (), exception_in_output(output[before:]))

@@ -74,7 +74,7 @@ class Catalog:
         if not raced:
             names = ", ".join(f"{name} ({why})" for name, why in list(self.left_out.items())[:5])
             raise TargetError(
-                f"the application has no operation that could be raced; left out: {names or 'none'}",
+                f"demi found no operation that could be raced; left out: {names or 'none'}",
                 remedy="give a document that lists its operations: --api openapi.json",
             )
         self.final_readers = [reader for reader in self.readers if not self.is_page(reader)]
@@ -97,6 +97,11 @@ class Catalog:
                 self.left_out[operation.name] = "logs out"
             elif _INFRASTRUCTURE.search(operation.path) and operation.resource not in written:
                 self.left_out[operation.name] = "documentation or monitoring"
+
+    def leave_out(self, operation: ApiOperation, reason: str) -> None:
+        """Send no more requests to an operation."""
+        self.left_out[operation.name] = reason
+        self.final_readers = [reader for reader in self.final_readers if reader is not operation]
 
     def style_of(self, operation: ApiOperation) -> RequestStyle:
         """Return the style that is known to work, or else the likeliest one."""
@@ -192,7 +197,9 @@ class Catalog:
         usable = [
             writer
             for writer in self.writers
-            if writer is not operation and writer.method != "DELETE"
+            if writer is not operation
+            and writer.method != "DELETE"
+            and writer.name not in self.left_out
             if not (DESTROYS.search(writer.path) or _CHANGES_LOGIN.search(writer.path.lower()))
         ]
         return self.related([operation], usable)

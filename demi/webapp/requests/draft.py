@@ -43,7 +43,6 @@ CHAIN_MAX = 3
 FINAL_READS_MAX = 6
 RELATED_MAX = 12
 """Operations that are considered for a preparation or for the final reads."""
-REDIRECTS_AFTER_LOGIN = 2
 _IDEMPOTENCY = re.compile(r"idempot")
 _OWN_HEADERS = ("accept", "content-type", "content-length", "authorization")
 
@@ -115,9 +114,6 @@ class Draft:
                 continue
             request = self._credentials_request(operation, method, user)
             self.setup.append({**request, role: placement if is_login else True})
-            if is_login and self.catalog.has_pages:
-                for _ in range(REDIRECTS_AFTER_LOGIN + (method.scheme == Scheme.TEST_USER)):
-                    self._add_page({**request, "operation": "GET (redirect)", "path": REDIRECT})
 
     def _credentials_request(
         self, operation: ApiOperation, method: LoginMethod, number: int
@@ -160,7 +156,15 @@ class Draft:
     def _open_pages(self, operation: ApiOperation, request: ServiceRequest) -> None:
         """Fetch the pages that link to a request's path, and the page with its form."""
         segments = request["path"].partition("?")[0].split("/")
-        for page in self.catalog.pages_before(operation):
+        pages, user = self.catalog.pages_before(operation), request.get("user", 0)
+        has_landed = any(
+            entry["path"] == REDIRECT and entry.get("user", 0) == user for entry in self.setup
+        )
+        if (not pages or "{" in operation.path) and not has_landed:
+            start = {key: request[key] for key in ("host", "user") if key in request}
+            self._add_page({**start, "operation": "GET /", "path": "/"})
+            self._add_page({**start, "operation": "GET (redirect)", "path": REDIRECT})
+        for page in pages:
             parts = page.path.split("/")
             path = "/".join(segments[at] if "{" in part else part for at, part in enumerate(parts))
             self._add_page({**request, "operation": page.name, "path": path})
@@ -322,6 +326,8 @@ class _RequestBuilder:
 
     def _sends(self, parameter: Schema) -> bool:
         """Optional parameters of reads are mostly filters, which would hide the rows that matter."""
+        if self._style.fill in ("all", "required") and not self._operation.documented:
+            return False  # the form says what is sent
         if parameter.get("required") is True:
             return True
         if parameter["in"] != "query" or self._operation.method == "GET":

@@ -1,0 +1,156 @@
+"""Serve a Python application in a process of its own, whatever server its project uses.
+
+`command.py` starts this module in the application's interpreter, so it imports only the standard library.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import importlib.util
+import inspect
+import json
+import socketserver
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
+
+from demi.webapp.loading import (
+    evaluate_name,
+    interface_of,
+    is_sql_hook,
+    prepare_for_serving,
+    run_python_hook,
+    run_sqlite_hook,
+)
+from demi.webapp.routes import document_of
+
+DOCUMENT_PATH = "/.demi/openapi.json"
+"""Where this server offers the document that it derives from the application's routes."""
+SQLITE_HEADER = b"SQLite format 3\0"
+
+
+def load(place: str) -> Any:
+    """Import the application at `module:name`."""
+    sys.path[:0] = ["", *(["src"] if Path("src").is_dir() else [])]
+    module, _, name = place.partition(":")
+    app = evaluate_name(importlib.import_module(module), name)
+    return asyncio.run(app) if inspect.iscoroutine(app) else app
+
+
+def print_document(place: str) -> None:
+    """Print the document of an application that another server runs."""
+    print(json.dumps(document_of(load(place))), flush=True)
+
+
+def serve(place: str, port: str, *hooks: str) -> None:
+    """Serve an application on a local port, after running the user's set-up hooks."""
+    app = load(place)
+    interface, served = interface_of(app), prepare_for_serving(app)
+
+    def set_up() -> None:
+        for hook in hooks:
+            if is_sql_hook(hook):
+                run_sqlite_hook(Path(hook).read_text("utf-8-sig"), find_sqlite_files(Path()))
+            else:
+                run_python_hook(hook, app)
+
+    def document() -> bytes:
+        return json.dumps(document_of(app)).encode()
+
+    if interface == "aiohttp":
+        set_up()
+        importlib.import_module("aiohttp.web").run_app(app, host="127.0.0.1", port=int(port))
+    elif interface_of(served) == "asgi":
+        _serve_asgi(served, int(port), document, set_up if hooks else None)
+    elif interface:
+        set_up()
+        _serve_wsgi(served, int(port), document)
+    else:
+        sys.exit(
+            f"{place} is not a WSGI, ASGI or aiohttp application; give the command that serves it"
+        )
+
+
+def find_sqlite_files(folder: Path) -> list[str]:
+    """Return the SQLite databases in the top three levels of a folder, the largest first."""
+    suffixes = (".db", ".sqlite", ".sqlite3", ".db3")
+    paths = [
+        path
+        for pattern in ("*", "*/*", "*/*/*")
+        for path in folder.glob(pattern)
+        if path.suffix in suffixes
+    ]
+    files = sorted(
+        (path for path in paths if path.is_file()), key=lambda path: (-path.stat().st_size, path)
+    )
+    return [str(path) for path in files if _begins_with(path, SQLITE_HEADER)]
+
+
+def _begins_with(path: Path, header: bytes) -> bool:
+    with path.open("rb") as file:
+        return file.read(len(header)) == header
+
+
+class _ThreadingServer(socketserver.ThreadingMixIn, WSGIServer):
+    daemon_threads = True
+
+
+class _QuietHandler(WSGIRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Requests are events of the trace already."""
+
+
+def _serve_wsgi(app: Any, port: int, document: Callable[[], bytes]) -> None:
+    def with_document(environ: Any, start_response: Any) -> Any:
+        if environ["PATH_INFO"] != DOCUMENT_PATH:
+            return app(environ, start_response)
+        start_response("200 OK", [("content-type", "application/json")])
+        return [document()]
+
+    server = _ThreadingServer(("127.0.0.1", port), _QuietHandler)
+    server.set_app(with_document)
+    server.serve_forever()
+
+
+def _serve_asgi(
+    app: Any, port: int, document: Callable[[], bytes], set_up: Callable[[], None] | None
+) -> None:
+    async def with_document(scope: Any, receive: Any, send: Any) -> None:
+        async def send_after_set_up(message: Any) -> None:
+            if set_up is not None and message["type"] == "lifespan.startup.complete":
+                await asyncio.to_thread(set_up)  # only now may its tables exist
+            await send(message)
+
+        if scope.get("path") == DOCUMENT_PATH:
+            await send({"type": "http.response.start", "status": 200, "headers": []})
+            await send({"type": "http.response.body", "body": document()})
+        else:
+            await app(scope, receive, send_after_set_up if scope["type"] == "lifespan" else send)
+
+    if importlib.util.find_spec("uvicorn"):
+        lifespan = "auto" if set_up is None else "on"  # `auto` would ignore a failed set-up
+        importlib.import_module("uvicorn").run(with_document, port=port, lifespan=lifespan)
+    elif importlib.util.find_spec("hypercorn"):
+        config = importlib.import_module("hypercorn.config").Config.from_mapping(
+            bind=[f"127.0.0.1:{port}"]
+        )
+        asyncio.run(importlib.import_module("hypercorn.asyncio").serve(with_document, config))
+    else:
+        sys.exit(
+            "no ASGI server was found: install uvicorn, or give the command that serves the application"
+        )
+
+
+def main(arguments: Sequence[str]) -> None:
+    """Run `serve PLACE PORT [HOOK...]` or `document PLACE`."""
+    action, *rest = arguments
+    del sys.argv[1:]  # some applications parse it when they are imported
+    if action == "serve":
+        serve(*rest)
+    else:
+        print_document(*rest)
