@@ -123,7 +123,7 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
         servers = str(recorded.config.get(WITH, "")).split(",")
         return load_as_processes(Restart(servers=tuple(filter(None, servers))))
     loaded: Target | None = run_application(
-        lambda: _load_confined(place, folder, spec, may_restart=recorded is None),
+        lambda: _load_confined(place, folder, spec, recorded),
         load_as_processes,
         restart_on_dial=recorded is None,
     )
@@ -159,15 +159,20 @@ def _locate(module: str, folder: Path) -> tuple[Path, Path | None] | None:
     return None
 
 
-def _load_confined(place: str, folder: Path, spec: str, may_restart: bool) -> Target | Restart:
+def _load_confined(
+    place: str, folder: Path, spec: str, recorded: RunHeader | None
+) -> Target | Restart:
     """Build the in-process target of an application, or ask for it to be run as processes."""
+    from demi.webapp.config import GRADED_RULES, RULES
     from demi.webapp.inprocess.discovery import inspect_app
     from demi.webapp.inprocess.target import target_of
     from demi.webapp.multiprocess.fallback import explain_fallback
 
+    may_restart = recorded is None
+    is_current = recorded is None or recorded.config.get(RULES, 1) >= GRADED_RULES
     with guarded_import(spec):
         try:
-            info = inspect_app(place)
+            info = inspect_app(place, may_import_once=is_current)
             if info is None:
                 return Restart(_NO_APPLICATION)
             servers = tuple(sorted({*filter(None, map(server_kind_named, info.servers))}))

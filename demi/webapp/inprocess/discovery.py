@@ -6,13 +6,15 @@ stays there.
 
 from __future__ import annotations
 
+import gc
 import importlib
 import inspect
 import os
 import re
+import sqlite3
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -57,10 +59,28 @@ class AppInfo:
     """The paths of its WebSockets, which no client opens."""
     is_large: bool = False
     """Importing it for each run would cost more than the run, so runs are made in forks."""
+    is_imported_once: bool = False
+    """Every start serves the object of the first import; a second would meet the state of its libraries."""
+    files: Mapping[str, bytes] = field(default_factory=dict)
+    """What the first import has written, if there is no second one to write it again."""
+    folders: tuple[str, ...] = ()
 
     async def load(self, host: Host) -> Any:
         """Return the host's own copy of the application."""
-        return await _evaluate(self.module(host), self.place.partition(":")[2])
+        if not self.roots:
+            self._restore_files()
+        if not self.is_imported_once:
+            return await _evaluate(self.module(host), self.place.partition(":")[2])
+        app, engines = _first_imports[self.place]
+        for engine in engines:  # their connections lead to the files of an earlier run
+            engine.pool = engine.pool.recreate()
+        return app
+
+    def _restore_files(self) -> None:
+        for folder in self.folders:
+            os.makedirs(folder, exist_ok=True)
+        for path, content in self.files.items():
+            Path(path).write_bytes(content)
 
     def module(self, host: Host) -> ModuleType:
         """Return the host's own copy of the application's module."""
@@ -87,6 +107,8 @@ class StartError(TargetError):
 
 
 _inspected: set[str] = set()
+_first_imports: dict[str, tuple[Any, list[Any]]] = {}
+"""The object and the SQLAlchemy engines of each application that is imported once."""
 
 
 def prepare_process(info: AppInfo) -> None:
@@ -96,10 +118,10 @@ def prepare_process(info: AppInfo) -> None:
     """
     confine_application()
     if info.place not in _inspected:
-        inspect_app(info.place)
+        inspect_app(info.place, info.is_imported_once)
 
 
-def inspect_app(place: str) -> AppInfo | None:
+def inspect_app(place: str, may_import_once: bool = False) -> AppInfo | None:
     """Import an application; return None if the name is not one. Raises whatever the program raises."""
     confine_application()
     _inspected.add(place)
@@ -130,6 +152,13 @@ def inspect_app(place: str) -> AppInfo | None:
                 tuple(web_sockets(getattr(app, "routes", None) or ())),
                 bool(roots) and _is_large(roots, document),
             )
+            if may_import_once and roots and _can_be_imported_once(info):
+                _first_imports[place] = app, objects_of("sqlalchemy.engine", "Engine")
+                info = replace(info, roots=(), is_imported_once=True)
+            if may_import_once and not info.roots:
+                info = replace(
+                    info, files=host.written_files(), folders=tuple(sorted(host.disk.dirs))
+                )
             found.append(info)
         except Exception as error:
             failed.append(error)
@@ -187,14 +216,35 @@ def run_until_quiescent(
     return None
 
 
+def _count_modules(roots: tuple[str, ...]) -> int:
+    own = set(roots) - set(SHARED)
+    return sum(name.partition(".")[0] in own for name in sys.modules.copy())
+
+
+def _can_be_imported_once(info: AppInfo) -> bool:
+    """Is it a large application with SQLite files, none of which it keeps open except through a pool?"""
+    if _count_modules(info.roots) <= SMALL_MODULES_MAX or not info.databases:
+        return False
+    engines = objects_of("sqlalchemy.engine", "Engine")
+    if any(engine.url.database in (None, "", ":memory:") for engine in engines):
+        return False
+    for engine in engines:
+        if not engine.dialect.is_async:
+            engine.dispose()
+    gc.collect()
+    return not any(map(_is_open, objects_of("demi.interpose.asyncio.sqlite", "SqliteConnection")))
+
+
+def _is_open(connection: Any) -> bool:
+    try:
+        return bool(connection.total_changes >= 0)
+    except sqlite3.ProgrammingError:
+        return False
+
+
 def _is_large(roots: tuple[str, ...], document: Mapping[str, Any]) -> bool:
     """The size decides, and not a measured time, so that one seed always gives the same runs."""
-    own = [
-        name
-        for name in sys.modules.copy()
-        if name.partition(".")[0] in roots and name.partition(".")[0] not in SHARED
-    ]
-    return len(own) > SMALL_MODULES_MAX or len(document["paths"]) > SMALL_PATHS_MAX
+    return _count_modules(roots) > SMALL_MODULES_MAX or len(document["paths"]) > SMALL_PATHS_MAX
 
 
 def _own_packages(name: str, before: set[str], app: Any = None) -> tuple[str, ...]:

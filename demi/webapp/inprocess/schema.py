@@ -10,6 +10,7 @@ import gc
 import importlib
 import sys
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Any
 
 from demi.core.errors import DemiError, TargetError
@@ -44,6 +45,11 @@ def make_tables(app: Any, roots: Collection[str]) -> None:
             _migrate_django()
         elif not _create_flask_tables(app) and not _migrates_itself(roots):
             _create_sqlalchemy_tables()
+        if "sqlalchemy.orm" in sys.modules:
+            with suppress(
+                Exception
+            ):  # only saves time in each run; the application reports its own errors
+                sys.modules["sqlalchemy.orm"].configure_mappers()
     except DemiError:
         raise
     except Exception as error:

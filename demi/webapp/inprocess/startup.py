@@ -78,7 +78,7 @@ def build_services(
             begin_graded_run(host, stub_rules)
         if prepare is not None:
             prepare(look.module(host), given=config)
-        if not look.roots:
+        if not (look.roots or look.is_imported_once):
             _clear_django_caches()
         app = await look.load(host)
         await serve(host, prepare_for_serving(app))

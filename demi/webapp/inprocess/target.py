@@ -12,11 +12,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Unpack
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import bind
 from demi.authoring.options import TargetOptions
+from demi.confinement.blocked import server_kind_named
 from demi.confinement.scope import Restart, call_separately, confinable, request_restart
 from demi.core.errors import TargetError, user_frame, user_line
 from demi.core.events import External, Item, Program
@@ -64,6 +65,9 @@ from demi.webapp.probing import Prober
 from demi.webapp.routes import not_tried
 from demi.webapp.scenarios import read_catalog
 from demi.webapp.served_document import complete_document
+
+if TYPE_CHECKING:
+    from demi.webapp.multiprocess.builder import DeploymentBuilder
 
 
 def _declare(builder: TargetBuilder) -> None:
@@ -278,20 +282,53 @@ def target_of(look: AppInfo) -> Target:
     return builder.target
 
 
+@overload
 def application(
     place: str, *, prepare: Prepare | None = None, **options: Unpack[TargetOptions]
-) -> ApplicationBuilder:
-    """A target for a web application, to which invariants, inputs and faults can be added.
+) -> ApplicationBuilder: ...
+@overload
+def application(
+    place: str, *, servers: Sequence[str], workers: Sequence[str] = ()
+) -> DeploymentBuilder: ...
+def application(
+    place: str,
+    *,
+    prepare: Prepare | None = None,
+    servers: Sequence[str] | None = None,
+    workers: Sequence[str] = (),
+    **options: Unpack[TargetOptions],
+) -> ApplicationBuilder | DeploymentBuilder:
+    """Return a target for a web application, to which invariants, inputs and faults can be added.
 
-    place: as a server is told it, `app.main:app` or `app:create_app()`.  Its node is `api`, which listens at
-    port 8000; `c1`, `c2` and `c3` are clients, which ask what its document offers.  Invariants see the plain
-    data of its module.
-    prepare: a function of the module, which each run imports anew, that is called before it serves; it takes
-    settings by name.
-    A file that imports modules of the application itself does so below this call: those that are there before
-    are shared by all runs.
-    Raises TargetError for what is no application, and for one whose database is a server.
+    The application's node is `api`, and the clients `c1`, `c2` and `c3` send the requests that its routes
+    offer. Without `servers` it runs inside demi, listens at port 8000, and invariants see the plain data of
+    its module. A file that imports the application's modules itself must do so below this call, because
+    modules that are loaded before it are shared by all runs.
+
+    Args:
+        place: Its name as a server takes it: `app.main:app` or `app:create_app()`. With `servers`, it may
+            also be the command that serves it.
+        prepare: Is called with the application's module, which each run imports anew, before it serves.
+            It may take settings by name.
+        servers: The database servers that it needs, such as `["postgres", "redis"]`. It then runs as a
+            process beside demi's own servers; invariants see the stored rows, and the fault is `crash`.
+        workers: With `servers`, the commands of its background workers: the nodes `worker1`, `worker2`, ...
+
+    Raises:
+        TargetError: The name is not that of a web application, or it needs `servers`.
     """
+    frame = user_frame()
+    name = Path(str((frame and frame.f_globals.get("__file__")) or place).partition(":")[0]).stem
+    if servers is not None or workers:
+        if prepare or options or isinstance(servers, str) or isinstance(workers, str):
+            raise TargetError(
+                "with database servers, demi.application takes only the lists servers and workers",
+                where=user_line(),
+                remedy=f'as in demi.application("{place}", servers=["postgres"]); prepare data with --setup',
+            )
+        from demi.webapp.multiprocess.builder import DeploymentBuilder
+
+        return DeploymentBuilder(name, place, servers or (), workers)
     is_named = isinstance(place, str) and place.count(":") == 1
     look = confinable(inspect_app)(place) if is_named else None
     if look is None:
@@ -301,11 +338,10 @@ def application(
             remedy='as for your server: demi.application("app.main:app")',
         )
     if look.servers:
+        kinds = sorted({server_kind_named(server) or "postgres" for server in look.servers})
         raise TargetError(
             f"{place} keeps its data in a database server",
             where=user_line(),
-            remedy=f"demi fuzz {place} runs both; demi.processes makes a target of them",
+            remedy=f'say so: demi.application("{place}", servers={json.dumps(kinds)})',
         )
-    frame = user_frame()
-    file = str(frame.f_globals.get("__file__") or place) if frame else place
-    return ApplicationBuilder(look, Path(file.partition(":")[0]).stem, options, prepare)
+    return ApplicationBuilder(look, name, options, prepare)

@@ -21,7 +21,7 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError
-from demi.core.events import External, Kind
+from demi.core.events import Event, External, Kind
 from demi.core.world import Step
 from demi.history.operations import Journal
 from demi.history.serial import (
@@ -42,8 +42,11 @@ from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.switch import Switch
 from demi.servers.databases import database_kind
 from demi.servers.rows.base import DONE, KEPT, StoredRows, is_error_line, shown
+from demi.webapp.accesses import redis_accesses, sql_accesses
 from demi.webapp.config import CLIENTS
-from demi.webapp.multiprocess.deployment import Deployment
+from demi.webapp.exceptions import exception_in_output
+from demi.webapp.multiprocess.deployment import SETUP_NODE, Deployment
+from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
 from demi.webapp.multiprocess.recorded import client_result, looks_into, state_results
 from demi.webapp.results import positions_of
 
@@ -51,12 +54,32 @@ MAX_EVENTS_PER_RESPONSE = (
     3000  # events without an answer: five virtual minutes of a server that looks at its clock
 )
 WORKERS_SECONDS = 1.0  # virtual: gunicorn starts its workers one after the other
+WORKER_START_SECONDS, JOB_SECONDS = 5.0, 2.0
+"""Virtual seconds in which background workers start, and in which they notice and finish a job."""
 RATE_LIMIT_SECONDS = 3700.0
 """After this time, most rate limiters have forgotten earlier requests."""
 
 
 class NoAnswerError(TargetError):
     """Nobody answers, or a program has ended."""
+
+
+class Heard(NamedTuple):
+    """What an application did during some requests."""
+
+    messages: list[dict[str, Any]]
+    """The content of the messages between it, its workers and its databases."""
+    output: list[str]
+
+
+def _is_write(message: Mapping[str, Any]) -> bool:
+    sql, words = str(message.get("sql", "")), message.get("data")
+    accesses = (
+        redis_accesses([*map(str, words)]) if isinstance(words, list) else sql_accesses(sql, True)
+    )
+    return bool(message["to_server"]) and (
+        sql.upper().startswith("COMMIT") or any(entry.writes for entry in accesses)
+    )
 
 
 class _Login(NamedTuple):
@@ -96,6 +119,9 @@ class ProcessBackend:
         self._verified_tables: set[tuple[str, str]] = set()
         self._logins: dict[str, _Login] = {}
         self._skew = 0.0
+        self._is_fresh = False
+        self._listener: Heard | None = None
+        self._heard: Heard | None = None
 
     def restart(self) -> None:
         """Start all servers anew, and save their contents again if they had been saved."""
@@ -127,11 +153,38 @@ class ProcessBackend:
             self._settle()
         except NoAnswerError as error:
             said = " / ".join(self._lines(self.deployment.service)[-8:]) or "nothing"
+            output = self.service_output()
+            problem = f"the application does not listen at any port: {error}"
+            if MIGRATION_FAILED in output or SETUP_FAILED in output:
+                step = "migration" if MIGRATION_FAILED in output else "set-up"
+                problem = f"the {step} failed, and the application did not start"
+            exception = exception_in_output(output)
             raise TargetError(
-                f"the application does not listen at any port: {error}"[:300],
+                (f"{problem}; {exception}" if exception else problem)[:400],
                 where=f"its last lines: {said}"[:1000],
             ) from None
-        self.steps_at_start = self.steps
+        self._run_setup_files()
+        self._wait_for_workers(WORKER_START_SECONDS)
+        self.steps_at_start, self._is_fresh = self.steps, True
+
+    def _run_setup_files(self) -> None:
+        for file, command in self.deployment.setup.items():
+            output = self.run_command(SETUP_NODE, command)
+            errors = ["it does not end"] if output is None else [*filter(is_error_line, output)]
+            if errors:
+                raise TargetError(f"the set-up failed: {errors[0]}"[:300], where=f"--setup {file}")
+
+    def _wait_for_workers(self, seconds: float) -> None:
+        """Let time pass, so that workers which poll or sleep do their jobs."""
+        until = self.world.now + seconds
+        if self.deployment.workers:
+            self._until(lambda: self.world.now >= until or not self.world.enabled())
+            self._settle()
+
+    @property
+    def restarts_for_each_run(self) -> bool:
+        """Without a store to restore, only a new start undoes a run."""
+        return not self.rows
 
     def close(self) -> None:
         self.subject.world.close()
@@ -148,12 +201,30 @@ class ProcessBackend:
             raise NoAnswerError("nothing can happen any more")
         if self._observer is not None:
             self._observer.before(event, self.world.enabled())
+        if self._heard is not None and event[0] == Kind.DELIVER:
+            self._note_traffic(self._heard, event)
         self._last = step = self.session.take(event)
         self.steps += 1
         if self._observer is not None:
             self._observer.after(step)
         if step.failure is not None:
             raise NoAnswerError(step.failure.detail().text)
+
+    @contextmanager
+    def listening(self) -> Iterator[Heard]:
+        """Collect what the application does for the concurrent requests of a sequential run."""
+        self._listener = Heard([], [])
+        try:
+            yield self._listener
+        finally:
+            self._listener = self._heard = None
+
+    def _note_traffic(self, heard: Heard, event: Event) -> None:
+        receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
+        if {receiver, sender} <= self.deployment.servers.keys():
+            payload = self.world.payload(event)
+            fields = payload if isinstance(payload, dict) else {"data": payload}
+            heard.messages.append({**fields, "to_server": receiver in self.deployment.databases})
 
     def _until(self, true: Callable[[], bool], most: int = MAX_EVENTS_PER_RESPONSE) -> None:
         """Let things happen until something is true, or an invariant of a recorded run is broken."""
@@ -288,8 +359,40 @@ class ProcessBackend:
         """
         return self._retry_if_rate_limited(lambda: self._at_once(scenario, strategy))
 
+    def run_with_crash(self, scenario: Scenario, node: str, writes: int) -> bool:
+        """Send one request, crash and restart a node after so many writes, and read the state.
+
+        False means that the request and its jobs made fewer writes, so nothing crashed.
+        """
+        session, _ = self._set_up(scenario)
+        (pending,) = self._begin_requests(session, scenario.at_once)
+        heard = self._heard = Heard([], [])
+        deadline = self.world.now + JOB_SECONDS
+
+        def is_time() -> bool:
+            pending.note_progress(self.steps + 1)
+            is_over = pending.is_answered and (
+                self.world.now >= deadline or not self.world.enabled()
+            )
+            return is_over or sum(map(_is_write, heard.messages)) >= writes
+
+        self._until(is_time)
+        self._heard = None
+        if sum(map(_is_write, heard.messages)) < writes:
+            return False
+        for kind in (Kind.CRASH, Kind.RESTART):
+            self.world.offer([External(kind, (node,))])
+            self._step()
+        self._until(lambda: bool(self._ports()))
+        self._wait_for_workers(WORKER_START_SECONDS)
+        self._finish(scenario, session)
+        return True
+
     def _retry_if_rate_limited(self, run: Callable[[], ServiceRun]) -> ServiceRun:
         """Make a run, and repeat it an hour later if a limiter has counted the earlier runs against it."""
+        if self.restarts_for_each_run and self._saved is not None and not self._is_fresh:
+            self.restart()
+        self._is_fresh = False
         started = self.world.now + self._skew
         outcome = run()
         responses = (*outcome.first, *outcome.at_once)
@@ -307,11 +410,15 @@ class ProcessBackend:
         self._shift_clocks(shift)
         try:
             session, setup = self._set_up(scenario, log_in_again=shift > 0)
-            results = {}
+            results, printed, self._heard = {}, len(self.service_output()), self._listener
             for position in order:
                 results[position] = self._send(session, scenario.at_once[position])
                 if variant != BACK_TO_BACK:
                     self._settle()
+                    self._wait_for_workers(JOB_SECONDS)
+            if self._heard is not None:
+                self._heard.output.extend(self.service_output()[printed:])
+                self._heard = None
             concurrent = tuple(map(results.get, range(len(scenario.at_once))))
             return ServiceRun(setup, concurrent, self._finish(scenario, session))
         finally:
@@ -350,7 +457,8 @@ class ProcessBackend:
         for request, position in remaining:
             results.append(self._send(session, request, position))
             self._settle()
-            if len(results) == login_count and not log_in_again and self._saved is not None:
+            self._wait_for_workers(JOB_SECONDS)
+            if len(results) == login_count and not log_in_again and self._saved:
                 saved = self._save(f"{KEPT}_{len(self._logins) + 1}")
                 self._logins[key] = _Login(deepcopy(session), tuple(results), saved)
         return session, tuple(results)
@@ -358,6 +466,7 @@ class ProcessBackend:
     def _finish(self, scenario: Scenario, session: HttpSession) -> tuple[HttpResult, ...]:
         """Send the final reads, and return their results followed by the state."""
         self._settle()
+        self._wait_for_workers(JOB_SECONDS)
         reads = [self._send(session, request) for request in scenario.then]
         return (*reads, *self._read_and_restore())
 

@@ -75,7 +75,7 @@ class Confirmer:
         }
         config = {**self.config, ORDERS: json.dumps(recorded, separators=(",", ":"))}
         with Subject(self.target, config) as subject:
-            return self._find_switch(
+            return find_switch(
                 suspect, lambda switch: self._record(subject, scenario, stores, switch)
             )
 
@@ -121,28 +121,6 @@ class Confirmer:
                 scenario, setup = replace(scenario, first=tuple(rest)), rest
         return scenario, stores
 
-    @staticmethod
-    def _find_switch(suspect: Suspect, record: Callable[[Switch], Trace | None]) -> Trace | None:
-        """Try the switch points that may correspond to the suspect's.
-
-        After a fresh start a request has more events, because it opens connections and loads types. The
-        point is therefore recognized by the event before it, and by its distance from the request's end.
-        """
-        depth, first = suspect.switch.given
-        if suspect.scenario.first and (trace := record(Switch(depth, first))):
-            return trace
-        whole = Switch(MAX_SWITCH_DEPTH, first)
-        if trace := record(whole):
-            return trace
-        estimate = len(whole.way) - suspect.events_left
-        similar = [
-            point for point, event in enumerate(whole.way, 1) if [event] == suspect.switch.way[-1:]
-        ]
-        similar.sort(key=lambda point: abs(point - estimate))
-        nearby = (max(1, estimate + offset) for offset in (0, -1, 1))
-        points = dict.fromkeys([*similar[:SIMILAR_POINTS], *nearby])
-        return next(filter(None, (record(Switch(point, first)) for point in points)), None)
-
     def _record(
         self, subject: Subject, scenario: Scenario, stores: Sequence[str], switch: Switch
     ) -> Trace | None:
@@ -164,6 +142,28 @@ class Confirmer:
             return None
         extra = {**trace.footer.extra, CHOSEN: _relevant_event_ids(trace, len(scenario.first))}
         return replace(trace, footer=replace(trace.footer, extra=extra))
+
+
+def find_switch(suspect: Suspect, record: Callable[[Switch], Trace | None]) -> Trace | None:
+    """Try the switch points that may correspond to the suspect's.
+
+    After a fresh start a request has more events, because it opens connections and loads types. The
+    point is therefore recognized by the event before it, and by its distance from the request's end.
+    """
+    depth, first = suspect.switch.given
+    if suspect.scenario.first and (trace := record(Switch(depth, first))):
+        return trace
+    whole = Switch(MAX_SWITCH_DEPTH, first)
+    if trace := record(whole):
+        return trace
+    estimate = len(whole.way) - suspect.events_left
+    similar = [
+        point for point, event in enumerate(whole.way, 1) if [event] == suspect.switch.way[-1:]
+    ]
+    similar.sort(key=lambda point: abs(point - estimate))
+    nearby = (max(1, estimate + offset) for offset in (0, -1, 1))
+    points = dict.fromkeys([*similar[:SIMILAR_POINTS], *nearby])
+    return next(filter(None, (record(Switch(point, first)) for point in points)), None)
 
 
 def _relevant_event_ids(trace: Trace, setup_count: int) -> list[str]:

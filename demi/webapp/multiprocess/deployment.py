@@ -79,6 +79,8 @@ class Deployment:
     """The nodes that run background jobs."""
     setup: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """For each SQL file of `--setup`, the command that runs it once the application has started."""
+    crashes: tuple[str, ...] = ()
+    """The nodes that a search crashes after each write."""
     reason: str = ""
     """Why the application does not run inside demi, if that is not a database server."""
 
@@ -93,13 +95,12 @@ class Deployment:
             name if name == node.kind else f"{node.kind} as {name}"
             for name, node in self.databases.items()
         ]
-        text = "the application runs as a process" + (
-            f", because {self.reason}," if self.reason else ""
-        )
+        text = "the application runs as a process"
         text += (
             f" beside demi's own {', '.join(beside)}" if beside else " without a database server"
         )
-        return text + (f"; workers: {', '.join(self.workers)}" if self.workers else "")
+        text += f", with the workers {', '.join(self.workers)}" if self.workers else ""
+        return text + (f", because {self.reason}" if self.reason else "")
 
     @property
     def place(self) -> str:

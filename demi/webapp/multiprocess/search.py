@@ -30,14 +30,16 @@ from demi.webapp.accepted import AcceptedList
 from demi.webapp.config import RULES
 from demi.webapp.funnel import FunnelRecorder, describe_start
 from demi.webapp.multiprocess.backend import ProcessBackend
+from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.confirmation import MAX_SWITCH_DEPTH, Confirmer, Suspect
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.document import find_document
-from demi.webapp.multiprocess.observation import observe
+from demi.webapp.multiprocess.observation import describe_start_problems, observe
+from demi.webapp.multiprocess.own_invariants import InvariantSearch
 from demi.webapp.multiprocess.recorded import RecordedSerialCheck
 from demi.webapp.ordering import Ordering
-from demi.webapp.probing import Prober
-from demi.webapp.scenarios import read_catalog
+from demi.webapp.probing import Outcome, Prober
+from demi.webapp.scenarios import Pair, read_catalog
 from demi.webapp.verdict import WebChecker
 
 DRAWS = 4
@@ -83,6 +85,15 @@ class ServiceHunt:
         self._settled: dict[str, Violation | None] = {}
         """For each fingerprint, what a fresh start showed."""
         self._ordering: Ordering | None = None
+        checked = [
+            entry
+            for entry in target.invariants(config)
+            if entry.name in (target.judged or [entry.name])
+        ]
+        own = [entry for entry in checked if isinstance(entry, StoredDataInvariant)]
+        self._checks_serial = len(own) < len(checked) or not own
+        self._own = InvariantSearch(target, self._config, self._system, own)
+        self._own_traces: list[Trace] = []
 
     def __call__(self, span: RunSpan) -> Block:
         """Make the runs of a span, as `demi.fuzzer.run.fill_block` does for other targets."""
@@ -98,6 +109,7 @@ class ServiceHunt:
                 if number > span.first and time.monotonic() - began > span.seconds:
                     break
                 self._run(ordering, number, block)
+                self._report_own_invariants(ordering, number, block)
                 block.activity.append((number, self._funnel.record(number)))
                 block.done = number + 1
         except DemiError as error:
@@ -105,6 +117,23 @@ class ServiceHunt:
         block.notices = [(block.first, text) for text in self._system.world.notices.take()]
         block.seconds = time.monotonic() - began
         return block
+
+    def _report_own_invariants(self, ordering: Ordering, number: int, block: Block) -> None:
+        """Try crashes on each operation's first visit, and enter what the user's invariants found."""
+        visit = ordering.visit(number)
+        probe = ordering.prober.probe(visit.pair.first)
+        is_first = (
+            visit.pair == Pair(visit.pair.first, visit.pair.first)
+            and visit.variant == probe.variant
+        )
+        if is_first and probe.outcome == Outcome.WROTE and not self._own_traces:
+            self._own_traces += self._own.try_crashes(ordering.scenario(number))
+        while self._own_traces:
+            trace = self._own_traces.pop(0)
+            assert trace.violation is not None  # only such traces are kept
+            found = FoundRun(number, 0, trace.violation, len(trace), trace)
+            add_violation(block, self._plan, found, wanted=counts(self._plan, trace.violation))
+            block.ends[-1] = ExitReason.VIOLATION
 
     def _ready(self) -> Ordering:
         """Start the system if it is not running, find its operations, and log in."""
@@ -115,7 +144,8 @@ class ServiceHunt:
                 {**self._config, "api": ""}, find_document(system, self._deployment)
             )
             system.keep()
-            self._ordering = Ordering(Prober(catalog, partial(observe, system, system.restart)))
+            self._ordering = Ordering(Prober(catalog, partial(observe, system)))
+            system.world.notices.add(*describe_start_problems(system))
             self._funnel = FunnelRecorder(self._ordering)
             system.world.notices.add(*describe_start(self._ordering, system.serial, 0))
         return self._ordering
@@ -170,7 +200,7 @@ class ServiceHunt:
                     return False
                 stats.inconclusive_reasons = {REFUSED: 1}
                 break  # nothing was done, and no other order changes that
-        if self._checker.is_unsteady(scenario):
+        if self._checks_serial and self._checker.is_unsteady(scenario):
             stats.inconclusive_reasons = {NONDETERMINISTIC_RESPONSES: 1}
         stats.response_counts = dict(responses)
         stats.possible = stats.happened = {(INPUT, "ask"): responses.total()}
@@ -239,6 +269,10 @@ class ServiceHunt:
         self, scenario: Scenario, switch: Switch, events_left: int
     ) -> tuple[ServiceRun, Suspect | None]:
         run = self._run_concurrently(scenario, switch)
+        if trace := self._own.check(scenario, run, switch, events_left):
+            self._own_traces.append(trace)
+        if not self._checks_serial:
+            return run, None
         hangs = _hangs(run)
         if hangs:  # no state was read, so the sequential runs must have none either
             with self._system.reading_only(()):

@@ -42,7 +42,7 @@ def load(place: str) -> Any:
 
 def print_document(place: str) -> None:
     """Print the document of an application that another server runs."""
-    print(json.dumps(document_of(load(place))), flush=True)
+    sys.stdout.write(json.dumps(document_of(load(place))) + "\n")
 
 
 def serve(place: str, port: str, *hooks: str) -> None:

@@ -1,0 +1,94 @@
+"""Search an application that runs as processes for violations of the user's own invariants."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from demi.core.target import Config, Target
+from demi.history.serial import Scenario, ServiceRun
+from demi.scheduler.execute import Recording, Subject
+from demi.scheduler.outcome import ExitReason, Outcome
+from demi.scheduler.replay import replay
+from demi.scheduler.strategies.switch import Switch
+from demi.trace.model import Trace
+from demi.webapp.config import RULES
+from demi.webapp.multiprocess.backend import NoAnswerError, ProcessBackend
+from demi.webapp.multiprocess.builder import StoredDataInvariant
+from demi.webapp.multiprocess.confirmation import Suspect, find_switch
+from demi.webapp.multiprocess.recorded import ORDERS
+
+
+@dataclass(slots=True)
+class InvariantSearch:
+    """Checks the runs of a search, and makes further ones with a crash. Findings come from a fresh start."""
+
+    target: Target
+    config: Config
+    system: ProcessBackend
+    invariants: Sequence[StoredDataInvariant]
+    _reported: set[str] = field(default_factory=set)
+
+    def check(
+        self, scenario: Scenario, run: ServiceRun, switch: Switch, events_left: int
+    ) -> Trace | None:
+        """Return the trace of the first invariant that a concurrent run violates, unless it is known."""
+        for invariant in self.invariants if run.then else ():
+            detail = None if invariant.name in self._reported else invariant.evaluate(run.then)
+            if detail is not None:
+                trace = find_switch(
+                    Suspect(scenario, detail, switch, events_left, False),
+                    lambda again: self._record(
+                        scenario, lambda fresh: fresh.at_once(scenario, again)
+                    ),
+                )
+                if trace is not None:
+                    self._reported.add(invariant.name)
+                    return trace
+                self.system.world.notices.add(
+                    f"{invariant.name} was violated once, but not after a fresh start"
+                )
+        return None
+
+    def try_crashes(self, scenario: Scenario) -> Iterator[Trace]:
+        """Send one request alone, and crash each chosen node after each write that it causes."""
+        single = Scenario(scenario.first, scenario.at_once[:1])
+        has_crashed: list[bool] = []
+        for node in self.system.deployment.crashes:
+            writes, has_crashed[:] = 0, [True]
+            while has_crashed[-1]:  # until the request has no further write
+                writes += 1
+
+                def run(fresh: ProcessBackend, node: str = node, writes: int = writes) -> None:
+                    has_crashed.append(False)
+                    has_crashed[-1] = fresh.run_with_crash(single, node, writes)
+
+                trace = self._record(single, run)
+                if trace and trace.violation and trace.violation.invariant not in self._reported:
+                    self._reported.add(trace.violation.invariant)
+                    yield trace
+                    return
+
+    def _record(self, scenario: Scenario, run: Callable[[ProcessBackend], object]) -> Trace | None:
+        stores = self.system.rows
+        recorded = {
+            "program": scenario.as_data(),
+            "clients": len(scenario.at_once),
+            "databases": [*stores],
+        }
+        with Subject(self.target, {**self.config, ORDERS: json.dumps(recorded)}) as subject:
+            recording = Recording(subject)
+            fresh = ProcessBackend(self.system.deployment, subject, self.config[RULES], recording)
+            fresh.rows = dict(stores)
+            fresh.start()
+            with suppress(NoAnswerError):
+                run(fresh)
+            violation = fresh.session.violation
+            if violation is None:
+                return None
+            trace = recording.trace(
+                Outcome(ExitReason.VIOLATION, fresh.session.steps, violation), 0, Switch.name
+            )
+            return trace if replay(subject, trace, exact=True).divergence is None else None
