@@ -246,11 +246,13 @@ class Prober:
                 break
             if asks_for_login(probe.response) and asks_for_login(best[1].response):
                 login = next(logins, None)
-                pending[:0] = [(replace(style, login=login), variant)] if login else []
+                pending += [(replace(best[0], login=login), variant)] if login else []
             elif corrected := self._correct(style, scenario, probe):
                 pending.insert(0, (corrected, variant))
         assert best is not None  # the first style is always tried
         self.catalog.styles[operation], probe = best
+        if best[0].fill and not self.catalog.is_page(operation) and probe.outcome != Outcome.FAILED:
+            self.catalog.api_style = RequestStyle(fill=best[0].fill, media_type=best[0].media_type)
         if not probe.can_run:
             self.catalog.leave_out(operation, probe.exception)
         if best[0].login is not None and probe.outcome != Outcome.FAILED and len(self.probes) == 0:
@@ -304,6 +306,7 @@ class Prober:
         status = probe.response.status
         if asks_for_login(probe.response):
             if status == 403 and not operation.documented:  # perhaps for want of a CSRF token
+                yield replace(style, fill="merged", media_type="application/json"), 0
                 yield replace(style, fill=style.fill or "merged"), 0
             return
         other_ids = [(replace(style, producer=None), 0), (replace(style, producer=1), 0)]

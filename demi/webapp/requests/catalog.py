@@ -85,6 +85,8 @@ class Catalog:
         }
         self.login = next(iter(self.authentication.methods), None)
         """How clients log in. Probing replaces this guess by a method that works."""
+        self.api_style = RequestStyle()
+        """The first guess for an undocumented API. Probing may find that it needs a page's CSRF token."""
         self.styles: dict[ApiOperation, RequestStyle] = {}
         """The styles that probing has found to work."""
 
@@ -108,9 +110,11 @@ class Catalog:
         known = self.styles.get(operation)
         if known is not None:
             return known
-        return RequestStyle(
-            fill="all" if self.is_page(operation) and operation.method == "POST" else ""
-        )
+        if operation.method == "GET" or operation.documented:
+            return RequestStyle()
+        if self.is_page(operation):
+            return RequestStyle(fill="all" if operation.method == "POST" else "")
+        return self.api_style
 
     def is_page(self, operation: ApiOperation) -> bool:
         """Is it probably meant for browsers?"""
