@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
@@ -12,6 +13,7 @@ from demi.history.grading import GradedChecker
 from demi.history.racing import name_sources
 from demi.history.serial import OTHERS, TABLE, HttpResult, Scenario, ServiceRun, Statement
 from demi.webapp.accepted import AcceptedList
+from demi.webapp.results import outgoing_results
 from demi.webapp.scenes.databases.base import statement_name
 from demi.webapp.scenes.execution import RunRecord
 from demi.webapp.scenes.messages import SQLITE, Request, Response
@@ -108,6 +110,11 @@ class PairChecker:
                 references[prefix + table] = {
                     column: prefix + target for column, target in columns.items()
                 }
+        sent = defaultdict[str, list[object]](list)
+        for response in record.responses.values():
+            for destination, messages in response.effects.items():
+                sent[destination] += messages
+        state += outgoing_results(sent)
         statements = tuple(
             Statement(access.request, access.statement.text, _source(access.call.frames))
             for access in record.accesses

@@ -54,6 +54,17 @@ def isolate_scene(scene: PrepareScene, channel: Channel, root: str) -> None:
 
 
 def isolate_request(seed: str) -> Callable[[], dict[str, list[Any]]]:
-    """Give a worker its own random stream. Return a function that reads what it has sent outside."""
+    """Prepare a new worker. Return a function that reads what it has sent to the outside."""
     _files.random.seed(f"files {seed}")
-    return dict
+    # Django's test settings collect mail in a list instead of sending it.
+    outbox = getattr(sys.modules.get("django.core.mail"), "outbox", [])
+    already_sent = len(outbox)
+
+    def read_effects() -> dict[str, list[Any]]:
+        mail = [
+            {"to": sorted(map(str, sent.recipients())), "subject": str(sent.subject)}
+            for sent in outbox[already_sent:]
+        ]
+        return {"mail": mail} if mail else {}
+
+    return read_effects
