@@ -19,6 +19,7 @@ from demi.webapp.scenes.capture.worker import Sender, prepare_workers, run_worke
 from demi.webapp.scenes.messages import (
     Channel,
     PrepareScene,
+    SceneError,
     StartWorker,
     StopWorker,
     WorkerFailure,
@@ -35,6 +36,8 @@ class SceneFork:
         if self._pid == 0:
             try:
                 _serve(theirs, send, root)
+            except SceneError as error:
+                theirs.send(WorkerFailure(error.reason))
             except BaseException as error:
                 theirs.send(WorkerFailure(f"its fork failed with {error!r}"))
             finally:
@@ -67,7 +70,7 @@ def _serve(channel: Channel, send: Sender, root: str) -> None:
     scene = channel.receive()
     if not isinstance(scene, PrepareScene):
         return
-    prepare_workers(scene, channel, root)
+    prepare_workers(scene, channel)
     for name in scene.imported:
         with suppress(Exception):
             importlib.import_module(name)

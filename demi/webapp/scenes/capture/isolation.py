@@ -6,18 +6,23 @@ import random
 import socket
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Any
 
 from demi.confinement.child import confine
+from demi.confinement.clients import loaded_database_clients
 from demi.confinement.policy import Policy
 from demi.interpose.python import filesystem, patching
 from demi.machine.disk import Disk
-from demi.webapp.scenes.messages import Channel, PrepareScene
+from demi.webapp.scenes.messages import Channel, PrepareScene, SceneError
 
+LOOPBACK = "127.0.0.1"
 _LOOKUPS = ("socket.getaddrinfo", "socket.gethostbyname")
-_LOCAL_NAMES = (None, "localhost", "127.0.0.1", b"127.0.0.1")
+_LOCAL_NAMES = (None, "localhost", LOOPBACK, LOOPBACK.encode())
+_NEW_PROGRAMS = ("subprocess.Popen", "os.system", "os.exec", "os.posix_spawn")
+_COMPILED_DRIVERS = ("psycopg", "psycopg2", "MySQLdb", "mariadb")
+"""Drivers whose connections Python does not see, but whose `connect` demi can check."""
 
 
 @dataclass
@@ -31,13 +36,15 @@ class _PrivateFiles:
 _files = _PrivateFiles()
 
 
-def isolate_scene(scene: PrepareScene, channel: Channel, root: str) -> None:
+def isolate_scene(scene: PrepareScene, channel: Channel) -> None:
     """Restrict this process and its forks to the copies.
 
     The kernel enforces that where it can. The checks in Python also hold on other platforms.
     """
-    endpoints = tuple(("127.0.0.1", port) for port in scene.ports.values())
-    confine(Policy((scene.folder,), endpoints, keep_descriptors=(channel.fileno(),)))
+    endpoints = tuple((LOOPBACK, port) for port in scene.ports.values())
+    enforced = confine(Policy((scene.folder,), endpoints, keep_descriptors=(channel.fileno(),)))
+    if not enforced.connections:
+        _check_compiled_drivers(scene.ports.values())
 
     def refuse_outside(event: str, arguments: tuple[Any, ...]) -> None:
         if event in ("socket.connect", "socket.sendto"):
@@ -46,6 +53,8 @@ def isolate_scene(scene: PrepareScene, channel: Channel, root: str) -> None:
                 raise ConnectionRefusedError(f"demi keeps racing requests from reaching {address}")
         elif event in _LOOKUPS and arguments[0] not in _LOCAL_NAMES:
             raise socket.gaierror(socket.EAI_NONAME, f"demi does not look up {arguments[0]}")
+        elif event in _NEW_PROGRAMS and not (enforced.connections and enforced.files):
+            raise PermissionError("demi cannot confine a subprocess on this system")
 
     sys.addaudithook(refuse_outside)
     sys.dont_write_bytecode = True
@@ -53,9 +62,34 @@ def isolate_scene(scene: PrepareScene, channel: Channel, root: str) -> None:
     patching.install(filesystem.TABLE)
 
 
+def _check_compiled_drivers(ports: Collection[int]) -> None:
+    """Let compiled drivers connect only where Django or SQLAlchemy was told to: to a proxy."""
+    for client in loaded_database_clients():
+        if not client.startswith(_COMPILED_DRIVERS):
+            raise SceneError(
+                f"this system cannot keep the compiled client {client} from its server"
+            )
+
+    def checked(real: Callable[..., Any]) -> Callable[..., Any]:
+        def connect(*arguments: Any, **options: Any) -> Any:
+            if options.get("host") != LOOPBACK or int(options.get("port") or 0) not in ports:
+                raise ConnectionRefusedError(
+                    "demi keeps racing requests from reaching a real database"
+                )
+            return real(*arguments, **options)
+
+        return connect
+
+    for module in filter(None, map(sys.modules.get, _COMPILED_DRIVERS)):
+        classes = (getattr(module, name, None) for name in ("Connection", "AsyncConnection"))
+        for owner in (module, *classes):
+            if (real := getattr(owner, "connect", None)) is not None:
+                setattr(owner, "connect", checked(real))  # noqa: B010 - the owners have no common type
+
+
 def isolate_request(seed: str) -> Callable[[], dict[str, list[Any]]]:
     """Prepare a new worker. Return a function that reads what it has sent to the outside."""
-    _files.random.seed(f"files {seed}")
+    _files.random.seed(seed)
     # Django's test settings collect mail in a list instead of sending it.
     outbox = getattr(sys.modules.get("django.core.mail"), "outbox", [])
     already_sent = len(outbox)

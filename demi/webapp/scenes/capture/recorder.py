@@ -59,6 +59,7 @@ class Recorder:
         self._observations: list[Observation] = []
         self._scenes: list[_Scene] = []
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
+        self._failed_once: set[str] = set()
         self._fruitless: Counter[str] = Counter()
 
     @property
@@ -189,6 +190,12 @@ class Recorder:
             signal.setitimer(signal.ITIMER_REAL, *alarm)
         if isinstance(report, SceneReport):
             self.report.add(report)
+            operation = observed.request.operation
+            if (
+                not report.raced and operation not in self._failed_once
+            ):  # Another test may do better.
+                self._failed_once.add(operation)
+                self._shapes[operation].discard(_shape(observed))
         else:
             self._skip(observed, "demi's scheduling process has ended")
 

@@ -26,6 +26,7 @@ _FIXED_PRAGMA = re.compile(
 _LOCAL_STATEMENT = re.compile(
     r"\s*(PRAGMA|SAVEPOINT|ROLLBACK\s+TO|BEGIN(\s+DEFERRED)?(\s+TRANSACTION)?[\s;]*$)", re.I
 )
+_OTHER_FILE = re.compile(r"\s*(ATTACH|VACUUM)\b", re.I)
 _CONNECTION_SETUP = (
     "create_function",
     "create_aggregate",
@@ -138,6 +139,10 @@ class _ConnectionState(Source):
             return run(sql)
         if connection is self.replacement:
             gate.fail("the request uses a cursor that its test has opened")
+        if _OTHER_FILE.match(sql):
+            gate.fail(
+                "the request uses ATTACH or VACUUM, which can reach files that were not copied"
+            )
         if pragma := _FIXED_PRAGMA.match(sql):  # Setting these would let SQLite wait by itself.
             return run(f"PRAGMA {pragma[1]}")
         self.has_read = self.has_read and connection.in_transaction

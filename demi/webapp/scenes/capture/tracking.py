@@ -136,3 +136,8 @@ class _HookedLoader:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
         self._hook(module)
+
+    # A warning skips the frames of the import system by this name. It must not be attributed to demi.
+    exec_module.__code__ = exec_module.__code__.replace(
+        co_filename="<importlib._bootstrap of demi>"
+    )

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NoReturn
 
 from demi.webapp.scenes.capture.gate import Gate
+from demi.webapp.scenes.capture.isolation import isolate_request, isolate_scene
 from demi.webapp.scenes.capture.tracking import TRACKER
 from demi.webapp.scenes.messages import (
     FIRST_REFUSAL_STATUS,
@@ -32,13 +33,11 @@ Sender = Callable[[Request], Any]
 """Sends a request inside a worker and returns an `Answer`, or an awaitable of one."""
 
 
-def prepare_workers(scene: PrepareScene, channel: Channel, root: str) -> None:
+def prepare_workers(scene: PrepareScene, channel: Channel) -> None:
     """Do once, in the scene's fork, what all its workers need."""
-    from demi.webapp.scenes.capture.isolation import isolate_scene
-
     if blocker := sys.modules.get("pytest_socket"):  # Its job is taken over by the isolation.
         blocker.enable_socket()
-    isolate_scene(scene, channel, root)
+    isolate_scene(scene, channel)
     _revive_thread_pools()
     _shorten_sleeps()
     _cheapen_password_hashes()
@@ -47,8 +46,6 @@ def prepare_workers(scene: PrepareScene, channel: Channel, root: str) -> None:
 def run_worker(
     scene: PrepareScene, start: StartWorker, descriptors: list[int], send: Sender, root: str
 ) -> NoReturn:
-    from demi.webapp.scenes.capture.isolation import isolate_request
-
     channel = Channel(descriptors[0])
     gate = TRACKER.gate = Gate(channel, scene, start, root, descriptors[1:])
     try:
