@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from demi.core.target import Target
+from demi.engine.loader import RACES_TARGET
 from demi.fuzzer.driver import DefaultDriver, SearchDriver
 
 
@@ -11,6 +12,10 @@ def driver_for(target: Target) -> SearchDriver:
 
     Outside `webapp`, this is the only reader of `Target.started` and `Target.scope`.
     """
+    if target.name == RACES_TARGET:
+        from demi.webapp.scenes.driver import SceneDriver
+
+        return SceneDriver()
     if target.started is None and target.scope is None:
         return DefaultDriver()
     from demi.webapp.drivers import InProcessDriver, MultiprocessDriver

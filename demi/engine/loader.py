@@ -41,6 +41,8 @@ from demi.engine.importing import guarded_import, installed_targets
 from demi.engine.settings import Configuration, renamed_option
 from demi.interpose.python.sandbox import hold_connectors
 
+RACES_TARGET = "pytest-races"
+"""The target of the traces that `pytest --demi-races` records. It is never searched by name."""
 ATTRIBUTE = "TARGET"  # what `file.py` means without an attribute
 
 
@@ -114,7 +116,7 @@ def load_recorded(name: str, given: str, configuration: Configuration) -> Loaded
     """The target of a trace.  name: from its header, so not to be trusted.  given: `--target`, or ""."""
     if given:
         return load_target(given, configuration)
-    if name == "pytest-races":
+    if name == RACES_TARGET:
         from demi.webapp.scenes.replay import TARGET
 
         return LoadedTarget(TARGET, name, name)

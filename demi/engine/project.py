@@ -26,7 +26,7 @@ from demi.core.errors import (
 from demi.core.secrets import MASK, is_masked
 from demi.core.target import Bug, Target, as_target, configure, configure_recorded, find, names
 from demi.engine.applications import loading_recorded
-from demi.engine.loader import LoadedTarget, load_recorded, load_target
+from demi.engine.loader import RACES_TARGET, LoadedTarget, load_recorded, load_target
 from demi.engine.settings import Configuration, Settings, read_configuration
 from demi.interpose.python.process_setup import require
 
@@ -242,6 +242,8 @@ def changed_settings(target: Target, config: Mapping[str, Any]) -> tuple[str, li
         The differing settings as text, and the `--set` options that select today's defaults.
         Both are empty if nothing differs.
     """
+    if target.name == RACES_TARGET:  # Its settings name the requests; they have no default.
+        return "", []
     defaults = {
         name: value
         for name, value in target.defaults.items()

@@ -18,6 +18,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
+from demi.engine.loader import RACES_TARGET
 
 if TYPE_CHECKING:
     from demi.debugger.visiting import VisitEnd
@@ -85,7 +86,6 @@ def debug(
     from demi.debugger.visiting import debug as visit_run
     from demi.debugger.visits import visit_of
     from demi.interpose.python.inspection import inside
-    from demi.webapp.scenes.messages import TARGET_NAME
 
     session: CommandSession = context.obj
     run = session.read(trace)
@@ -94,7 +94,7 @@ def debug(
     job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
         session.warn_of_other_version(run, subject)
-        if subject.target.name == TARGET_NAME:
+        if subject.target.name == RACES_TARGET:
             return _debug_request(
                 job,
                 visit.step if at else 0,

@@ -156,7 +156,8 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
 _paused: dict[tuple[int, bytes], tuple[PausedTest, Pair]] = {}
 
 
-def _pair_of(settings: Config) -> Pair:
+def pair_of(settings: Config) -> Pair:
+    """Return the pair that the settings of a trace name. Its test is run once for all its worlds."""
     config = msgspec.convert({**settings, "tables": []}, PairConfig)
     if not config.test:
         raise TargetError(
@@ -199,11 +200,11 @@ def _run_tests(config: PairConfig) -> tuple[PausedTest, Pair]:
 
 
 def _make_world(settings: Config) -> SceneWorld:
-    return _pair_of(settings).make_world(settings)
+    return pair_of(settings).make_world(settings)
 
 
 def _invariants(settings: Config) -> Sequence[Invariant]:
-    return _pair_of(settings).invariants
+    return pair_of(settings).invariants
 
 
 TARGET = Target(

@@ -268,9 +268,8 @@ def test_django_warms_up_and_races_other_users_and_other_tests(tmp_path):
     assert "5 passed" in project.race().stdout
     traces = project.traces()
     assert {"library_site in middleware", "library_book in rename", "error"} <= traces.keys()
-    assert any(trace.header.config["warm_tables"] == ["library_site"] for trace in traces.values())
     config = traces["library_book in rename"].header.config
-    assert config["partner_test"] != config["test"]
+    assert config["partner_test"] != config["test"] and config["warm_tables"] == ["library_site"]
     path = next(p for p in project.folder.glob("traces/*") if load(p).header.config == config)
     assert project.demi("replay", str(path)).returncode == ExitCode.VIOLATION
     assert len(list(project.folder.glob("media/*"))) == 1

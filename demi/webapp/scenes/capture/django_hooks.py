@@ -30,7 +30,7 @@ class DjangoSource(Source):
 def _configured_address(database: Any) -> Address:
     engine, default_port = _ENGINES[database.vendor]
     settings = database.settings_dict
-    host = settings["HOST"] or settings["OPTIONS"].get("unix_socket") or "localhost"
+    host = settings["OPTIONS"].get("unix_socket") or settings["HOST"] or "localhost"
     port = int(settings["PORT"] or default_port)
     return Address(
         engine, settings["NAME"] or "", host, port, settings["USER"], settings["PASSWORD"] or ""

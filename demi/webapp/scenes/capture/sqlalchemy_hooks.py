@@ -50,7 +50,7 @@ def _configured_address(engine: Any) -> Address:
     kind, default_port = _ENGINES[engine.dialect.name]
     url = engine.url
     environment = os.environ if kind == POSTGRES else {}
-    host = url.host or url.query.get("host") or url.query.get("unix_socket")
+    host = url.query.get("unix_socket") or url.query.get("host") or url.host
     return Address(
         kind,
         url.database or "",

@@ -25,12 +25,8 @@ class Lending(Base):
 
 
 class Editing(Base):
-    def setUp(self):
-        super().setUp()
-        Site.objects.create()
-
     def test_rename(self):
-        with self.assertNumQueries(3):
+        with self.assertNumQueries(4):
             self.client.post(f"{self.url}/rename", {"title": "Emma"})
 
     def test_shelve(self):
