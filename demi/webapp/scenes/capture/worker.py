@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.isolation import isolate_request, isolate_scene
+from demi.webapp.scenes.capture.password_hashes import speed_up_password_hashes
 from demi.webapp.scenes.capture.tracking import TRACKER
 from demi.webapp.scenes.messages import (
     FIRST_REFUSAL_STATUS,
@@ -26,7 +27,6 @@ from demi.webapp.scenes.messages import (
 )
 
 MAX_SLEEP_SECONDS = 0.002
-MIN_BCRYPT_ROUNDS = 4
 Answer = tuple[int, Any]
 """A status and a JSON body. Other bodies are not compared."""
 Sender = Callable[[Request], Any]
@@ -40,7 +40,7 @@ def prepare_workers(scene: PrepareScene, channel: Channel) -> None:
     isolate_scene(scene, channel)
     _revive_thread_pools()
     _shorten_sleeps()
-    _cheapen_password_hashes()
+    speed_up_password_hashes(scene.folder)
 
 
 def run_worker(
@@ -101,21 +101,6 @@ def _revive_thread_pools() -> None:
         return real_submit(executor, *arguments, **options)
 
     ThreadPoolExecutor.submit = submit  # type: ignore[method-assign]
-
-
-def _cheapen_password_hashes() -> None:
-    """Create new hashes with the lowest cost, or they take most of the time. A hash names its own cost."""
-    if bcrypt := sys.modules.get("bcrypt"):
-        real_salt = bcrypt.gensalt
-        vars(bcrypt)["gensalt"] = lambda rounds=0, prefix=b"2b": real_salt(
-            MIN_BCRYPT_ROUNDS, prefix
-        )
-    if argon2 := sys.modules.get("argon2._password_hasher"):
-        real_hash, cheapest = (
-            argon2.hash_secret,
-            {"time_cost": 1, "memory_cost": 8, "parallelism": 1},
-        )
-        vars(argon2)["hash_secret"] = lambda **options: real_hash(**options | cheapest)
 
 
 def _shorten_sleeps() -> None:
