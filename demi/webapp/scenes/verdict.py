@@ -26,6 +26,9 @@ RAISED, DATABASE, CAVEAT = "raised", "database", "caveat"
 """The labels of the rows that scenes add to a report."""
 DATABASE_LOCKED = "database is locked"
 MAX_RACE_ROWS = 6
+_HISTORY_TABLE = re.compile(
+    rf"{TABLE}(.*[_.])?(historical\w+|(audit|history|version|revision|(audit)?log(entry)?)s?)"
+)
 Sequential = Callable[[tuple[int, ...], int], RunRecord]
 
 
@@ -67,7 +70,7 @@ class PairChecker:
         anomaly = self._quick.check(self._scenario, seen)
         if anomaly is not None and anomaly.grade > Grade.ERROR:
             anomaly = self._thorough.check(self._scenario, seen)
-        return None if anomaly is None else self._describe(anomaly, record)
+        return None if anomaly is None else self._describe(_demote_history(anomaly), record)
 
     def tables_of(self, violation: Violation) -> list[str]:
         """Return the tables on which the requests of a finding race."""
@@ -166,6 +169,18 @@ class PairChecker:
         )
         detail = to_detail(general, self._accepted, REQUEST_NODES)
         return replace(detail, advice=re.sub(r"(?m)^operations = .*\n", "", detail.advice))
+
+
+def _demote_history(anomaly: Anomaly) -> Anomaly:
+    """Make a note of an anomaly in which only an audit trail differs: it rightly records both requests."""
+    parts = {difference.part for difference in anomaly.differences if difference.grade > Grade.NOTE}
+    if any(part.endswith("_version") for part in parts):
+        parts.discard(f"{TABLE}transaction")  # SQLAlchemy-Continuum numbers its versions there.
+    if not parts or not all(map(_HISTORY_TABLE.fullmatch, parts)):
+        return anomaly
+    text = f"Only the history in {min(parts)} differs from that of a sequential order."
+    notes = tuple(replace(entry, grade=Grade.NOTE, text=text) for entry in anomaly.differences)
+    return anomaly if anomaly.is_accepted else replace(anomaly, differences=notes)
 
 
 def _source(frames: Sequence[str]) -> str:

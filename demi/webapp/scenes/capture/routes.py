@@ -25,10 +25,9 @@ class RouteNames:
             return min(matching, key=lambda name: name.count("{"))
         with suppress(Exception):  # The path has no route, or the application is of another kind.
             if hasattr(app, "url_map"):
-                return (
-                    f"{method} {app.url_map.bind('').match(path, method, return_rule=True)[0].rule}"
-                )
-            route = sys.modules["django.urls"].resolve(path).route
+                route = app.url_map.bind("").match(path, method, return_rule=True)[0].rule[1:]
+            else:
+                route = sys.modules["django.urls"].resolve(path).route
             route = re.sub(r"\(\?P<(\w+)>(?:[^()]|\([^()]*\))*\)", r"<\1>", route)
             return f"{method} /" + re.sub(r"[\\^$?]|(?<=<)\w+:", "", route)
         return f"{method} {_IDENTIFIER.sub('/{id}', path)}"
