@@ -44,6 +44,7 @@ class PausedTest:
     """A test process that has offered the recorded scene, and waits before its teardown."""
 
     def __init__(self, config: PairConfig, selection: Sequence[str]) -> None:
+        command = _test_command(config, selection)
         self._owner = os.getpid()
         self._config = config
         self._copies = Copies()
@@ -54,7 +55,7 @@ class PausedTest:
         if config.partner_test != config.test:
             wanted.append((config.partner_test, config.partner_request))
         self._process = subprocess.Popen(
-            _test_command(config, selection),
+            command,
             env=os.environ | {REPLAY_VARIABLE: json.dumps([theirs.fileno(), wanted])},
             pass_fds=[theirs.fileno()],
             stdin=subprocess.DEVNULL,

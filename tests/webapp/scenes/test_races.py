@@ -20,7 +20,7 @@ from demi.core.invariant import Severity
 from demi.trace.codec import load
 
 PROJECTS = Path(__file__).parent / "projects"
-slow = pytest.mark.slow
+pytestmark = pytest.mark.slow
 
 
 class Project:
@@ -146,8 +146,8 @@ def test_a_function_races_and_the_database_and_files_stay_as_without_demi(tmp_pa
     ("test", "code"),
     [
         ("test_without_requests", ExitCode.NOTHING),
-        pytest.param("test_atomic", ExitCode.OK, marks=slow),
-        pytest.param("test_failing", pytest.ExitCode.TESTS_FAILED, marks=slow),
+        ("test_atomic", ExitCode.OK),
+        ("test_failing", pytest.ExitCode.TESTS_FAILED),
     ],
 )
 def test_only_a_session_that_raced_something_passes(tmp_path, test, code):
@@ -156,7 +156,6 @@ def test_only_a_session_that_raced_something_passes(tmp_path, test, code):
     assert not project.traces()
 
 
-@slow
 def test_the_last_place_below_a_limit_is_found_replayed_debugged_and_gone_after_the_fix(tmp_path):
     project = Project("quota", tmp_path)
     assert project.race().returncode == ExitCode.VIOLATION
@@ -173,7 +172,6 @@ def test_the_last_place_below_a_limit_is_found_replayed_debugged_and_gone_after_
     assert project.race().returncode == ExitCode.OK
 
 
-@slow
 def test_the_printed_entry_accepts_a_race(tmp_path):
     project = Project("tasks", tmp_path)
     project.race("-k", "racy")
@@ -185,7 +183,6 @@ def test_the_printed_entry_accepts_a_race(tmp_path):
     assert project.race("-k", "racy").returncode == pytest.ExitCode.USAGE_ERROR
 
 
-@slow
 def test_xdist_reports_a_race_once(tmp_path):
     project = Project("tasks", tmp_path)
     project.edit("tasks.py", '"tasks.db"', '":memory:"')
@@ -194,7 +191,6 @@ def test_xdist_reports_a_race_once(tmp_path):
     assert len(list(project.folder.glob("traces/*"))) == 1
 
 
-@slow
 @pytest.mark.parametrize("platform", ["docker", "macos"])
 def test_other_platforms(tmp_path, platform):
     project = wallet(tmp_path)
@@ -205,7 +201,6 @@ def test_other_platforms(tmp_path, platform):
     assert key == "account in charge" and "FOR UPDATE" in rows(trace, "caveat")[0]
 
 
-@slow
 @pytest.mark.parametrize("option", [(), ("--demi-races-exhaustive",)])
 def test_postgres_with_a_rolled_back_async_fixture(tmp_path, postgres, option):
     pytest.importorskip("asyncpg")
@@ -220,7 +215,6 @@ def test_postgres_with_a_rolled_back_async_fixture(tmp_path, postgres, option):
     assert run_client(postgres, "select count(*) from account;") == "0"
 
 
-@slow
 def test_copies_are_removed_after_everything_is_killed(tmp_path, postgres):
     project = wallet(tmp_path, postgres_url(postgres))
     command = [sys.executable, "-m", "pytest", "--demi-races"]
@@ -240,7 +234,6 @@ def test_copies_are_removed_after_everything_is_killed(tmp_path, postgres):
     assert all(process.status() == psutil.STATUS_ZOMBIE for process in alive)
 
 
-@slow
 def test_mariadb_with_an_async_driver(tmp_path, mariadb):
     pytest.importorskip("aiomysql")
     path = next(word for word in mariadb if word.startswith("--socket=")).partition("=")[2]
@@ -252,7 +245,6 @@ def test_mariadb_with_an_async_driver(tmp_path, mariadb):
     assert "demi_scene" not in run_client(mariadb, "show databases //")
 
 
-@slow
 def test_redis(tmp_path):
     with scratch_server("redis") as client:
         project = Project("counter", tmp_path, REDIS_SOCKET=client[-1])
@@ -262,7 +254,6 @@ def test_redis(tmp_path):
     assert "3 of 3" in done.stdout
 
 
-@slow
 def test_django_warms_up_and_races_other_users_and_other_tests(tmp_path):
     project = library(tmp_path)
     assert "5 passed" in project.race().stdout
@@ -275,7 +266,6 @@ def test_django_warms_up_and_races_other_users_and_other_tests(tmp_path):
     assert len(list(project.folder.glob("media/*"))) == 1
 
 
-@slow
 def test_manage_py_on_postgres(tmp_path, postgres):
     pytest.importorskip("psycopg")
     host = postgres_folder(postgres)
