@@ -4,9 +4,7 @@ import collections.abc
 import time
 
 # The affected release is older than Python 3.10, which removed these aliases.
-vars(collections).update(
-    MutableMapping=collections.abc.MutableMapping, Iterable=collections.abc.Iterable
-)
+vars(collections).update({name: getattr(collections.abc, name) for name in collections.abc.__all__})
 
 from apscheduler.schedulers.background import BackgroundScheduler  # noqa: E402
 
