@@ -1,10 +1,9 @@
-"""What came of a hunt: the answer over its blocks of runs, when it is settled, and how a file keeps it.
+"""Random search over many runs.
 
-A block says of each of its runs what became of it, so the answer over runs 0..n-1 is the
-same in whatever order blocks come back; and a run that the program itself made impossible (it opened a real
-socket, it broke the rules of its adapter) is an outcome like any other, counted and reported at the end.
-
-Not here: making the runs (`run.py`), what happened there (`activity.py`).
+`plan.py` draws the inputs and faults of each run, `survey.py` and `tactics.py` decide what it aims
+at, `run.py` executes it, and `hangs.py` follows up on open obligations. `results.py` combines the
+runs into a result that does not depend on the order in which workers finish them, and
+`diagnostics.py` and `bounds.py` say what that result is worth.
 """
 
 from typing import TYPE_CHECKING

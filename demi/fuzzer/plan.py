@@ -1,10 +1,7 @@
-"""What a hunt looks for, and what the outside does in each of its runs.
+"""Define what a search looks for, and draw the inputs and faults of each run.
 
-Run i depends on `seed + i` only.  Externals have a stream of their own, so removing one never shifts
-another's draw.  They are drawn as by DEMi's fuzzer (Scott et al., NSDI 2016, section 5): prefix, weighted
-draws, postfix.
-
-Not here: making the runs (`run.py`).
+Run i depends only on `seed + i`. External events have a random stream of their own. They are drawn as
+in DEMi's fuzzer (Scott et al., NSDI 2016, section 5): a prefix, weighted choices, and a postfix.
 """
 
 from __future__ import annotations
@@ -35,11 +32,11 @@ def generate(
     follow: bool = False,
     links: Callable[[], Collection[Link]] = tuple,
 ) -> Program:
-    """What the outside does in the run of a seed.
+    """Return the external events and waits of the run with a seed.
 
-    follow: faults of messages go where messages are; else they have a link from the beginning.
-    links() -> those on which something is sent, among which faults of any link are drawn; without them,
-    among all.
+    With `follow`, a fault of a message moves to a link that has one in flight; otherwise its link is
+    fixed from the start. `links` returns the links that carry traffic, among which faults of links
+    are drawn. If there are none, they are drawn among all links.
     """
     whole = profile.program(seed) if profile.program is not None else None
     if whole is not None:
@@ -116,7 +113,10 @@ def make_plan(
     steps: int,
     **more: Any,
 ) -> FuzzPlan:
-    """The plan of a hunt that varies no `chosen` setting; "" and 0 stand for what the target says."""
+    """Return the plan of a search. An empty `strategy` or 0 `steps` select the target's own.
+
+    The settings in `chosen` were given by the user, so the search does not vary them.
+    """
     profile = target.profile(config)
     profile = replace(profile, steps=steps or profile.steps)
     name = strategy or profile.strategy
@@ -127,7 +127,7 @@ def make_plan(
 
 @contextmanager
 def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subject, FuzzPlan]]:
-    """The subject and the plan of one run, under the settings that its seed draws."""
+    """Provide the subject and the plan of one run, under the settings that its seed draws."""
     if not plan.vary:
         yield subject, plan
         return
@@ -140,7 +140,7 @@ def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subje
 
 
 def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
-    """What the outside does in one run of a hunt."""
+    """Return the external events and waits of one run of a search."""
 
     def links() -> frozenset[Link]:
         known, config = plan.links, repr(sorted(subject.config.items()))
@@ -152,7 +152,7 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
 
 
 def links_of(subject: Subject) -> frozenset[Link]:
-    """The links on which a few ordinary runs send something."""
+    """Return the links that carry messages in a few ordinary runs."""
     profile, names = subject.target.profile(subject.config), subject.world.names
     scouts = [generate(profile, names, seed) for seed in range(SCOUTS)]
     return links_in_use(subject, scouts, profile.steps)
@@ -164,8 +164,7 @@ def is_request(external: External) -> bool:
 
 
 def with_request(subject: Subject, profile: Profile, seed: int) -> Program:
-    """What is drawn once, to be explored; the first is an input where all would be faults, which alone do
-    nothing."""
+    """Draw a program for an exploration, with at least one input, since faults alone do nothing."""
     names, links = subject.world.names, partial(links_of, subject)
     program = generate(profile, names, seed, links=links)
     count = profile.items[0]
@@ -184,12 +183,12 @@ def with_request(subject: Subject, profile: Profile, seed: int) -> Program:
 
 
 def matches(plan: FuzzPlan, outcome: Outcome) -> bool:
-    """Is this what the hunt looks for?"""
+    """Return whether a run has shown what the search looks for."""
     found = outcome.violation
     return found is not None and counts(plan, found) and outcome.steps >= plan.events_min
 
 
 def counts(plan: FuzzPlan, found: Violation) -> bool:
-    """Is this a violation of the kind that was asked for?"""
+    """Return whether a violation is of the kind that was asked for."""
     named = not plan.only or found.invariant in plan.only
     return named and found.fingerprint.startswith(plan.wanted)

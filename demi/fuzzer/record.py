@@ -1,8 +1,9 @@
-"""The trace of a run of a hunt.
+"""Record the trace of a run that a search has found.
 
-A hunt records nothing.  A violating run is executed once more under the recorder, and replayed, which proves
-that it repeats.  One that ends its process is recorded by another process, which sends each event before it
-happens; it cannot be replayed or minimized, since both would end demi as well.
+A search records nothing. A violating run is executed once more under the recorder and then replayed,
+which proves that it repeats. A run that kills its process is recorded by a child process, which sends
+each event before it happens. It cannot be replayed or minimized, since either would kill demi as
+well.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ def record_run(
 
 
 def _classes(trace: Trace, program: Program) -> set[str]:
-    """The classes of all events that happened or could have, as weights name them."""
+    """Return the classes of all events that happened or were possible, as weights name them."""
     ids = {one.id for one in program.externals()}
     ids.update(one for entry in trace for one in (entry.id, *entry.out, *entry.armed))
     for sent in ("out", "armed"):
@@ -79,7 +80,7 @@ def _classes(trace: Trace, program: Program) -> set[str]:
 
 
 def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
-    """The trace of what a hunt found.  Raises DivergenceError when the run does not show the same again."""
+    """Return the trace of a found run. Raise DivergenceError if the run does not fail again."""
     if found.trace is not None:
         return found.trace
     if ends_process(found.violation):
@@ -103,7 +104,7 @@ def record_found(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
 
 
 def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
-    """The trace of a run that ends its process, written by another one."""
+    """Return the trace of a run that kills its process, by recording it in a child process."""
     context = multiprocessing.get_context("fork")
     ours, theirs = context.Pipe(duplex=False)
     given = (theirs, os.getpid(), subject, plan, found.number)

@@ -1,16 +1,13 @@
-"""Making the runs of a hunt, in any number of processes, with the answer of one.
+"""Make the runs of a search in any number of processes, with the same result as in one.
 
-`search` hands out blocks of run numbers, `fill_block` makes those of a block, and `one_run` gives one to the
-loop of the scheduler.  The coordinator waits for every block below the best find, so the lowest violating run
-wins whatever the timing.  Run i depends on the seed and i only, so another process can go on behind the first
-runs, from a sum over them (`to_data`).  A time budget makes the *extent* of a hunt depend on the machine,
-never the answer for a given extent.
+`search` hands out blocks of run numbers, `fill_block` executes a block, and `one_run` a single run.
+The coordinator waits for every block below the best find, so the lowest violating run wins whatever
+the timing. Since a run depends only on the seed and its number, an interrupted search can be resumed
+from the totals of its first runs. A time limit makes the number of runs depend on the machine, but
+never the result of a given number.
 
-Workers are forked; each builds its own world.  One that dies costs nothing but time: its runs are made
-again, and a run that ends its process each time (a fault in compiled code, no memory, `os._exit`) is a
-violation of the invariant `crash`.
-
-Not here: what is drawn for a run (`plan.py`), its trace (`record.py`), what came of all (`__init__.py`).
+Workers are forked, and each builds its own world. The runs of a worker that dies are made again. A
+run that kills its process every time, as by a segmentation fault, violates the invariant `crash`.
 """
 
 from __future__ import annotations
@@ -58,7 +55,10 @@ Answer = TypeVar("Answer")
 
 
 class RunSpan(NamedTuple):
-    """Runs first..last-1, or as many of them as take so many seconds.  longest: none goes on for longer."""
+    """The runs from `first` to `last - 1`, or as many of them as take `seconds`.
+
+    A run that is still going after `longest` seconds is abandoned.
+    """
 
     first: int
     last: int
@@ -67,7 +67,10 @@ class RunSpan(NamedTuple):
 
 
 def drain_events(stream: Generator[Said, None, Answer], tell: Callable[[Said], object]) -> Answer:
-    """Pass on what a stream yields; returns what it returns.  Ctrl-C meanwhile is raised in the stream."""
+    """Pass each item of a generator to `tell`, and return the generator's result.
+
+    A KeyboardInterrupt in `tell` is raised inside the generator.
+    """
     try:
         now = next(stream)
         while True:
@@ -91,7 +94,7 @@ def hunt_parallel(
     progress: Callable[[HuntProgress], object] = bool,
     **options: Any,
 ) -> HuntResult:
-    """`search` to its end.  progress: is told how far it is."""
+    """Run `search` to its end, and report its progress to a callback."""
     return drain_events(search(make, plan, **options), progress)
 
 
@@ -205,7 +208,9 @@ def _pool(
 
 
 def _rest(block: Block, alone: bool) -> list[tuple[int, int]]:
-    """What a block did not do; alone: run by run, to find the one that kills its process."""
+    """Return the runs that a block has left: singly if `alone`, to find the one that kills its
+    process.
+    """
     if alone:
         return [(number, number + 1) for number in range(block.done, block.last)]
     return [(block.done, block.last)]
@@ -227,7 +232,7 @@ def _next_span(
 def blocks(
     subject: Subject, plan: FuzzPlan, keep: int, cover: bool = False
 ) -> Callable[[RunSpan], Block]:
-    """What does blocks of a hunt in a worker."""
+    """Return the function with which a worker executes blocks."""
     coverage = Coverage(subject.world) if cover else None
 
     def work(span: RunSpan) -> Block:
@@ -247,9 +252,9 @@ def fill_block(
     seconds: float,
     longest: float = math.inf,
 ) -> None:
-    """Run a block; stops early when `keep` violations were found or it takes so many seconds.
+    """Execute the runs of a block, until `keep` violations are found or `seconds` have passed.
 
-    longest: seconds behind which the run that is under way ends, too.
+    After `longest` seconds, the run in progress is abandoned as well.
     """
     started = time.monotonic()
     deadline = _Deadline(started + longest) if longest < math.inf else None
@@ -277,24 +282,24 @@ def fill_block(
 
 
 class _TimeUp(Exception):
-    """A run takes too long."""
+    """Raised to abandon a run that takes too long."""
 
 
 class _Deadline:
-    """An Observer that ends a run before its first event behind a moment."""
+    """An observer that abandons a run at its first event after a wall-clock deadline."""
 
     def __init__(self, until: float) -> None:
         self._until = until
 
     def began(self, boot: Step) -> None:
-        """Nothing has happened yet."""
+        """Do nothing."""
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         if time.monotonic() > self._until:
             raise _TimeUp
 
     def after(self, step: Step) -> None:
-        """It has happened."""
+        """Do nothing."""
 
 
 def _one(
@@ -305,7 +310,7 @@ def _one(
     coverage: Coverage | None,
     deadline: Observer | None,
 ) -> bool:
-    """Run one and note what became of it; False: the program made it impossible."""
+    """Execute a run and add it to its block. Return False if the program broke the runtime's rules."""
     program = program_of(subject, plan, number)
     shape_of(subject, plan, deadline)  # Its runs must respect the deadline, too.
     watch = ActivityWatch(subject, program, number) if in_sample(number) else None
@@ -347,7 +352,7 @@ def one_run(
     observer: Observer | None = None,
     program: Program | None = None,
 ) -> Outcome:
-    """Run `number` of a hunt.  program: that of the run, where it has been drawn already."""
+    """Execute one run of a search. Pass `program` if it has been drawn already."""
     seed = plan.seed + number
     program = program or program_of(subject, plan, number)
     strategy = strategy_for_run(subject.world, plan, seed, program, shape_of(subject, plan))
@@ -365,12 +370,12 @@ def one_run(
 
 
 def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:
-    """Run the given runs one by one; what a run raises ends it (`search` goes on)."""
+    """Execute some runs lazily, one by one. Unlike `search`, this ends at the first error."""
     return ((at, one_run(subject, plan, at)) for at in numbers)
 
 
 def note(block: Block, plan: FuzzPlan, number: int, outcome: Outcome) -> None:
-    """Keep the violation that a run showed, if any."""
+    """Add the violation of a run, if it has one, to its block."""
     violation = outcome.violation
     if violation is None:
         return
@@ -399,7 +404,7 @@ def stops_search(plan: FuzzPlan, violation: Violation) -> bool:
 
 
 def killed_block(plan: FuzzPlan, span: RunSpan, death: Killed) -> Block:
-    """What is known of runs whose process died each time: of a single run, that it does so."""
+    """Return the block for runs that kept killing their process. A single such run is a violation."""
     first, last = span.first, span.last
     if last - first > 1:
         return Block(first, last, first)
@@ -410,5 +415,5 @@ def killed_block(plan: FuzzPlan, span: RunSpan, death: Killed) -> Block:
 
 
 def ends_process(violation: Violation | None) -> bool:
-    """Is it that of a run which ends its process?"""
+    """Return whether a violation is that of a run which kills its process."""
     return violation is not None and (violation.invariant, violation.detail.key) == (CRASH, KEY)

@@ -1,11 +1,8 @@
-"""Which links of a system carry messages, so that faults of links are drawn among those.
+"""Find the links of a system that carry messages, so that faults of links are drawn among those.
 
-A cut can do something only where something is sent, and most systems send over few of their
-links; which ones shows in any run that goes well.  So a few runs with fixed seeds are made before the first
-program that cuts a link, without cuts and without judging; what a hunt finds in run i depends on its own seed
-as before.
-
-Not here: faults of messages, which follow those in flight (`demi/interpose/network/faults.py`).
+A cut matters only where something is sent, and most systems use few of their links. So a few runs
+with fixed seeds, without cuts and without invariants, are made before the first program that cuts a
+link. A run still depends only on its own seed.
 """
 
 from __future__ import annotations
@@ -32,19 +29,19 @@ From the second on, one that shows nothing new is the last, as each takes as lon
 
 
 def of_link(item: Item) -> TypeGuard[External]:
-    """Is it a fault of a link, or what ends it, and not of a message?"""
+    """Return whether an item is a fault of a whole link or its repair, rather than of one message."""
     if not isinstance(item, External):
         return False
     return item.kind in (Kind.CUT, Kind.HEAL) or item.label == STALE_DNS
 
 
 def of_any_link(item: Item, follow: bool) -> TypeGuard[External]:
-    """Was it drawn for any link of some nodes?  follow: one of messages finds its link later."""
+    """Return whether a fault still needs a link. With `follow`, one of a message finds its own."""
     return isinstance(item, External) and len(item.among) > 2 and (not follow or of_link(item))
 
 
 class Traffic:
-    """An Observer that collects the links on which something is sent."""
+    """An observer that collects the links on which something is sent."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = names
@@ -54,7 +51,7 @@ class Traffic:
         self.after(boot)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Nothing: what is sent shows afterwards."""
+        """Do nothing, since messages are known only after a step."""
 
     def after(self, step: Step) -> None:
         for _, receiver, sender, _ in step.sent:
@@ -63,7 +60,7 @@ class Traffic:
 
 
 def links_in_use(subject: Subject, programs: Iterable[Program], steps: int) -> frozenset[Link]:
-    """The links that carry something while the outside does this, without its faults of links."""
+    """Return the links that carry messages under some programs, without their faults of links."""
     seen = Traffic(subject.world.names)
     for seed, program in enumerate(programs):
         before = len(seen.links)
@@ -97,6 +94,6 @@ def _at_link(fault: External, links: Collection[Link]) -> External:
 
 @lru_cache(maxsize=64)
 def _ways(among: tuple[str, ...], both: bool) -> dict[tuple[str, ...], int]:
-    """Link -> its place among those between some nodes; a cut of both ways has one name for the two."""
+    """Return the index of each link between some nodes. With `both`, the two directions are one link."""
     pairs = combinations(among, 2) if both else permutations(among, 2)
     return {pair: at for at, pair in enumerate(pairs)}

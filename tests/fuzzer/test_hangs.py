@@ -175,7 +175,9 @@ def main():
 """
 
 
-@pytest.mark.parametrize("runtime", ["services", "programs", "processes"])
+@pytest.mark.parametrize(
+    "runtime", ["services", "programs", pytest.param("processes", marks=pytest.mark.slow)]
+)
 def test_every_runtime_reports_a_hang_beside_a_heartbeat(runtime, tmp_path):
     if runtime == "processes" and missing()[0]:
         pytest.skip(missing()[0])

@@ -110,6 +110,7 @@ def test_an_augmented_assignment_is_divided_only_on_request(tmp_path):
         demi.Program("racing.py:main", free_threaded=True)
 
 
+@pytest.mark.slow
 def test_one_seed_finds_the_same_run_with_any_number_of_workers_and_on_its_own(tmp_path):
     target = program(tmp_path, FIVE_WRITERS, switches=("racing",))
     (alone,), (shared,) = (
@@ -154,7 +155,9 @@ def echo(runtime, folder, **options):
     return demi.processes("echo", nodes, **options)
 
 
-@pytest.mark.parametrize("runtime", ["programs", pytest.param("processes", marks=needs_processes)])
+@pytest.mark.parametrize(
+    "runtime", ["programs", pytest.param("processes", marks=[needs_processes, pytest.mark.slow])]
+)
 def test_a_timeout_races_with_a_response_as_far_as_the_target_allows(runtime, tmp_path):
     def search(runs=30, **options):
         hunt = demi.fuzz(echo(runtime, tmp_path, **options), runs=runs, strict=True)
@@ -180,6 +183,7 @@ signal.pause()
 
 
 @needs_processes
+@pytest.mark.slow
 def test_a_step_that_a_timer_begins_is_preempted():
     server = demi.Server(f"{sys.executable} -S poll.py", files={"poll.py": POLLERS}, fatal="twice")
     target = demi.processes("jobs", {"box": server}, timers="ordered", steps=12)

@@ -1,14 +1,13 @@
-"""Threads as greenlets, and the one place where an intercepted thread waits.
+"""Run threads as greenlets, and provide the one place where an intercepted thread waits.
 
-If every blocking call of a program ends in `block`, then between two blocks a thread is
-one uninterrupted piece of one node, and who goes next is a decision of ours: quiescence is not guessed,
-it is "no thread can run".
+Every blocking call of a program ends in `Kernel.block`. Between two such calls a thread runs without
+interruption, and the scheduler decides which thread runs next. Quiescence is therefore exact: no
+thread can run.
 
-A waiting thread with a timeout is an armed timer, named by its thread.  Threads are named by what they
-run (`handle`, `handle.2`), never by a counter of the process.  A crash drops greenlets without running
-their clean-up code; a greenlet that is left suspended keeps its stack for ever, so when the run is over
-each is ended by an exception thrown into it.
-Not here: what a thread and a host are (`host.py`), which thread or timer goes next (the world).
+A thread that waits with a timeout is an armed timer, named after the thread. A thread is named after
+its function (`handle`, `handle.2`), never by a global counter. A crash drops greenlets without
+running their clean-up code. A suspended greenlet would keep its stack for ever, so each is ended by
+an exception when the run is over.
 """
 
 from __future__ import annotations
@@ -45,9 +44,10 @@ SPINS = "spins on the clock in "  # how a line of `Kernel.spun` about the clock 
 
 
 def finalize_all(kernel: Threadlets, tasks: Sequence[Task], endless: set[tuple[int, str]]) -> None:
-    """End all greenlets of a run that is over.
+    """End all greenlets of a finished run.
 
-    endless: threads, by node and name, that did not end when they were told to; they are told once.
+    `endless` collects, by node and name, the threads that ignored this request; they are not asked
+    again.
     """
     if not tasks:
         return
@@ -81,7 +81,7 @@ _ENDING = WallBudget(_END_SECONDS)
 
 
 def exit_thread() -> bool:
-    """The running thread, whose run is over, would wait: it ends here."""
+    """End the running thread, which is about to wait although its run is over."""
     task = CURRENT.task
     if task is not None:
         task.slot += 1  # kills so far; the slot is not needed any more
@@ -97,7 +97,7 @@ _LATER: Any = CURRENT  # the same after a switch, when it may say something else
 
 
 def kernel() -> Kernel:
-    """The kernel whose node runs."""
+    """Return the kernel of the node that is running."""
     found = CURRENT.kernel
     if not isinstance(found, Kernel):
         here()  # raises
@@ -106,10 +106,11 @@ def kernel() -> Kernel:
 
 
 class Kernel:
-    """All threads of all hosts of one run.  shared: one clock for all hosts, else one each.
+    """All threads of all hosts of one run. With `shared`, the hosts have one clock instead of one
+    each.
 
-    sleepers: the threads whose waits have a timeout, by (host, slot).  on_arm, on_disarm: told of changes.
-    looked: some thread may have read the shared clock since this was set to False.
+    `sleepers` holds the threads that wait with a timeout, by host and slot; `on_arm` and `on_disarm`
+    are called when it changes. `looked` becomes true when a thread may have read the shared clock.
     """
 
     def __init__(self, names: Sequence[str], *, shared: bool = True) -> None:
@@ -145,7 +146,7 @@ class Kernel:
     # ---- clocks
 
     def now(self, host: ThreadHost) -> float:
-        """Virtual seconds at a host."""
+        """Return the virtual time of a host in seconds."""
         return self.clocks[host.clock]
 
     def advance(self, host: ThreadHost, to: float) -> None:
@@ -153,7 +154,7 @@ class Kernel:
         self.clocks[host.clock] = max(self.clocks[host.clock], to)
 
     def spins(self) -> None:
-        """A thread read the clock or polled too often without waiting, and is made to wait."""
+        """Make the running thread wait, because it has read the clock or polled too often."""
         if CURRENT.dying:
             exit_thread()
         if CURRENT.task is not None:
@@ -165,7 +166,7 @@ class Kernel:
     def spawn(
         self, host: ThreadHost, func: Any, args: Any = (), kwargs: Any = None, name: str = ""
     ) -> Task:
-        """A new thread, ready to run."""
+        """Create a thread that is ready to run."""
         base = name or name_of(func)
         taken = {task.name for task in host.tasks}
         name, k = base, 1
@@ -196,9 +197,10 @@ class Kernel:
                 task.sentinel.release()
 
     def failed(self, host: ThreadHost, error: BaseException) -> None:
-        """A thread's function raised; told once, by whoever sees it first.
+        """Record, once, that a thread's function has raised an exception.
 
-        Servers lose a thread with each client that is gone, and go on; so that is a line of the log.
+        A server loses a thread with each client that disconnects and carries on, so that is only
+        logged.
         """
         task = CURRENT.task
         if CURRENT.dying or any(known is error for _, known in self.failures):
@@ -211,7 +213,7 @@ class Kernel:
             self.failures.append((host, error))
 
     def run(self, task: Task) -> None:
-        """Let a runnable thread go on until it waits or ends; its node's code is in place."""
+        """Run a ready thread until it waits or ends. The modules of its node must be in place."""
         host, green, current = task.host, task.green, CURRENT
         runnable = host.runnable
         if runnable[0] is task:
@@ -236,7 +238,7 @@ class Kernel:
                 self.looked = True
 
     def settle(self, host: ThreadHost, limit: int = 1_000_000) -> int:
-        """Run a host's threads in the order they became ready until all wait; returns how many pieces."""
+        """Run the ready threads of a host in order until all wait, and return how many were run."""
         done = 0
         while host.runnable and done < limit and not host.ended:
             self.run(host.runnable[0])
@@ -244,7 +246,7 @@ class Kernel:
         return done
 
     def block(self, timeout: float | None = None, waits: str = "") -> bool:
-        """The running thread waits, at most `timeout` virtual seconds; False when they passed."""
+        """Suspend the running thread until it is woken. Return False if the timeout expires first."""
         task = CURRENT.task
         if CURRENT.dying:
             return exit_thread()
@@ -287,7 +289,7 @@ class Kernel:
             task.between.pop(0)()
 
     def _refuse_to_wait(self, waits: str) -> ContractError:
-        """The collector is at work, and cannot be left in the middle of it."""
+        """Return the error for code that would wait inside the garbage collector."""
         error = ContractError(
             f"code that the garbage collector runs would wait for {waits or 'something'}",
             where=call_site(3),
@@ -298,7 +300,7 @@ class Kernel:
         return error
 
     def pause(self) -> None:
-        """The running thread steps back behind the others that are ready."""
+        """Preempt the running thread, and queue it behind the other ready ones."""
         task = CURRENT.task
         if task is not None and not collecting:
             if CURRENT.dying:
@@ -314,10 +316,7 @@ class Kernel:
     def wait(
         self, watch: list[Task], ready: Callable[[], Any], timeout: float | None, waits: str
     ) -> bool:
-        """Wait until `ready()`, which it is not now; `watch` names this thread meanwhile.
-
-        False: timed out.
-        """
+        """Wait in the list `watch` until `ready()` becomes true. Return False after a timeout."""
         end = None if timeout is None else self.now(here()) + timeout
         watches = (watch,)
         while True:
@@ -330,7 +329,7 @@ class Kernel:
                 timeout = end - self.now(here())
 
     def watch(self, watches: Sequence[list[Task]], timeout: float | None, waits: str) -> bool:
-        """Wait until one of the lists is notified or wait no longer, as `block`."""
+        """Wait until one of several lists is notified. Return False after a timeout."""
         task = CURRENT.task
         if task is None:
             return self.block(timeout, waits)
@@ -351,7 +350,7 @@ class Kernel:
             self.wake(task)
 
     def notify_waiters(self, thing: Any) -> None:
-        """Wake all threads that wait for something with a descriptor."""
+        """Wake all threads that wait for a file object."""
         for task in thing.watch:
             self.wake(task)
         for seat in thing.seats:
@@ -360,7 +359,7 @@ class Kernel:
                 self.wake(seat.task)
 
     def wake(self, task: Task) -> None:
-        """What a thread waited for may have come."""
+        """Make a waiting thread ready, so that it can check its condition again."""
         if not task.ready and not task.done and task is not CURRENT.task and not CURRENT.dying:
             task.woken = task.ready = True
             if task.deadline is not None:
@@ -372,9 +371,9 @@ class Kernel:
             task.woken = True  # it would have gone on without the interrupt, too
 
     def interrupt(self, task: Task, call: Callable[[], object], *, wakes: bool = True) -> None:
-        """A waiting thread makes a call before it waits on; what the call raises ends its wait.
+        """Have a waiting thread make a call and then wait again, unless the call raises.
 
-        wakes: at once, not when it goes on.
+        Without `wakes`, the call is made only when the thread resumes for another reason.
         """
         if wakes and not task.ready:
             self.wake(task)
@@ -382,18 +381,18 @@ class Kernel:
         task.between.append(call)
 
     def kill(self, task: Task) -> None:
-        """A waiting thread ends where it waits, with its clean-up code, as green threads can be told to."""
+        """End a waiting thread where it waits, and run its clean-up code."""
         task.killed = not task.ready and not task.done
         self.wake(task)
 
     # ---- timers
 
     def armed(self) -> Armed:
-        """As `demi.interpose.network.model` wants them."""
+        """Return the armed timers in the form that `may_fire` takes."""
         return {key: (t.nth, t.name, t.deadline or 0.0) for key, t in self.sleepers.items()}
 
     def fire(self, host: int, slot: int) -> Task:
-        """A wait is over by time: the clock moves to its deadline; the thread becomes ready."""
+        """Expire the timeout of a thread: advance the clock to its deadline, and make it ready."""
         task = self.sleepers.pop((host, slot))
         deadline, clocks, clock = task.deadline, self.clocks, task.host.clock
         assert deadline is not None
@@ -405,7 +404,7 @@ class Kernel:
         return task
 
     def due(self) -> tuple[int, int] | None:
-        """(host, slot) of the earliest timer; ties by host, then by thread name."""
+        """Return the host and slot of the earliest timer. Ties go by host, then by thread name."""
         if not self.sleepers:
             return None
         return min(self.sleepers.values(), key=lambda t: (t.deadline, t.key[0], t.name)).key
@@ -413,7 +412,7 @@ class Kernel:
     # ---- ends
 
     def crash(self, host: ThreadHost) -> None:
-        """All threads of a host are gone; no clean-up code runs."""
+        """Drop all threads of a host, without running their clean-up code."""
         for task in host.tasks:
             if task.deadline is not None:
                 task.deadline = None
@@ -426,14 +425,14 @@ class Kernel:
         host.up = False
 
     def raise_own(self) -> None:
-        """Errors of ours that a thread ended with are not the program's."""
+        """Raise an error of demi's own that has ended a thread, since it is not the program's."""
         for _, error in self.failures:
             if isinstance(error, DemiError):
                 raise error
 
 
 def name_of(func: Any) -> str:
-    """What a thread runs, as a word."""
+    """Return the name of a thread that runs a function."""
     owner = getattr(func, "__self__", None)
     target = getattr(owner, "_target", None)
     if target is not None:

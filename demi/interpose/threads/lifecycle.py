@@ -1,12 +1,7 @@
-"""The lives of intercepted processes, from their start to a crash, and what is seen of them meanwhile.
+"""Start, crash and observe the nodes of a `ThreadsWorld`, and give them their inputs.
 
-Whatever happens to a process as a whole is noted in its past and leaves its peers a message
-to be told by, so that the end of one node is one step of that node.
-
-What is observed, waited for and held in sockets only shows when a step changed another node.
-
-Not here: stepping (`ThreadsWorld`, of which this is a part), what lies between nodes
-(`network/world.py`).
+Whatever happens to a node as a whole is added to its history, and its peers learn of it by messages.
+So the end of a node is a single step of that node.
 """
 
 from __future__ import annotations
@@ -47,11 +42,11 @@ RESERVED = (*CRASHES, *PAUSES, INTERRUPT, *SERVICE)
 
 
 class ThreadsView(View):
-    """The View of a run: what `observe` says of each node that is up.
+    """What invariants see of threaded programs: the result of `observe` for each node that is up.
 
-    A node whose observed state is the same immutable object as before was not touched, or an equal
-    tuple of such; fixed: the present states of nodes that are known to be immutable.
-    unchanged: what such a step touches.
+    A step does not touch a node that still shows the same immutable object or an equal tuple. `fixed`
+    holds the current states that are known to be immutable, and `unchanged` the value of `touched`
+    after such a step.
     """
 
     def __init__(self, world: ThreadLifecycle) -> None:
@@ -80,7 +75,7 @@ class ThreadsView(View):
         self.unchanged = [*self._each]
 
     def update(self, node: int, now: Any) -> None:
-        """A step of the node is over; what is observed of it is not `fixed[node]`."""
+        """Take the state that a node shows after a step, if that is not `fixed[node]`."""
         before = self._seen[node]
         same = now is before or (
             type(now) is type(before) and isinstance(now, tuple) and now == before
@@ -94,7 +89,7 @@ class ThreadsView(View):
 
 
 class Waits(Mapping[str, str]):
-    """Thread name -> what it waits for, found out when somebody asks: most observers do not."""
+    """Maps each thread's name to what it waits for. It is computed lazily, as few observers ask."""
 
     __slots__ = ("_found", "_host")
     _found: dict[str, str] | None
@@ -118,7 +113,7 @@ class Waits(Mapping[str, str]):
 
 
 class ThreadLifecycle(ConnectedWorld):
-    """The part of `ThreadsWorld` that reads nodes, and begins and ends them."""
+    """The part of `ThreadsWorld` that starts, stops and observes nodes."""
 
     index: Mapping[str, int]
     kernel: Kernel
@@ -132,11 +127,11 @@ class ThreadLifecycle(ConnectedWorld):
     _resumes: dict[Event, Task]
 
     def observe(self) -> ThreadsView:
-        """What invariants see."""
+        """Return the view for invariants."""
         raise NotImplementedError
 
     def look(self, node: int) -> Any:
-        """What is observed of a node; None while it is down."""
+        """Return what invariants see of a node, or None while it is down."""
         host, image = self.kernel.hosts[node], self._images[node]
         if not host.up:
             return None
@@ -184,7 +179,7 @@ class ThreadLifecycle(ConnectedWorld):
         raise NotImplementedError
 
     def boot(self, node: int) -> None:
-        """A new process; after a crash its stream and its threads begin anew."""
+        """Start the program of a node. After a crash it gets a new random stream."""
         host, image = self.kernel.hosts[node], self._images[node]
         if not host.up or host.tasks:
             host.epoch += 1
@@ -198,11 +193,11 @@ class ThreadLifecycle(ConnectedWorld):
             self._run(host, lambda: self.kernel.spawn(host, image.main, args, name="main"))
 
     def disk_of(self, node: int) -> Disk | None:
-        """Its files in memory; None where they are those of this machine."""
+        """Return the in-memory disk of a node, or None if it uses the real file system."""
         return self.kernel.hosts[node].disk
 
     def stop(self, node: int, disk: str = "process") -> None:
-        """The process is gone; each peer will be told by a reset.  disk: what is left of its files."""
+        """Crash a node and reset its connections. `disk` says which of its writes survive."""
         host = self.kernel.hosts[node]
         host.past.append(f"stop {disk}")
         if host.disk is not None:
@@ -216,7 +211,7 @@ class ThreadLifecycle(ConnectedWorld):
         self._isolate(node, off=disk != "process")
 
     def inject(self, node: int, external: External) -> None:
-        """An input, in a thread of its own, or a crash that loses what was not synced."""
+        """Run an input in a new thread, or carry out an input with a reserved name."""
         if external.label in CRASHES:
             self.stop(node, CRASHES[external.label])
             self._outside.refresh()
@@ -257,7 +252,7 @@ class ThreadLifecycle(ConnectedWorld):
         raise NotImplementedError
 
     def input(self, external: External) -> Any:
-        """The function behind an input.  Raises TargetError for an unknown one."""
+        """Return the function of an input. Raise TargetError for an unknown one."""
         if external.label == INTERRUPT:
             check_interrupt(external)
         func = self._inputs.get(external.label, external.label in (*RESERVED, TIME_PASSES))
@@ -270,7 +265,7 @@ class ThreadLifecycle(ConnectedWorld):
         return func
 
     def _account(self, node: int) -> None:
-        """What a node did that it should not have."""
+        """Collect a node's output after it has run, and report its failures, escapes or exit."""
         kernel, image, name = self.kernel, self._images[node], self.names[node]
         lines = [*map(str, image.log), *image.output.take()]
         self._log += map(without_addresses, lines)
@@ -305,7 +300,7 @@ def _seconds_of(external: External) -> float:
 
 
 def deadlock(host: ThreadHost) -> list[Task]:
-    """Threads of a host that wait for one another's locks in a ring; [] when there are none."""
+    """Return the threads of a host that wait for each other's locks in a cycle, if there are any."""
     for first in host.tasks:
         ring, task = [], first
         while task is not None and task.lock is not None and task not in ring:

@@ -121,7 +121,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             raise
 
     def _load(self, programs: Iterable[Program]) -> None:
-        """Import each node's copy of its program."""
+        """Import a separate copy of its program for each node."""
         for host in self.kernel.hosts:
             self.net.begins(host)
         self._images = [
@@ -136,7 +136,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     # ---- the life of a run
 
     def reset(self, seed: int) -> Step:
-        """Start over; every node's main thread has run until it waits."""
+        """Start a new run, and run the main thread of each node until it waits."""
         self.seed = seed
         self._end_run(seed)
         start_alarm()
@@ -200,7 +200,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return [(call, 0)] if call else []
 
     def late(self, node: int, seconds: float | None) -> None:
-        """So much time has passed for a node that did nothing, or None: as much as for the others."""
+        """Advance the clock of a paused node by some seconds, or to the latest clock if that is None."""
         self.links.wakes(node)
         host, clocks = self.kernel.hosts[node], self.kernel.clocks
         now = clocks[host.clock]
@@ -208,10 +208,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         host.past.append(clocks[host.clock])
 
     def turns(self, event: Event, draw: Callable[[int], int] = lambda bound: 0) -> int:
-        """Before how many locks its step may be stopped, as many as the last like it took; or statements.
+        """Estimate how many statements, or else lock acquisitions, the step of an event will have.
 
-        How many statements a request takes is not known before the first, which may be the one that matters;
-        so in half of the draws each power of two is as likely as another.  draw(n): a number below n.
+        The first request may be the one that matters, and its length is unknown. So half of the
+        estimates are a random power of two. `draw(n)` returns a number below n.
         """
         host = self.kernel.hosts[event[1]]
         if host.switches:
@@ -220,11 +220,11 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return known or max(LONG, host.statements)
 
     def durations(self) -> Sequence[float]:
-        """What threads have waited for so far, in seconds, sorted."""
+        """Return the timeouts that threads have used so far, in seconds and sorted."""
         return sorted(self._durations)
 
     def take(self, event: Event) -> Step:  # noqa: PLR0912 - hot
-        """`step` for an event known to be enabled."""
+        """Execute an event that is known to be enabled."""
         self.current = self.links.step = step = Step(event)
         kind, node, peer, _ = event
         kernel = self.kernel
@@ -342,7 +342,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._process()
 
     def _end_run(self, seed: int) -> None:
-        """Nothing of the last run runs any more, nor does what it left as garbage in the next."""
+        """End the threads of the last run, and collect its garbage so that no finalizer runs later."""
         with SilentFinalizers():
             self.kernel.reset(seed)
             self.events, self._last, self._view, self._resumes = [], None, None, {}
@@ -358,7 +358,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     def _run(
         self, host: ThreadHost, first: Callable[[], Any] | None, task: Task | None = None
     ) -> None:
-        """Do something at a node, and run a thread, or else what that woke, until it waits."""
+        """Call `first` on a node, then run `task` or else the threads that woke up, until they wait."""
         kernel, budget, modules, runnable = self.kernel, self._budget, host.modules, host.runnable
         host.statements = 0
         if host.stops or host.stop:
@@ -399,13 +399,13 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
                 self.kernel.run(task)
 
     def _finalize(self, host: ThreadHost) -> None:
-        """The garbage of a step is found, and its finalizers run."""
+        """Collect the garbage of a step, and run its finalizers in a thread."""
         finalizers = host.modules.finalizers
         if not host.ended and finalizers.collect():
             self.kernel.run(self.kernel.spawn(host, finalizers.run, name="finalizers"))
 
     def _rest(self, host: ThreadHost) -> None:
-        """The node waits: who may go on becomes an event, what it has begun to send arrives so far."""
+        """Finish a step: turn ready threads into events, and send what has been written."""
         self.current.stopped = host.stop == STOPPED
         for woken in host.runnable:
             if woken.waits is not _TURN:
@@ -430,7 +430,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         host.stopped_at.clear()
 
     def _resume(self, task: Task) -> None:
-        """A thread that another one woke becomes an event."""
+        """Create the event that resumes a ready thread."""
         name = f"{task.name}:resume"
         slot = turn_slot(name)
         self._labels[slot] = name

@@ -34,29 +34,30 @@ PURPOSES_MAX = 8  # streams per seed: schedule 0, programs 1, the rest spare
 
 
 class Strategy(Protocol):
-    """Three verbs.  A strategy object may be reused: `begin` starts over.
+    """Chooses the events of a run. An instance may be reused, since `begin` starts over.
 
-    offers: it offers externals itself (replays), so it is asked even when nothing is enabled.
+    A strategy with `offers` supplies external events itself, as a replay does, so it is asked even
+    when nothing is enabled.
     """
 
     name: str
     offers: bool
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
-        """A run starts; boot is what starting the nodes did.  False: nothing left to explore."""
+        """Start a run, given the effects of start-up. Return False if nothing is left to explore."""
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """The next event, given the last step; None ends the run."""
+        """Return the next event, given the last step, or None to end the run."""
 
     def draw(self, kind: str, bound: int) -> int:
-        """A choice in 0..bound-1 that is not an event."""
+        """Make a choice other than an event, and return it as a number below `bound`."""
 
 
 class Draws:
-    """A stream of choices from one seed; each purpose has its own.
+    """A stream of random choices. A seed has a separate stream for each purpose.
 
-    `random.Random` underneath: its `random()` is one C call, and its sequence for an int seed is the
-    same in every Python we support.
+    It uses only `Random.random`, which is one call into C and gives the same sequence for an integer
+    seed in every supported Python.
     """
 
     __slots__ = ("unit",)
@@ -65,7 +66,7 @@ class Draws:
         self.unit: Callable[[], float] = Random(seed * PURPOSES_MAX + purpose).random
 
     def below(self, bound: int) -> int:
-        """A number in 0..bound-1."""
+        """Return a number from 0 to `bound - 1`."""
         return int(self.unit() * bound)
 
     def choice(self, items: Sequence[_Item]) -> _Item:
@@ -77,7 +78,7 @@ RETRIES_MAX = 32  # a weight of 0.05 is refused 32 times in a row once in 5 runs
 
 
 def weight_of(by_class: Mapping[str, float], name: str) -> float:
-    """Of a class of events.  What a thread does next (`!sell.overtaken`) may be named alone, `!overtaken`."""
+    """Return the weight of a class of events. `!overtaken` also covers `!sell.overtaken`."""
     found = by_class.get(name)
     if found is None and name[:1] == "!" and "." in name:
         found = by_class.get("!" + name.rpartition(".")[2])
@@ -85,9 +86,10 @@ def weight_of(by_class: Mapping[str, float], name: str) -> float:
 
 
 class Weights:
-    """Relative chance of events by class: message type, input label, `!timer`, or word of a fault.
+    """The relative probabilities of classes of events; see `event_class`.
 
-    top: the highest.  only_timers: all other events weigh 1, and so does the heaviest.
+    `top` is the highest weight. `only_timers` is true if only timers have weights, and none exceeds
+    1.
     """
 
     __slots__ = ("_by_class", "_only_timers", "_timers", "_world", "only_timers", "top")
@@ -101,7 +103,7 @@ class Weights:
         self.only_timers = self._only_timers and self.top == 1.0
 
     def weight(self, event: Event) -> float:
-        """The weight of an event's class."""
+        """Return the weight of an event's class."""
         if event[0] == TIMER:
             found = self._timers.get(event[2])
             if found is None:
@@ -113,7 +115,9 @@ class Weights:
         return weight_of(self._by_class, event_class(self._world, event))
 
     def accepts(self, event: Event, draws: Draws) -> bool:
-        """Keep this pick?  Rejection sampling keeps the cost independent of what is pending."""
+        """Decide whether to keep a uniformly drawn event. This costs the same for any number of
+        events.
+        """
         weight = self.weight(event)
         return weight >= self.top or draws.unit() * self.top < weight
 
@@ -129,7 +133,7 @@ class Weights:
 
 
 def event_class(world: World, event: Event) -> str:
-    """`AppendEntries`, `client`, `!election`, `crash`: how weights and stages name kinds of events."""
+    """Return the name under which weights refer to an event: `AppendEntries`, `!election`, `crash`."""
     kind = event[0]
     if kind == Kind.TIMER:
         return "!" + world.label(event)
@@ -139,6 +143,9 @@ def event_class(world: World, event: Event) -> str:
 
 
 def make_strategy(name: str, profile: Profile, depth: int = 3) -> Strategy:
-    """The strategy of that name.  depth: PCT's d.  Raises UsageError with the nearest match."""
+    """Return the strategy with a name. Raise UsageError, with the nearest match, if there is none.
+
+    `depth` is the number of ordering constraints that `pct` and `deviate` aim for.
+    """
     made: Strategy = find(STRATEGIES, GROUP, name, "strategy")(profile, depth)
     return made

@@ -1,18 +1,16 @@
-"""The ordinary order of events with a few deviations: drawn at random, found in a run, and run again.
+"""Follow the default schedule, except for a few deviations.
 
-A server boots, elects and serves only when nearly everything goes well, and its bugs need
-few things to go wrong at the right moment.  So going wrong is what is drawn, and going well is the rule; and
-a run of a thousand events is known by its inputs, by the few events that came out of turn, and by when.
+A server boots, elects a leader and serves only when nearly everything goes well, and its bugs need a
+few things to go wrong at the right moment. So a run of a thousand events can be described by its
+inputs, the few events that came out of turn, and their moments. The default schedule takes the oldest
+message, or else the earliest timer. Delay-bounded scheduling counts deviations in the same way (Emmi,
+Qadeer and Rakamaric, POPL 2011).
 
-`Deviate` is the strategy.  At a few random steps a channel is held back for a while, a timer fires early, or
-another message overtakes; what the outside does happens after a random delay, of a few steps as well as of
-half a run.  `Deviations` reads from any run what came out of turn; `Scheduled` runs these events again, some
-of them, or at other moments.  A moment is the virtual time, so what is left out moves nothing else; in a
-world without one clock it is the number of events.
-
-The ordinary order: the oldest message first, then the timer that is due first.  Delay-bounded scheduling
-(Emmi, Qadeer, Rakamaric, POPL'11) counts deviations in the same way.  Not here: which events can be left out
-(`demi/minimizer`).
+`Deviate` is the strategy. At a few random steps it holds back a channel, fires a timer early, or lets
+a message overtake, and it delays each external event by anything from a few steps to half a run.
+`Deviations` finds the events that came out of turn in any run, and `Scheduled` replays some of them,
+possibly at other moments. A moment is a virtual time, so leaving out one event moves no other. In a
+world without a shared clock it is the number of events.
 """
 
 from __future__ import annotations
@@ -39,7 +37,7 @@ Due = tuple[bool, float, int]
 
 
 class OrdinaryOrder:
-    """Knows the age of everything pending.  Every step of the run must be noted."""
+    """Tracks the age of all pending events. It must be given every step of the run."""
 
     __slots__ = ("_age", "_count", "_world")
 
@@ -50,7 +48,7 @@ class OrdinaryOrder:
         self.note(boot)
 
     def note(self, step: Step) -> None:
-        """Remember in which order events came up."""
+        """Record the events that a step has created and removed."""
         self._age.pop(step.event, None)
         for gone in (*step.lost, *step.cancelled):
             self._age.pop(gone, None)
@@ -59,16 +57,16 @@ class OrdinaryOrder:
             self._age[event] = self._count
 
     def age(self, event: Event) -> int:
-        """Less is older."""
+        """Return the position of an event in the order of creation; older events have lower ones."""
         return self._age.get(event, _NEVER)
 
     def due(self, event: Event) -> Due:
-        """What comes first is less."""
+        """Return the key that sorts events into the default schedule."""
         timer = event[0] == _TIMER
         return timer, due_of(self._world, event) if timer else 0.0, self.age(event)
 
     def first(self, messages: Sequence[Event], timers: Sequence[Event]) -> Event | None:
-        """The next event by the ordinary order."""
+        """Return the next event of the default schedule."""
         if messages:
             return min(messages, key=self.age)
         return min(timers, key=self.due, default=None)
@@ -80,9 +78,9 @@ Moment = tuple[float, int]
 
 @dataclass(frozen=True, slots=True)
 class Chosen:
-    """An event that comes at a moment of its own.
+    """An event that happens at a fixed moment.
 
-    name: its id.  choice: the External, or the event in the run it came from.
+    `name` is its id, and `choice` is the `External` or the event of the run that it came from.
     """
 
     name: str
@@ -95,7 +93,7 @@ class Chosen:
 
 
 class _Clock:
-    """What moment it is."""
+    """Tracks the current `Moment` of a run."""
 
     __slots__ = ("_world", "moment")
 
@@ -104,13 +102,13 @@ class _Clock:
         self.moment: Moment = (now_of(world), 0)
 
     def passed(self) -> None:
-        """One event more has happened."""
+        """Count one more event."""
         time, count = now_of(self._world), self.moment[1] + 1
         self.moment = (time, count if time == self.moment[0] else 0)
 
 
 class Deviations:
-    """An Observer that finds which events came out of turn, as few as explain the run."""
+    """An observer that finds a small set of out-of-turn events which explains a run."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -145,7 +143,7 @@ class Deviations:
         return self._events
 
     def found(self) -> list[tuple[int, Chosen]]:
-        """Inputs and events out of turn, each with its position in the run."""
+        """Return the external and the out-of-turn events, each with its position in the run."""
         pairs = [(early, self._at.get(late, early)) for early, late in self._passed]
         late = _cover(pairs)
         return [
@@ -156,7 +154,7 @@ class Deviations:
 
 
 def _cover(pairs: list[tuple[int, int]]) -> set[int]:
-    """Of each pair one, greedily few: the one that most pairs have first."""
+    """Return a small set that contains one member of each pair, by the greedy rule for vertex covers."""
     others: dict[int, list[int]] = {}  # -> the other one of each of its pairs
     for one, other in pairs:
         others.setdefault(one, []).append(other)
@@ -179,10 +177,10 @@ def _cover(pairs: list[tuple[int, int]]) -> set[int]:
 
 
 class Scheduled(Lenient):
-    """The ordinary order, but for the events of `plan`, which come at their moments.
+    """Follows the default schedule, except that the events of `plan` happen at their moments.
 
-    An event that is not there at its moment is left out; one that is due before its moment waits.
-    steps: the longest run.  taken: what was found, at its moment in this run; positions: where.
+    A planned event waits for its moment, and is left out if it does not exist by then. After a run,
+    `taken` holds those that happened, with their actual moments, and `positions` their steps.
     """
 
     name = "ordinary"
@@ -235,7 +233,7 @@ class Scheduled(Lenient):
             self._namer.happened(step)
 
     def _ordinary(self, enabled: Sequence[Event]) -> Event | None:
-        """What comes next by itself."""
+        """Return the next event of the default schedule that is not part of the plan."""
         middle = bisect_left(enabled, _TIMERS)
         messages = enabled[:middle]
         timers = enabled[middle : bisect_left(enabled, _OUTSIDE, middle)]
@@ -244,7 +242,7 @@ class Scheduled(Lenient):
         return self._order.first(messages, timers)
 
     def _free(self, events: Sequence[Event]) -> list[Event]:
-        """Those that do not wait for a moment of their own."""
+        """Return those events that are not waiting for a planned moment."""
         assert self._namer is not None  # some event waits
         return [event for event in events if self._namer.name(event) not in self._waits]
 
@@ -257,7 +255,7 @@ class Scheduled(Lenient):
 
 
 class Deviate:
-    """deviations: how many at most in `length` steps.  weights: of the events that a deviation picks."""
+    """Makes up to `deviations` deviations within `length` steps, and picks their events by `weights`."""
 
     name = "deviate"
     offers = False
@@ -301,18 +299,18 @@ class Deviate:
         return self._order.first(messages, enabled[middle:end])
 
     def _span(self) -> int:
-        """A number of steps: each order of magnitude is as likely as another, or each number."""
+        """Draw a number of steps, half of the time uniformly and otherwise log-uniformly."""
         if self._draws.below(2):
             return int(self._length ** self._draws.unit())
         return 1 + self._draws.below(self._length // 2 or 1)
 
     def _delay(self) -> int:
-        """Steps until something from outside happens: before the run is over."""
+        """Draw the steps until an external event happens, so that it falls within the run."""
         steps, left = self._span() - 1, max(1, self._length - self._step)
         return steps if steps < left else self._draws.below(left)
 
     def _external(self, enabled: Sequence[Event], first: int) -> Event | None:
-        """What the outside does now; the first of what is left when nothing else can happen."""
+        """Return the external event that is due, or the next one if nothing else can happen."""
         offered = enabled[first:]
         if not offered:
             return None
@@ -327,7 +325,7 @@ class Deviate:
         return event
 
     def _deviation(self, enabled: Sequence[Event], middle: int, end: int) -> Event | None:
-        """Something out of turn: an event that goes now, or None where a channel is held back instead."""
+        """Return an event to take out of turn, or hold back its channel and return None."""
         draws = self._draws
         for _ in range(RETRIES_MAX):
             event = enabled[draws.below(end)]

@@ -39,7 +39,7 @@ from demi.scheduler.strategies.base import RETRIES_MAX, Draws, Weights
 
 
 class RandomWalk:
-    """Pick any enabled event; weights make some classes rarer."""
+    """Picks any enabled event, with a probability in proportion to its weight."""
 
     name = "random"
     offers = False
@@ -77,14 +77,17 @@ SHORTEST = 10  # of these
 
 
 def _span(length: int, draws: Draws) -> int:
-    """After how many steps PCT and POS draw all priorities anew: nobody starves for the whole run."""
+    """Draw the steps after which all priorities are reassigned, so that nothing starves for a whole
+    run.
+    """
     return length if length <= WHOLE else int(SHORTEST * (length / SHORTEST) ** draws.unit())
 
 
 class Pct:
-    """depth: d of the paper.  length: k, the expected steps, over which change points are spread.
+    """PCT with the bug depth `depth`, whose change points are spread over `length` steps.
 
-    weights make the processes of a class likelier to have a high priority (1.0: the paper's rule).
+    A class with a higher weight is likelier to get a high priority; without weights this is the
+    algorithm of the paper.
     """
 
     name = "pct"
@@ -154,10 +157,7 @@ def make_pct(profile: Profile, depth: int) -> Pct:
 
 
 class Pos:
-    """Random priorities per event, redrawn at the node that moved; weights make classes likelier.
-
-    length: the expected steps.
-    """
+    """Gives each event a random priority, and new ones to the events of the node that has just run."""
 
     name = "pos"
     offers = False
@@ -202,7 +202,7 @@ def make_pos(profile: Profile, depth: int) -> Pos:
 
 
 class FifoOrder:
-    """Arrival order; what is armed or sent earlier is older."""
+    """Takes events in the order in which they were sent, armed or offered."""
 
     name = "fifo"
     offers = False
@@ -254,7 +254,7 @@ _RETRIES = range(RETRIES_MAX)
 
 
 class SrcDstFifo:
-    """DEMi's channel-uniform random walk.  In flight is counted over all channels."""
+    """A random walk that is uniform over channels rather than over messages, as in DEMi."""
 
     name = "srcdstfifo"
     offers = False
@@ -274,7 +274,7 @@ class SrcDstFifo:
         return True
 
     def _count(self, last: Step) -> None:
-        """How many messages are in flight after a step."""
+        """Update the number of messages in flight after a step."""
         if last.event != self._taken:  # a nudge: a step we were not shown
             world = self._world
             self._flying = sum(len(world.in_flight(*channel)) for channel in world.channels())
@@ -282,7 +282,7 @@ class SrcDstFifo:
             self._flying += len(last.sent) - len(last.lost) - (last.event[0] == Kind.DELIVER)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """The hot path of most hunts, so draws are made in place."""
+        """Draw the next event. This is a hot path, so the helpers of `Draws` are inlined."""
         if last is not None:
             if last.event is self._taken:
                 self._flying += len(last.sent) - len(last.lost) - (last.event[0] == _DELIVER)
@@ -307,7 +307,7 @@ class SrcDstFifo:
         return event
 
     def _channel_head(self, enabled: Sequence[Event], heads: int) -> Event:
-        """Uniform over channels, then its oldest enabled message (they are sorted by channel)."""
+        """Draw a channel and return its oldest enabled message. Messages are sorted by channel."""
         oldest = [
             event
             for before, event in pairwise([(0, -1, -1, -1), *enabled[:heads]])

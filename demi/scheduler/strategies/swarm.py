@@ -1,11 +1,9 @@
-"""Swarm search (Groce et al., ISSTA'12, for features of test cases).
+"""Swarm search: each run makes other classes of events rare (after Groce et al., ISSTA 2012).
 
-In each run other classes of events are rare, since many bugs need one kind of event to be
-slow while another is quick, and nobody knows which.  A class keeps its weight with probability 1/2, and is
-else up to 300 times rarer; the weight follows from the seed and the name of the class.  The sampler is exact,
-by one pass over what is enabled: rejection would rarely accept anything where most weights are small.
-
-Not here: weights that somebody has chosen (`Weights`).
+Many bugs need one kind of event to be slow while another is fast, and nobody knows which. A class
+keeps its weight with probability 1/2, and is otherwise up to 300 times rarer. That follows from the
+seed and the name of the class. Events are sampled in one pass over all enabled ones, because
+rejection sampling would rarely accept any where most weights are small.
 """
 
 from __future__ import annotations
@@ -31,13 +29,13 @@ _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
 
 
 def drawn_weight(seed: int, name: str) -> float:
-    """By what a run of swarm search multiplies the weight of a class of events."""
+    """Return the factor by which the run of a seed multiplies the weight of a class of events."""
     draws = Draws(crc32(f"{seed}:{name}".encode()))
     return float(10 ** (-RAREST * draws.unit())) if draws.below(2) else 1.0
 
 
 class _Drawn(dict[Event, float]):
-    """The weight of each event in one run.  by_class: the weights that were drawn, by name."""
+    """The weight of each event in one run. `by_class` holds the weights drawn so far, by class name."""
 
     def __init__(self, base: Mapping[str, float], world: World, seed: int) -> None:
         super().__init__()
@@ -57,7 +55,7 @@ class _Drawn(dict[Event, float]):
 
 
 class Swarm(SrcDstFifo):
-    """by_class: the weights of the profile.  channels: messages are drawn by channel, as by SrcDstFIFO."""
+    """The strategy. With `channels`, messages are drawn by channel, as `SrcDstFifo` draws them."""
 
     name = "swarm"
 

@@ -1,12 +1,11 @@
-"""One switch: an input goes some events far, then the others run to their end, then it goes on.
+"""Run one input for some events, then the others to completion, then the rest of the first.
 
-Most races need nothing else.  What one request has read is old when it goes on, and then one
-preemption is enough (Musuvathi and Qadeer, PLDI'07); so all runs with one switch are as many as the first
-input has events, and can all be tried.
+Most races need no more than this single context switch (Musuvathi and Qadeer, PLDI 2007). There are
+only as many such runs as the first input has events, so all of them can be tried.
 
-Everything else happens in the ordinary order: the oldest message first, then the timer that is due first.
-What the first input was about to do waits until no other message is left, so that the others may also wait
-for it, as they do for a lock.  Not here: trying all places (`demi/webapp/multiprocess/backend.py`).
+Everything else follows the default schedule: the oldest message, or else the earliest timer. The
+messages of the first input wait until no other is left, so the others may in turn wait for it, as
+they do for a lock.
 """
 
 from __future__ import annotations
@@ -23,10 +22,11 @@ FARTHEST = 7  # a place behind up to 2, 4, 8 ... 128 events, which is drawn for 
 
 
 class Switch:
-    """Where several inputs are offered at once, one switch; elsewhere none.
+    """Makes one context switch wherever several inputs are offered together.
 
-    after: events between the first input and the switch, 0: drawn from the seed.  first: which of the inputs
-    begins, by its place among those offered.  way: what happened before the switch: node and label.
+    `after` is the number of events between the first input and the switch; with 0 it is drawn.
+    `first` is the index of the input that begins, among those offered. `way` lists the node and label
+    of each event before the switch.
     """
 
     name = "switch"
@@ -72,7 +72,7 @@ class Switch:
         return self._order.first(messages, timers)
 
     def _begun(self, inputs: Sequence[Event]) -> Event:
-        """The first of several inputs."""
+        """Choose the first of several inputs, and the number of events until the switch."""
         after, first = self.given
         chosen = inputs[self._draws.below(len(inputs)) if first is None else first]
         self._left = after or 1 + self._draws.below(2 << self._draws.below(FARTHEST))
@@ -83,5 +83,5 @@ class Switch:
 
 
 def make_switch(profile: Profile, depth: int) -> Switch:
-    """Any place."""
+    """Return the strategy with a randomly placed switch."""
     return Switch()
