@@ -7,7 +7,7 @@ from functools import cache
 from math import inf
 from typing import NamedTuple
 
-from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, External, Kind
+from demi.core.events import FIRST_EXTERNAL, INTERRUPT, THREAD_STOPPED_PREFIX, Event, External, Kind
 from demi.core.invariant import Fault
 from demi.core.world import SECONDS, Step, World, due_of, node_time_of
 from demi.interpose.network.faults import PAUSE, PAUSES, RESUME
@@ -75,7 +75,8 @@ class RunLog:
             if entry.node == node:
                 chunks.append(entry.lines)
             entry = entry.previous
-        return [line for chunk in reversed(chunks) for line in chunk]
+        lines = (line for chunk in reversed(chunks) for line in chunk)
+        return [line for line in lines if not line.startswith(THREAD_STOPPED_PREFIX)]
 
     def enabled(self) -> Sequence[Event]:
         return self._world.enabled()

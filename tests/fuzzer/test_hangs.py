@@ -193,3 +193,10 @@ def test_every_runtime_reports_a_hang_beside_a_heartbeat(runtime, tmp_path):
     assert found.violation.fingerprint == "finishes/hang"
     if runtime != "processes":  # The row of timers is folded into one event.
         assert len(found.best) == 1
+
+
+def test_an_exploration_applies_a_stated_limit_but_not_the_default_one():
+    bounds = {"steps": 40}
+    (found,) = demi.explore(pollers(limits={"within": 3}), bounds=bounds, minimize=False).violations
+    assert found.violation.fingerprint == "finishes/hang"
+    assert not demi.explore(pollers(), bounds=bounds).violations
