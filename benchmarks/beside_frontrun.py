@@ -137,7 +137,8 @@ def main() -> None:
             fuzz = [sys.executable, "-m", "demi", "fuzz", "target.py", "-j", "1"]
             fuzz += ["--expect", "crash", "--seed", str(options.seed)]
             ours = measure(fuzz, folder, libraries, "^VIOLATED crash/AssertionError")
-            theirs = measure([sys.executable, "peer.py"], folder, libraries, "^found$")
+            peer = [sys.executable, str(libraries / "bin" / "frontrun"), sys.executable, "peer.py"]
+            theirs = measure(peer, folder, libraries, "^found$")
         print(f"{name:11} demi {ours}   frontrun {theirs}", flush=True)
 
 
