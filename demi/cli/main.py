@@ -1,5 +1,4 @@
-"""The entry point. Whatever happens, a command ends with one exit code and never with a bare
-traceback.
+"""The entry point. Whatever happens, a command ends with one exit code and never with a bare traceback.
 
 An unexpected exception is attributed by its traceback. If the user's code is in it, that is a
 mistake in the target (exit code 2, with the file and line). Otherwise it is an internal error (exit

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from demi.history.request_history import HistoryPart
     from demi.history.serial_report import SerialViolation
 
-REQUESTS_A_SECOND = 500  # so many are counted as a second of the budget
+REQUESTS_A_SECOND = 500  # the budget is counted in requests, so that it is the same everywhere
 
 
 def check_service(
@@ -30,7 +30,7 @@ def check_service(
     from demi.console.messages import command, notice, summary
 
     try:
-        recording = _read(text)
+        recording = _read_recording(text)
     except TraceError as error:
         where = f"{file}, {error.where}".rstrip(", ")
         raise TraceError(error.what, where=where, remedy=error.remedy) from None
@@ -43,13 +43,13 @@ def check_service(
         session.writer.note(
             notice(
                 "note",
-                f"{recording.unanswered} was never answered; what came from then on is left out",
+                f"{recording.unanswered} never got a response, so everything after it is left out",
                 "warn",
             )
         )
-    answer = _judged(recording, target, service, seconds)
-    if answer.why is not None:
-        why = answer.why
+    result = _check_recording(recording, target, service, seconds)
+    if result.why is not None:
+        why = result.why
         lines = [Line("VIOLATED", why.text, "bad")]
         lines += [Line(row[:HEAD].rstrip(), row[HEAD:], wrap=False) for row in why.lines(WIDTH)]
         found = {"text": why.text, "key": why.key, "rows": [list(row) for row in why.rows]}
@@ -57,27 +57,31 @@ def check_service(
     more = ["check-history", file, "--service", service, "--max-time", f"{seconds * 10:g}s"]
     session.writer.emit(
         summary(
-            answer.verdict,
-            answer.code,
-            (Line("result", answer.text, answer.style),),
-            [command(*more)] if answer.longer else (),
+            result.verdict,
+            result.code,
+            (Line("result", result.text, result.style),),
+            [command(*more)] if result.longer else (),
             operations=count,
         )
     )
-    return answer.code
+    return result.code
 
 
 @dataclass(frozen=True, slots=True)
 class _RequestRecording:
-    """begun: seconds since 1970.  unanswered: the request before which the parts end, "" for none."""
+    """The requests of a HAR file.
+
+    begun: the start of the recording, in seconds since 1970.
+    unanswered: the first request without a response, before which the parts end, or "".
+    """
 
     parts: list[HistoryPart]
     begun: float
     unanswered: str
 
 
-def _read(text: str) -> _RequestRecording:
-    """Raises TraceError."""
+def _read_recording(text: str) -> _RequestRecording:
+    """Parse a HAR file into groups of overlapping requests. Raise TraceError."""
     from demi.history.request_history import parts_of
     from demi.history.serial_runs import AT_ONCE_MAX
     from demi.importers.har import read_archive
@@ -85,7 +89,7 @@ def _read(text: str) -> _RequestRecording:
     history, begun = read_archive(text)
     parts, unanswered = parts_of(history), ""
     for at, part in enumerate(parts):
-        silent = [one for one in (*part.at_once, *part.then) if not one.answer.answered]
+        silent = [request for request in (*part.at_once, *part.then) if not request.answer.answered]
         if silent:
             parts, unanswered = parts[:at], silent[0].answer.asked[:200]
             break
@@ -93,18 +97,20 @@ def _read(text: str) -> _RequestRecording:
             asked = part.at_once[0].answer.asked[:200]
             raise TraceError(
                 f"{len(part.at_once)} requests overlap, the first is {asked}",
-                remedy=f"record fewer clients: {AT_ONCE_MAX} may overlap",
+                remedy=f"record fewer clients; at most {AT_ONCE_MAX} requests may overlap",
             )
     if not parts:
         raise TraceError(
             f"{unanswered} was never answered, and nothing ended before it",
-            remedy="record until the answers are there",
+            remedy="keep recording until the responses have arrived",
         )
     return _RequestRecording(parts, begun, unanswered)
 
 
 @dataclass(frozen=True, slots=True)
 class _ServiceVerdict:
+    """The result of the check. `longer` says whether a larger budget might decide it."""
+
     verdict: str
     code: ExitCode
     style: str
@@ -113,9 +119,10 @@ class _ServiceVerdict:
     longer: bool = False
 
 
-def _judged(
+def _check_recording(
     recording: _RequestRecording, target: Target, service: str, seconds: float
 ) -> _ServiceVerdict:
+    """Repeat the requests against the application in every order that the recording allows."""
     from demi.history.request_history import HistoryJudge, HistoryLimit, UnsteadyService
     from demi.webapp.inprocess.har_check import changed_since, repeats
 
@@ -126,21 +133,21 @@ def _judged(
     try:
         fault = judge.explain(recording.parts)
     except HistoryLimit:
-        return unknown("the budget was not enough to tell. This is no verdict.", True)
+        return unknown("the budget ran out before there was a verdict.", True)
     except UnsteadyService:
-        return unknown("the service answers equal requests in the same order in different ways")
+        return unknown("the service responds differently to the same requests in the same order")
     if fault is None:
-        text = "one order of the requests gives these answers"
+        text = "a sequential order of the requests gives these responses"
         return _ServiceVerdict("holds", ExitCode.OK, "good", text)
     changed = changed_since(target, recording.begun)
     if changed:
         return unknown(
-            f"{changed} has changed since the recording began; put it back as it was, or away"
+            f"{changed} has changed since the recording began; restore it, or move it away"
         )
     if fault.unheard is not None:
-        one = fault.unheard.answer
+        request = fault.unheard.answer
         return unknown(
-            f"the service never answers {one.status} to {one.asked[:200]}; "
+            f"the service never answers {request.status} to {request.asked[:200]}; "
             "the recording began with other data, or with another version"
         )
     text = "not serial, if the service was started when the recording began"

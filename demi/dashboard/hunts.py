@@ -259,8 +259,7 @@ def answer_question(trace: Path, step: int, target: str, folder: str, event: str
 
 
 def main() -> None:
-    """Print an `Answer` as JSON, for `python -m demi.dashboard.hunts TRACE STEP TARGET FOLDER
-    EVENT`.
+    """Print an `Answer` as JSON, for `python -m demi.dashboard.hunts TRACE STEP TARGET FOLDER EVENT`.
 
     The target's own output is discarded. EVENT may be empty. The alternative run is saved in
     FOLDER.

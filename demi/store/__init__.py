@@ -1,5 +1,4 @@
-"""The findings database of a project, `.demi/demi.db`, which remembers searches and what they
-found.
+"""The findings database of a project, `.demi/demi.db`, which remembers searches and what they found.
 
 Only the process that the user started writes, in short transactions, so concurrent searches lose
 nothing and a killed one leaves what it had stored. Runs are not kept, only their findings. A search

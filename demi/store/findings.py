@@ -188,8 +188,7 @@ def record(
     at: int,
     choosing: Sequence[str] = (),
 ) -> tuple[Finding, Finding | None]:
-    """Add a sighting, and return its finding together with its earlier state, or None if it is
-    new.
+    """Add a sighting, and return its finding together with its earlier state, or None if it is new.
 
     seed: the seed that repeats the run, or None if none does.
     at: the time, in seconds since 1970.

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from marks import mostly_slow
 
 from .conftest import Demi, in_folder
 
@@ -37,7 +36,8 @@ def hunted(tmp_path_factory: pytest.TempPathFactory) -> Demi:
     return demi
 
 
-@pytest.mark.parametrize("mended", mostly_slow(MENDED, "unchanged", "rowcount"))
+@pytest.mark.slow
+@pytest.mark.parametrize("mended", MENDED)
 def test_again_runs_the_requests_as_one_program(hunted: Demi, mended: str) -> None:
     old, new, verdict, code = MENDED[mended]
     text = SEATS.read_text("utf-8").replace("app = FastAPI()", "app = FastAPI()\nLOCK = Lock()")

@@ -116,7 +116,7 @@ def test_releases(demi: Demi, releases: dict[str, str]) -> None:
         demi(*words, "--between", "1.3..", "--json", **releases).last("summary")["version"] == "1.4"
     )
     silent = demi(*words, "--between", "1.2..1.3", **releases)
-    assert "only 1.3 can answer" in silent.out
+    assert "only 1.3 could be tested" in silent.out
     assert demi(*words, "--between", "1.0..1.9", **releases).code == 2
     assert demi("bisect", trace, "--target", "toy.py", "--releases", "rulez", **releases).code == 2
 
@@ -139,7 +139,7 @@ def test_versions_that_cannot_answer(demi: Demi, recorded: Path) -> None:
     assert "make-it: not found" in build.out
     absent = demi(*words, "toys.py")
     assert absent.code == 5
-    assert "no version that was tried can answer" in absent.out
+    assert "no version could be tested" in absent.out
     assert "known: toy.py" in absent.out
     assert demi.here("bisect", recorded.name, "--commits").code == 2, "the trace names no target"
 

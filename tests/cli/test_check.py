@@ -129,6 +129,7 @@ def test_what_repeats_says_in_how_many_processes(demi: Demi) -> None:
     assert told["steps"] > 40
 
 
+@pytest.mark.slow
 def test_nothing_to_compare_is_unknown(demi: Demi) -> None:
     demi.write(
         "idle.py",
@@ -140,6 +141,7 @@ def test_nothing_to_compare_is_unknown(demi: Demi) -> None:
     assert "unknown: the schedule has no event" in done.out
 
 
+@pytest.mark.slow
 def test_a_target_that_kills_its_process_is_refused(demi: Demi) -> None:
     demi.write(
         "dead.py",

@@ -55,7 +55,7 @@ def test_what_nobody_could_tell_ends_with_5(demi: Demi) -> None:
     lines += [f"{i} :ok :write {i}" for i in range(9)]
     done = demi("check-history", demi.write("h.txt", "\n".join(lines)), "--max-time", "0.001s")
     assert done.code == 5
-    assert "unknown: the budget was not enough to tell" in done.out
+    assert "unknown: the budget ran out" in done.out
     assert done.next == ["demi check-history h.txt --max-time 0.01s"]
 
 

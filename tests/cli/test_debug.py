@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from marks import one_in
 
 from demi.core.target import configure
 from demi.debugger import visiting
@@ -40,79 +41,93 @@ def answers(out):
 
 @pytest.mark.parametrize(
     ("trace", "words", "said"),
-    [
-        pytest.param(  # the thread has waited since another step, and goes on in this one
-            BANK,
-            typed("n", "n", "p before, BALANCE", "back", "event", "back", "p BALANCE"),
-            [
-                *("tell()", "tell()->None", "transfer()", "(100, [101])", "transfer()"),
-                "step 4 of 12  ext:transfer(n1)#2  {amount: 1, to: n2}",
-                *("transfer()", "[100]"),
-            ],
-            id="threads",
-        ),
-        pytest.param(
-            BANK,
-            ["--at", "9", "--node", "n1", *typed("thread 2", "up", "p before, BALANCE", "n")],
-            ["serve()", "tell()", "transfer()", "(100, [101])", "transfer()"],
-            id="a thread that waits",
-        ),
-        pytest.param(
-            BANK,
-            ["--break", "bank_server.py:33:2", *typed("p before, BALANCE", "event")],
-            ["transfer()", "(100, [101])", "step 12 of 12  n2>n1:ok#1  ok"],
-            id="the second time at a line",
-        ),
-        pytest.param(
-            BANK,
-            ["--at", "9", "--node", "n1", *typed("back", "restart", "at 12", "n", "run", "event")],
-            [
-                *("serve()", "handle()", "serve()", "tell()", "tell()->None", "serve()"),
-                "step 9 of 12  n1>n2:add#1  add 1",
-            ],
-            id="restart",
-        ),
-        pytest.param(  # where breakpoints are on the way
-            RAFT,
-            ["--break", "node.py:82:8", *typed("p sender", "back", "event")],
-            [
-                *("on_message()", "'n1'", "on_message()"),
-                "step 12 of 22  n1>n3:RequestVote#1  {term: 2, candidate: n1, last_term: 0, last_index: 0}",
-            ],
-            id="back, past a breakpoint",
-        ),
-        pytest.param(
-            RAFT,
-            ["--at", "22", *typed("n", "back", "node n3", "p self.role", "p n3.role")],
-            [
-                *("on_message()", "on_message()", "on_message()"),
-                *("> n3 waits for its next event; `self` is the node", "'follower'", "'follower'"),
-            ],
-            id="an actor",
-        ),
-        pytest.param(  # from the first line of a handler to what ran before it, whoever ran
-            RAFT,
-            ["--at", "12", *typed("back", "event")],
-            ["on_message()", "reset()", "step 11 of 22  ext:bootstrap(n3)#1"],
-            id="back, out of a handler",
-        ),
-        pytest.param(  # from a node at rest to what ran last, and never into what observes it
-            RAFT,
-            ["--at", "4", "--node", "n3", *typed("back", "back", "event")],
-            [
-                "> n3 waits for its next event; `self` is the node",
-                *("reset()", "on_timer()", "step 3 of 22  n2!election#4"),
-            ],
-            id="an actor at rest",
-        ),
-        pytest.param(
-            ORDERS,
-            ["--lenient", *typed("p key", "n", "n", "n", "back", "node redis")],  # any Python
-            ["order()", "'k2'", "order()", "order()", "order()", "order()", "read_command()"],
-            id="a service",
-            marks=pytest.mark.slow,  # FastAPI and SQLAlchemy are imported for it
-        ),
-    ],
+    one_in(
+        2,
+        [
+            pytest.param(  # the thread has waited since another step, and goes on in this one
+                BANK,
+                typed("n", "n", "p before, BALANCE", "back", "event", "back", "p BALANCE"),
+                [
+                    *("tell()", "tell()->None", "transfer()", "(100, [101])", "transfer()"),
+                    "step 4 of 12  ext:transfer(n1)#2  {amount: 1, to: n2}",
+                    *("transfer()", "[100]"),
+                ],
+                id="threads",
+            ),
+            pytest.param(
+                BANK,
+                ["--at", "9", "--node", "n1", *typed("thread 2", "up", "p before, BALANCE", "n")],
+                ["serve()", "tell()", "transfer()", "(100, [101])", "transfer()"],
+                id="a thread that waits",
+            ),
+            pytest.param(
+                BANK,
+                ["--break", "bank_server.py:33:2", *typed("p before, BALANCE", "event")],
+                ["transfer()", "(100, [101])", "step 12 of 12  n2>n1:ok#1  ok"],
+                id="the second time at a line",
+            ),
+            pytest.param(
+                BANK,
+                [
+                    "--at",
+                    "9",
+                    "--node",
+                    "n1",
+                    *typed("back", "restart", "at 12", "n", "run", "event"),
+                ],
+                [
+                    *("serve()", "handle()", "serve()", "tell()", "tell()->None", "serve()"),
+                    "step 9 of 12  n1>n2:add#1  add 1",
+                ],
+                id="restart",
+            ),
+            pytest.param(  # where breakpoints are on the way
+                RAFT,
+                ["--break", "node.py:82:8", *typed("p sender", "back", "event")],
+                [
+                    *("on_message()", "'n1'", "on_message()"),
+                    "step 12 of 22  n1>n3:RequestVote#1  {term: 2, candidate: n1,"
+                    " last_term: 0, last_index: 0}",
+                ],
+                id="back, past a breakpoint",
+            ),
+            pytest.param(
+                RAFT,
+                ["--at", "22", *typed("n", "back", "node n3", "p self.role", "p n3.role")],
+                [
+                    *("on_message()", "on_message()", "on_message()"),
+                    *(
+                        "> n3 waits for its next event; `self` is the node",
+                        "'follower'",
+                        "'follower'",
+                    ),
+                ],
+                id="an actor",
+            ),
+            pytest.param(  # from the first line of a handler to what ran before it, whoever ran
+                RAFT,
+                ["--at", "12", *typed("back", "event")],
+                ["on_message()", "reset()", "step 11 of 22  ext:bootstrap(n3)#1"],
+                id="back, out of a handler",
+            ),
+            pytest.param(  # from a node at rest to what ran last, and never into what observes it
+                RAFT,
+                ["--at", "4", "--node", "n3", *typed("back", "back", "event")],
+                [
+                    "> n3 waits for its next event; `self` is the node",
+                    *("reset()", "on_timer()", "step 3 of 22  n2!election#4"),
+                ],
+                id="an actor at rest",
+            ),
+            pytest.param(
+                ORDERS,
+                ["--lenient", *typed("p key", "n", "n", "n", "back", "node redis")],  # any Python
+                ["order()", "'k2'", "order()", "order()", "order()", "order()", "read_command()"],
+                id="a service",
+                marks=pytest.mark.slow,  # FastAPI and SQLAlchemy are imported for it
+            ),
+        ],
+    ),
 )
 def test_it_stops_in_the_program(demi, trace, words, said):
     if trace is ORDERS:
@@ -142,12 +157,15 @@ target = demi.services("awaits", {"n": work})
 
 @pytest.mark.parametrize(
     ("lines", "said"),
-    [
-        (("n", "n"), ["fetch()", "work()"]),  # what awaits it returns on the same line
-        (("s", "n", "n"), ["fetch()", "fetch()->1", "twice()->2", "work()"]),
-        (("r", "r", "r", "r"), ["fetch()", "fetch()->1", "twice()->2", "work()"]),
-        (("until",), ["fetch()", "work()"]),
-    ],
+    one_in(
+        4,
+        [
+            (("n", "n"), ["fetch()", "work()"]),  # what awaits it returns on the same line
+            (("s", "n", "n"), ["fetch()", "fetch()->1", "twice()->2", "work()"]),
+            (("r", "r", "r", "r"), ["fetch()", "fetch()->1", "twice()->2", "work()"]),
+            (("until",), ["fetch()", "work()"]),
+        ],
+    ),
 )
 def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
     (tmp_path / "awaits.py").write_text(AWAITS)
@@ -164,40 +182,43 @@ def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
 
 @pytest.mark.parametrize(
     ("words", "code", "said"),
-    [
-        (  # the value that was read too early, corrected
-            typed("n", "n", "before = BALANCE[0]", "c"),
-            0,
-            [
-                "changed   the run is another one from step 12, n2>n1:ok#1",
-                "with no violation, not MoneyKept",
-            ],
-        ),
-        (  # the transfer is left out
-            typed("n", "n", "jump 34", "c"),
-            0,
-            ["changed   the run is another one from step 12, n2>n1:ok#1", "ended     with "],
-        ),
-        (
-            typed("n", "restart 1", "c"),
-            0,
-            ["*** restart takes no arguments", "ended     as recorded: MoneyKept"],
-        ),
-        (["--at", "13"], 2, ["the trace has no step '13'"]),
-        (["--node", "n3"], 2, ["the trace has no node 'n3'"]),
-        (["--break", "bank_serve.py:33"], 2, ["did you mean 'bank_server.py'?"]),
-        (["--break", "bank_server.py:33:3"], 2, ["the run does not reach bank_server.py:33:3"]),
-        (
-            typed("at 13", "node n3", "thread 3", "c"),  # none of them exists
-            0,
-            [
-                *("*** the trace has steps 1 to 12", "*** no node 'n3'", "*** thread N"),
-                "ended     as recorded: MoneyKept",
-            ],
-        ),
-        (typed("import os; os.abort()"), 2, ["has ended: exit code -6"]),
-        (["--set", "locks=right"], 4, ["; --lenient shows whether it"]),
-    ],
+    one_in(
+        3,
+        [
+            (  # the value that was read too early, corrected
+                typed("n", "n", "before = BALANCE[0]", "c"),
+                0,
+                [
+                    "changed   the run is another one from step 12, n2>n1:ok#1",
+                    "with no violation, not MoneyKept",
+                ],
+            ),
+            (  # the transfer is left out
+                typed("n", "n", "jump 34", "c"),
+                0,
+                ["changed   the run is another one from step 12, n2>n1:ok#1", "ended     with "],
+            ),
+            (
+                typed("n", "restart 1", "c"),
+                0,
+                ["*** restart takes no arguments", "ended     as recorded: MoneyKept"],
+            ),
+            (["--at", "13"], 2, ["the trace has no step '13'"]),
+            (["--node", "n3"], 2, ["the trace has no node 'n3'"]),
+            (["--break", "bank_serve.py:33"], 2, ["did you mean 'bank_server.py'?"]),
+            (["--break", "bank_server.py:33:3"], 2, ["the run does not reach bank_server.py:33:3"]),
+            (
+                typed("at 13", "node n3", "thread 3", "c"),  # none of them exists
+                0,
+                [
+                    *("*** the trace has steps 1 to 12", "*** no node 'n3'", "*** thread N"),
+                    "ended     as recorded: MoneyKept",
+                ],
+            ),
+            (typed("import os; os.abort()"), 2, ["has ended: exit code -6"]),
+            (["--set", "locks=right"], 4, ["; --lenient shows whether it"]),
+        ],
+    ),
 )
 def test_what_it_says_at_the_end(demi, words, code, said):
     done = demi("debug", *BANK, *words)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from marks import one_in
 
 from .conftest import Demi
 
@@ -94,6 +95,7 @@ STUBBORN = """
 """
 
 
+@pytest.mark.slow
 def test_a_program_that_catches_what_stops_it_ends_its_worker(demi: Demi) -> None:
     text = TARGET.replace("\n    if host.state == 3:\n        escapes()\n", STUBBORN)
     text = text.replace('inputs={"go": go})', 'inputs={"go": go}, step_seconds=0.1)')
@@ -130,7 +132,7 @@ def go():
 """
 
 
-@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("workers", one_in(2, [1, 2]))
 def test_a_run_that_ends_its_process_is_a_finding_with_its_seed(demi: Demi, workers: int) -> None:
     done = demi("fuzz", demi.write("sudden.py", SUDDEN), "-n", 20, "--seed", 1, "-j", workers)
     assert done.code == 1, done.text

@@ -48,7 +48,7 @@ def test_a_violation_is_saved_shrunk_and_replays(tmp_path: Path) -> None:
     assert demi(tmp_path, "replay", str(small), "--target", LOCK).returncode == 1
 
 
-@pytest.mark.parametrize("target", one_in(6, TARGETS))
+@pytest.mark.parametrize("target", one_in(18, TARGETS))
 def test_every_target_here_can_be_explored(tmp_path: Path, target: str) -> None:
     words = ("explore", target, "--items", "2", "--max-executions", "2", "--no-minimize", "--json")
     done = demi(tmp_path, *words)
@@ -298,7 +298,7 @@ def test_without_a_budget_it_stops_and_says_how_to_go_on(
     monkeypatch.setattr("sys.argv", ["demi", *map(str, words)])
     done = demi.here(*words)
     assert done.code == 0, done.text
-    assert "stopped   after 2 minutes, the default" in done.out
+    assert "stopped   the default limit of" in done.out
     assert "not found in what was explored" in done.out
     assert (demi.folder / "traces" / "toy.rest.json").is_file()
     assert "--resume traces/toy.rest.json" in done.next[0]

@@ -6,7 +6,9 @@ import re
 import shlex
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -27,10 +29,15 @@ RAFT = ROOT / "traces/raft/raft-45.min.jsonl"
 # ---- help
 
 
-@every_command
-def test_the_help_fits_a_screen_and_has_an_example_that_parses(demi: Demi, name: str) -> None:
+@cache
+def parsers() -> dict[str, Any]:
     from typer.main import get_command
 
+    return get_command(make_app()).commands
+
+
+@every_command
+def test_the_help_fits_a_screen_and_has_an_example_that_parses(demi: Demi, name: str) -> None:
     said = demi.here(name, "--help").out
     assert len(said.splitlines()) < HELP_LINES_MAX
     assert max(map(len, said.splitlines())) <= 80
@@ -38,7 +45,7 @@ def test_the_help_fits_a_screen_and_has_an_example_that_parses(demi: Demi, name:
         return
     examples = re.findall(r"^ +((?:[A-Z_]+=\S+ )?demi .*)$", said, re.M)
     assert examples
-    commands = get_command(make_app()).commands
+    commands = parsers()
     for example in examples:
         words = shlex.split(example.split(" | ")[0])
         inner = commands[next(word for word in words if word in commands)]

@@ -93,7 +93,7 @@ def test_what_is_forgotten_is_new_again(demi: Demi) -> None:
     ("words", "said"),
     [
         (("shwo", 1), "did you mean 'show'?"),
-        (("show",), "wants the number of a finding"),
+        (("forget",), "needs the number of a finding"),
         (("list", 1), "takes no numbers"),
         (("show", 7), "there is no finding 7"),
         (("merge", 1), "merging needs two findings"),
@@ -115,6 +115,7 @@ def test_what_cannot_be_done_changes_nothing(demi: Demi) -> None:
     assert states(demi) == {1: "open", 2: "open"}
 
 
+@pytest.mark.slow
 def test_the_run_of_a_finding_stays_while_one_has_it(demi: Demi) -> None:
     """The same program in two files gives two findings with equal runs."""
     hunt = ("--bug", "forgetful", "--seed", 1, "-j", 1)
@@ -171,9 +172,10 @@ def test_again_asks_for_other_orders(demi: Demi) -> None:
     change(demi, '"want"', '"need"')
     done = demi("again", 1)
     assert done.code == 1
-    assert "in another order of its inputs" in done.out
+    assert "in another order of its inputs" in " ".join(done.out.split())
 
 
+@pytest.mark.slow
 def test_again_says_where_nothing_can_be_said(demi: Demi) -> None:
     change(demi, 'inputs={"work"', 'inputs={"job"')
     assert demi("again", 1).code == 5

@@ -57,7 +57,7 @@ def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
     assert f"saved     traces/{original.name}" in block
     assert re.search(r"18 -> \d+ events \(\d+ inputs or faults\) in .* s, \d+ replays", done.out)
     assert len(load(small)) < len(load(original))
-    assert done.next[0] == f"demi view traces/{small.name} --target toy.py"
+    assert done.next[0] == "demi view 1"
 
 
 def test_the_commands_it_ends_with_work(demi: Demi) -> None:

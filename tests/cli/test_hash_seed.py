@@ -68,7 +68,7 @@ def test_a_pinned_target_repeats_and_another_is_told_how_to(demi: Demi) -> None:
 
 @pytest.mark.parametrize("seed", ["-1", "x", "4294967296", "٣"])
 def test_what_is_no_hash_seed_is_refused(seed: str, demi: Demi) -> None:
-    with pytest.raises(UsageError, match="no hash seed"):
+    with pytest.raises(UsageError, match="not a hash seed"):
         pin(seed)
     demi.write("pinned.py", PINNED.replace('"7"', repr(seed)))
     done = demi(*HUNT)

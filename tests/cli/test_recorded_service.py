@@ -119,7 +119,7 @@ def test_what_was_never_answered_ends_the_recording(place: Demi) -> None:
 
     done = place("check-history", changed(place, cut), *SERVICE)
     assert done.code == 0, done.text
-    assert "was never answered; what came from then on is left out" in " ".join(done.text.split())
+    assert "never got a response, so everything after it is left out" in " ".join(done.text.split())
 
 
 def test_without_the_service_the_option_is_named(place: Demi) -> None:

@@ -36,8 +36,8 @@ def again(
 ) -> int:
     """Check which findings still occur with the code as it is now.
 
-    Each finding's minimized trace is replayed first. If it no longer fails, demi says so at once, and
-    then tries other orders of the same inputs. The exit code is 1 if a finding still occurs that is
+    Each finding's minimized trace is replayed first. If it no longer fails, that is reported at once,
+    and other orders of the same inputs are tried. The exit code is 1 if a finding still occurs that is
     not marked as known, and 5 if no finding could be checked.
 
     \b

@@ -1,5 +1,4 @@
-"""`demi decide`: run a target's own decision procedure, and confirm its findings by running
-them.
+"""`demi decide`: run a target's own decision procedure, and confirm its findings by running them.
 
 A procedure over-approximates. If it finds nothing, nothing can go wrong; what it does find is
 reported as a violation only after a run has shown it.

@@ -246,15 +246,13 @@ def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]
         yield Message("event", {"step": step, **event}, tuple(map(_line, of_step.get(step, ()))))
     violation = run.violation
     verdict = run.footer.verdict.value if run.footer else "interrupted"
-    index = (
-        violation.step + 1 if violation and len(run) else 0
-    )  # from 1, as everywhere; 0 is the start
+    position = violation.step + 1 if violation and len(run) else 0  # 0 means before any event
     yield summary(
         verdict,
         ExitCode.OK,
         tuple(map(_line, shown[end:])),
         steps=len(run),
-        violation={**violation_to_json(violation), "at": index} if violation else None,
+        violation={**violation_to_json(violation), "at": position} if violation else None,
     )
 
 
