@@ -108,13 +108,14 @@ def names_trace(argument: object) -> bool:
     return text.isdigit() or ".jsonl" in text or os.path.isfile(text)
 
 
-REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host", "stub"})
+REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host"})
 """Settings of a target whose option may be repeated. The values are joined by newlines."""
 
 
 def own_options(context: typer.Context, target: Target) -> list[str]:
     """Read the unknown options as settings of a target, and return them as `KEY=VALUE`."""
-    known = {name.replace("_", "-"): name for name in target.defaults}
+    defaults = {**dict.fromkeys(target.unlisted, ""), **target.defaults}
+    known = {name.replace("_", "-"): name for name in defaults}
     options = [*_options(context), *(f"--{option}" for option in known)]
     words = list(context.args)
     values: dict[str, str] = {}
@@ -133,7 +134,7 @@ def own_options(context: typer.Context, target: Target) -> list[str]:
                 remedy=renamed_option(option) or nearest(f"--{option}", options),
             )
         if not equals:
-            value = _value(option, target.defaults[name], words, options)
+            value = _value(option, defaults[name], words, options)
         repeated = name in REPEATABLE_SETTINGS and name in values
         values[name] = f"{values[name]}\n{value}" if repeated else value
     return [f"{name}={value}" for name, value in values.items()]

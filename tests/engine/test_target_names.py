@@ -108,3 +108,14 @@ def test_an_unknown_name_is_the_same_error(project_folder: Path) -> None:
         hunt_for(HuntRequest("toi"), PytestOptions(project_folder))
     (error,) = run_json("fuzz", "toi").all("error")
     assert error["what"] == from_api.value.what == from_test.value.what
+
+
+def test_an_optional_setting_can_be_repeated_as_an_option(project_folder: Path) -> None:
+    source = "from dataclasses import replace\nimport toy\nTARGET = replace(toy.TARGET, unlisted=('worker',))"
+    (project_folder / "optional.py").write_text(source, "utf-8")
+    done = run_json("run", "optional.py", "--worker", "a b", "--worker=c", "--seed", 1)
+    assert load(Path(done.summary["saved"])).header.config["worker"] == "a b\nc"
+    (command, *_) = run_json(
+        "fuzz", "optional.py", "--worker=a b", "--worker=c", "-n1", "-j1"
+    ).summary["next"]
+    assert "--worker 'a b' --worker c" in command

@@ -112,6 +112,9 @@ def fuzz(
       --skip PATTERN         Do not send requests that match this expression.
       --api FILE             Read the routes from this OpenAPI document.
       --with SERVER          Start this database for it, such as postgres.
+      --worker COMMAND       Run this background worker beside it; repeatable.
+      --setup FILE|COMMAND   Create its initial data with this; repeatable.
+      --host NAME            Send this as the Host header.
     """
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize
