@@ -1,20 +1,23 @@
 """Describe connections that were blocked, and tell the confined process which of its lines asked.
 
 The supervisor knows the address, but only the confined process knows its Python stack. So the
-supervisor appends the address to a shared log and sends a signal before it lets the call fail. Python
-runs the handler as soon as the compiled client returns, while the asking line is still on the stack.
+supervisor appends the address to a shared log and signals the thread before it lets the call fail.
+`faulthandler` records the stack at that very moment. A handler in Python would be too late: it runs only
+after the exception of a compiled client has unwound the stack.
 """
 
 from __future__ import annotations
 
 import contextlib
+import faulthandler
 import json
 import os
 import posix
 import re
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from codecs import unicode_escape_decode
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from types import FrameType
 
@@ -30,7 +33,9 @@ _SERVER_OF_PACKAGE = {
 }
 _SERVER_OF_PORT = {5432: "postgres", 3306: "mysql", 6379: "redis"}
 _SERVER_OF_PATH = {r"\.s\.PGSQL\.\d+$": "postgres", r"mysqld?\.sock$": "mysql", r"redis": "redis"}
-_INSTALLED = re.compile(r"[/\\](site|dist)-packages[/\\]")
+_INSTALLED = re.compile(r"/(?:site|dist)-packages/")
+_DUMP_HEADING = b"Stack (most recent call first):"
+_DUMPED_FRAME = re.compile(rb'^  File "(.*)", line (\d+)', re.M)
 
 
 def server_kind_named(name: str) -> str:
@@ -75,18 +80,24 @@ class BlockedConnection:
         return f"a connection to {self.address} was blocked{origin}"
 
     def asked_from(self, frame: FrameType | None) -> BlockedConnection:
-        """Return a copy that names the innermost line of the project on a stack."""
+        """Return a copy that names the innermost line of the project among a frame and its callers."""
+        stack = []
+        while frame is not None:
+            stack.append((frame.f_code.co_filename, frame.f_lineno))
+            frame = frame.f_back
+        return self.located(stack)
+
+    def located(self, stack: Iterable[tuple[str, int]]) -> BlockedConnection:
+        """Like `asked_from`, for a stack of files and lines with the innermost first."""
         packages: dict[str, None] = {}
         in_library = ""
-        while frame is not None:
-            file = frame.f_code.co_filename
+        for file, line in stack:
             if is_users(file):
-                line = line_of(file, frame.f_lineno)
-                if not _INSTALLED.search(file):
-                    return replace(self, where=line, packages=tuple(packages))
-                packages[str(frame.f_globals.get("__name__")).partition(".")[0]] = None
-                in_library = in_library or _INSTALLED.split(line)[-1]
-            frame = frame.f_back
+                *outside, inside = _INSTALLED.split(file)
+                if not outside:
+                    return replace(self, where=line_of(file, line), packages=tuple(packages))
+                packages[inside.partition("/")[0].removesuffix(".py")] = None
+                in_library = in_library or f"{inside}:{line}"
         return replace(self, where=in_library, packages=tuple(packages))
 
 
@@ -116,49 +127,67 @@ def collect_blocked() -> Iterator[list[BlockedConnection]]:
 
 def report_blocked(connection: BlockedConnection, frame: FrameType | None = None) -> None:
     """Pass a blocked connection to the listeners. `frame` is where it was asked for: by default, here."""
-    located = connection.asked_from(frame or sys._getframe(1))
+    _notify(connection.asked_from(frame or sys._getframe(1)))
+
+
+def _notify(connection: BlockedConnection) -> None:
     for listener in _listeners[::-1]:
-        listener(located)
+        listener(connection)
+
+
+class _GrowingFile:
+    """A file in memory that one side appends to and the other reads piece by piece."""
+
+    def __init__(self, name: str) -> None:
+        from demi.confinement.syscalls import create_memory_file  # `ctypes` is slow to import.
+
+        self.descriptor = create_memory_file(name)
+        self._offset = 0
+
+    def read_new_lines(self) -> bytes:
+        # During a run, the functions of `os` are those of a simulated machine; `posix` is real.
+        unread = posix.fstat(self.descriptor).st_size - self._offset
+        data = posix.pread(self.descriptor, unread, self._offset)
+        data = data[: data.rfind(b"\n") + 1]
+        self._offset += len(data)
+        return data
 
 
 class BlockedLog:
     """The log that the supervisor writes and that each confined process reads its own entries from."""
 
     def __init__(self) -> None:
-        from demi.confinement.syscalls import create_memory_file  # `ctypes` is slow to import.
-
-        self.descriptor = create_memory_file("demi-blocked")
-        self._offset = 0
+        self._entries = _GrowingFile("demi-blocked")
+        self.descriptor = self._entries.descriptor
+        self._stacks: _GrowingFile | None = None
 
     def append(self, pid: int, thread: int, connection: BlockedConnection) -> None:
-        """In the supervisor, record an attempt and signal the process that made it."""
-        entry = [pid, thread, connection.host, connection.port, connection.path]
+        """In the supervisor, record an attempt and signal the thread that made it."""
+        from demi.confinement.syscalls import syscall
+
+        entry = [pid, connection.host, connection.port, connection.path]
         os.write(self.descriptor, json.dumps(entry).encode() + b"\n")
         with contextlib.suppress(OSError):
-            os.kill(pid, SIGNAL)
+            syscall("tgkill", pid, thread, SIGNAL)
 
     def listen(self) -> None:
-        """In the confined process, start passing new entries to the listeners."""
+        """In the confined process, start passing new entries to the listeners, also in its forks."""
+        faulthandler.unregister(SIGNAL)
         signal.signal(SIGNAL, self._read_entries)
-        signal.siginterrupt(SIGNAL, False)
+        self._record_stacks()
+        os.register_at_fork(after_in_child=self._record_stacks)
+
+    def _record_stacks(self) -> None:
+        # The file of the parent stays open: a fork may have closed it and reused its number.
+        self._stacks = _GrowingFile("demi-stacks")
+        faulthandler.register(SIGNAL, self._stacks.descriptor, all_threads=False, chain=True)
 
     def _read_entries(self, number: int, frame: FrameType | None) -> None:
-        # During a run, the functions of `os` are those of a simulated machine; `posix` is real.
-        unread = posix.fstat(self.descriptor).st_size - self._offset
-        data = posix.pread(self.descriptor, unread, self._offset)
-        data = data[: data.rfind(b"\n") + 1]
-        self._offset += len(data)
-        for line in data.splitlines():
-            pid, thread, host, port, path = json.loads(line)
-            if pid == posix.getpid():
-                asking = frame if thread == pid else _frame_of_thread(thread)
-                report_blocked(BlockedConnection(host, port, path), asking)
-
-
-def _frame_of_thread(native_id: int) -> FrameType | None:
-    import threading
-
-    for thread in threading.enumerate():
-        if thread.native_id == native_id:
-            return sys._current_frames().get(thread.ident or 0)
-    return None
+        assert self._stacks is not None
+        entries = map(json.loads, self._entries.read_new_lines().splitlines())
+        own = [BlockedConnection(*address) for pid, *address in entries if pid == posix.getpid()]
+        dumps = self._stacks.read_new_lines().split(_DUMP_HEADING)[1:] or [b""]
+        for index, connection in enumerate(own):
+            frames = _DUMPED_FRAME.findall(dumps[min(index, len(dumps) - 1)])
+            stack = [(unicode_escape_decode(file)[0], int(line)) for file, line in frames]
+            _notify(connection.located(stack))

@@ -19,9 +19,9 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 
-_NOTICE = struct.Struct(
-    "iii"
-)  # the process, and its descriptors for the message and for the wake-up
+_NOTICE = struct.Struct("iiiQ")
+"""The process, its descriptors for the message and for the wake-up, and the number of its request."""
+_requests = itertools.count()
 
 
 class Channel:
@@ -37,11 +37,12 @@ class Channel:
     def call(self, function: Callable[..., object], *args: object, **kwargs: object) -> object:
         """In a confined process, have the supervisor call a function. All values are pickled."""
         # During a run, the functions of `os` are those of a simulated machine; `posix` is real.
-        message = self._create_file("demi-request")
+        serial = next(_requests)
+        message = self._create_file(f"demi-request-{serial}")
         wait, wake = posix.pipe()
         try:
             _store(message, pickle.dumps((function, args, kwargs)))
-            posix.write(self.writer, _NOTICE.pack(posix.getpid(), message, wake))
+            posix.write(self.writer, _NOTICE.pack(posix.getpid(), message, wake, serial))
             posix.read(wait, 1)
             error, result = pickle.loads(_fetch(message))
         finally:
@@ -53,15 +54,19 @@ class Channel:
 
     def serve_one(self) -> None:
         """In the supervisor, answer the next request."""
-        pid, *numbers = _NOTICE.unpack(os.read(self.reader, _NOTICE.size))
+        pid, *numbers, serial = _NOTICE.unpack(os.read(self.reader, _NOTICE.size))
         opened: list[int] = []
         try:
-            for number, kind in zip(numbers, ("/memfd:demi-request", "pipe:"), strict=True):
-                path = f"/proc/{pid}/fd/{number}"
-                if not os.readlink(path).startswith(kind):
-                    return  # The caller was interrupted, and the number has a new owner.
-                opened.append(os.open(path, os.O_RDWR))
-            message, wake = opened
+            # The message is opened last and closed first: while it is there, so is its pipe.
+            for number in reversed(numbers):
+                opened.append(os.open(f"/proc/{pid}/fd/{number}", os.O_PATH))
+            if not os.readlink(f"/proc/self/fd/{opened[1]}").startswith(
+                f"/memfd:demi-request-{serial} "
+            ):
+                return  # The caller was interrupted, and the numbers have new owners.
+            for reference in opened[:]:
+                opened.append(os.open(f"/proc/self/fd/{reference}", os.O_RDWR))
+            wake, message = opened[2:]
             before = set(_resources)
             _store(message, _answer(_fetch(message)))
             self._handles |= _resources.keys() - before

@@ -67,7 +67,7 @@ class Shadow:
 
     def is_real_file(self, physical: str) -> bool:
         """Return whether the path of an open file is that of a real file outside the run."""
-        return physical.startswith("/") and not self._is_exempt(physical)
+        return is_device(physical) or (physical.startswith("/") and not self._is_exempt(physical))
 
     def redirect(self, path: str, access: Access, *, follow: bool, pid: int) -> str | None:
         """Return the physical path for a call, or None if the call may go ahead as it is.
@@ -87,6 +87,11 @@ class Shadow:
         virtual, passed_shadow = self._resolve(path, follow=follow, pid=pid)
         if access is not Access.READ and not self._is_exempt(virtual):
             try:
+                if self._is_shared(
+                    virtual
+                ):  # as for `O_TMPFILE`, or a `chmod` of the folder itself
+                    os.makedirs(self._root + virtual, exist_ok=True)
+                    return self._root + virtual
                 self._prepare(virtual, access)
             except OSError as error:
                 action = f"make a private copy of {virtual}, which the application changes"
@@ -100,6 +105,10 @@ class Shadow:
         if is_inside(path, self._run) or (self._alias and is_inside(path, self._alias)):
             return True
         return path.startswith(("/proc/", "/sys/", "/dev/")) and not is_inside(path, "/dev/shm")
+
+    def _is_shared(self, folder: str) -> bool:
+        """Return whether a folder is a usual temporary one, or the one that demi's own are in."""
+        return folder in _SHARED_FOLDERS or folder == os.path.dirname(os.path.dirname(self._run))
 
     def _physical(self, virtual: str) -> str:
         if self._alias and is_inside(virtual, self._alias):
@@ -176,7 +185,7 @@ class Shadow:
         if folder in self._merged or (self._is_shadowed(folder) and not always):
             return
         os.makedirs(self._root + folder, exist_ok=True)
-        if folder in _SHARED_FOLDERS or folder == os.path.dirname(os.path.dirname(self._run)):
+        if self._is_shared(folder):
             return
         names: list[str] = []
         with contextlib.suppress(PermissionError), os.scandir(folder) as entries:
@@ -230,6 +239,13 @@ class Shadow:
             for path in paths:
                 self._copy_up(path, with_content=True)
                 self._placeholders.discard(path)
+
+
+def is_device(path: str) -> bool:
+    """Return whether an absolute path names a device, which is never copied."""
+    return path.startswith("/dev/") and not (
+        is_inside(path, "/dev/shm") or is_inside(path, "/dev/fd")
+    )
 
 
 def _read_link(path: str) -> str:

@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from demi.confinement import seccomp
-from demi.confinement.shadow import Access, Shadow
+from demi.confinement.shadow import Access, Shadow, is_device
 from demi.interpose.processes.launch import Command
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import KERNEL, NAMES, NR, NUMBERS, R8, R9, R10, RDI, RDX, RSI
@@ -77,6 +77,7 @@ _PATHS: dict[str, Sequence[_Path]] = {
     **_calls("rename", _Path(0, _MOVE, follows=False), _Path(1, _MOVE, follows=False)),
     **_calls("renameat renameat2", _Path(1, _MOVE, 0, False), _Path(3, _MOVE, 2, False)),
 }
+_METADATA = frozenset(NUMBERS[name] for name in seccomp.METADATA_CALLS if name in _PATHS)
 UNCOUNTED = frozenset(NUMBERS[name] for name in _PATHS if name in KERNEL)
 """The calls that stop only in nodes with a shadow."""
 
@@ -133,6 +134,8 @@ def _answer_redirected(
             if path.access is _CHANGE and path.folder is not None and shadow.is_real_file(start):
                 return 0  # A real file that is open for reading keeps its permissions and times.
             continue
+        if is_device(text) and NUMBERS[name] in _METADATA:
+            return 0  # So does `/dev/null`, when it stands for a log file.
         found = shadow.redirect(
             f"{start}/{text}", path.access, follow=path.follows, pid=process.pid
         )
