@@ -274,7 +274,9 @@ def shorten(text: str) -> str:
 
 
 def describe_reduction(before: int, report: Report) -> str:
-    """Say how many steps the minimized trace has, which is what `demi view` will show."""
+    """Say how many steps the minimized trace has, and how many of them `demi view` will show."""
+    from demi.render.outline import count_shown
+
     trace = report.trace
     if not len(trace):
         return "to no event at all: it fails when the nodes start"
@@ -286,6 +288,8 @@ def describe_reduction(before: int, report: Report) -> str:
     )
     if essential < len(trace):
         text += f"; {count(len(trace) - essential)} of the events only follow the default schedule"
+    if (shown := count_shown(trace)) < len(trace):
+        text += f"; the view shows {count(shown)}"
     if report.interrupted:
         return text + "; interrupted, so this is the smallest so far"
     if report.exhausted:

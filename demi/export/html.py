@@ -31,6 +31,7 @@ from demi.export.steps import (
     violated,
 )
 from demi.minimizer.certificate import minimality
+from demi.render.cause import cause_lines
 from demi.render.cells import brief, safe
 from demi.trace.model import Trace
 
@@ -101,6 +102,8 @@ def _head(source: Source) -> str:
     """How the run ended, and what ran."""
     said = violated(source.trace)
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
+    if cause := "\n".join(markup(text) for text, _ in cause_lines(source.trace)):
+        verdict += f'<pre class="cause" tabindex="0">{cause}</pre>'
     whole, settings = map(markup, facts(source.trace))
     if not settings:
         return f'{verdict}<p class="facts">{whole}</p>'

@@ -6,6 +6,7 @@ import shlex
 
 from demi.core.quoting import markup
 from demi.export.steps import Source, picture, violated
+from demi.render.cause import project_lines
 from demi.render.cells import safe
 
 
@@ -25,12 +26,16 @@ def write_junit(source: Source) -> str:
     elif trace.footer is None:
         skipped = 1
         body = '    <skipped message="the run was interrupted, there is no verdict"/>\n'
+    place = "".join(
+        f' file={_xml(safe(frame.file))} line="{frame.line}"'
+        for frame, _ in project_lines(trace)[:1]
+    )
     suite = _xml(f"demi {trace.header.target}")
     return (
         '<?xml version="1.0" encoding="utf-8"?>\n'
         f'<testsuites>\n<testsuite name={suite} tests="1" failures="{failed}" errors="0" '
         f'skipped="{skipped}">\n'
-        f"  <testcase classname={suite} name={_xml(source.name)}>\n"
+        f"  <testcase classname={suite} name={_xml(source.name)}{place}>\n"
         f"{body}  </testcase>\n</testsuite>\n</testsuites>\n"
     )
 

@@ -21,6 +21,7 @@ from demi.render.call_tree import CallPicture
 from demi.render.cells import Abbreviated, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
 from demi.render.outline import outline
+from demi.render.payloads import shorten_sql, sql_of
 from demi.render.summary import drawing
 from demi.render.timeline import Fold, story_of
 from demi.trace.model import Trace
@@ -60,6 +61,8 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         paused.at(step.number - 1, {(place[node],) for node in fold.paused if node in place})
         cuts.at(step.number - 1, _links(fold, place))
         row = _row(step, place, state, len(touched) > 1) | _more(step, spoken(entry.msg))
+        if sql := sql_of(entry.msg):
+            row["said"] = "; ".join(filter(None, (safe(shorten_sql(sql)), row["said"])))
         if entry.decides:
             row["said"] = "; ".join(filter(None, (f"decides: {entry.decides} fail", row["said"])))
         if step.kind == Kind.INJECT and entry.name.label in _FAULTS:
@@ -99,7 +102,7 @@ def _row(
         "causes": sorted({*step.causes, *([] if step.sent is None else [step.sent])}),
         "label": step.label or step.words,
         "words": step.words,
-        "said": "; ".join(part for part in (step.trouble, *step.changes) if part),
+        "said": "; ".join(part for part in (step.trouble, *step.locations, *step.changes) if part),
         "lost": step.trouble.startswith("lost:"),
         "wide": wide,
         "state": msgspec.Raw(msgspec.json.encode(state)) if state else None,

@@ -20,6 +20,7 @@ from demi.core.quoting import longest_fence, markdown, markup, visible_lines
 from demi.export.steps import ExportedStep, Source, reversals, steps
 from demi.minimizer.certificate import ONE_MINIMAL, minimality
 from demi.render.call_tree import call_rows
+from demi.render.cause import cause_lines
 from demi.render.cells import brief, safe
 from demi.render.lanes import render
 from demi.render.outline import Outline, outline
@@ -103,6 +104,7 @@ def _part(source: Source, target: str) -> list[str]:
     return [
         f"# {markdown(trace.header.target)}: {markdown(_result(trace))}",
         *_wrong(trace),
+        *_cause(trace),
         _facts(trace),
         "## In one screen",
         _fenced(_picture(trace)),
@@ -130,6 +132,11 @@ def _wrong(trace: Trace) -> list[str]:
             f"The run that it was minimized from said: {markdown(safe(before, scan=2000))}."
         )
     return said
+
+
+def _cause(trace: Trace) -> list[str]:
+    lines = [text for text, _ in cause_lines(trace)]
+    return [_fenced("\n".join(lines))] if lines else []
 
 
 def _facts(trace: Trace) -> str:

@@ -8,6 +8,7 @@ from urllib.parse import quote
 import msgspec
 
 from demi.export.steps import ExportedStep, Source, steps, violated
+from demi.render.cause import describe_pattern, find_cause, project_lines
 from demi.render.cells import safe
 
 SCHEMA = "https://json.schemastore.org/sarif-2.1.0.json"
@@ -33,14 +34,24 @@ def write_sarif(source: Source) -> str:
 
 
 def _result(source: Source, rule: str) -> dict[str, Any]:
-    place = {"physicalLocation": _place(source)}
-    flow = [_event(step, place) for step in steps(source.trace)]
+    trace = source.trace
+    # Services demand a line, so the trace file stands in where no line of the project is known.
+    trace_file = _place(source.name, 1)
+    flow = [_event(step, trace_file) for step in steps(trace)]
+    lines = [
+        {**_place(frame.file, frame.line), "message": {"text": text}}
+        for frame, text in project_lines(trace)
+    ]
+    pattern = find_cause(trace).pattern
+    advice = f". {describe_pattern(pattern)}" if pattern else ""
+    related = [{"id": number, **line} for number, line in enumerate(lines[1:], 1)]
     return {
         "ruleId": rule,
         "ruleIndex": 0,
         "level": "error",
-        "message": {"text": f"{violated(source.trace)}, after {len(flow)} events"},
-        "locations": [place],
+        "message": {"text": f"{violated(trace)}, after {len(flow)} events{advice}"},
+        "locations": lines[:1] or [trace_file],
+        **({"relatedLocations": related} if related else {}),
         "partialFingerprints": {"invariant/v1": rule},
         "codeFlows": [{"threadFlows": [{"locations": flow}]}],
     }
@@ -55,7 +66,6 @@ def _event(step: ExportedStep, place: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _place(source: Source) -> dict[str, Any]:
-    """The file of the trace, which knows no lines of the system's code; services want a line."""
-    uri = quote(safe(source.name))
-    return {"artifactLocation": {"uri": uri}, "region": {"startLine": 1}}
+def _place(file: str, line: int) -> dict[str, Any]:
+    artifact = {"uri": quote(safe(file))}
+    return {"physicalLocation": {"artifactLocation": artifact, "region": {"startLine": line}}}

@@ -20,6 +20,7 @@ from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
 from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
+from demi.render.cause import describe_locations
 from demi.render.cells import UNICODE, brief, safe
 from demi.render.differences import phrases
 from demi.render.lanes import render
@@ -87,10 +88,12 @@ class ExportedStep:
     sent: int | None
     causes: tuple[int, ...]
     violates: bool
+    locations: tuple[str, ...] = ()
+    """Where the step resumes, preempts or cancels a thread or task."""
 
     @property
     def text(self) -> str:
-        parts = (self.words, *self.changes, self.payload, self.trouble)
+        parts = (self.words, *self.locations, *self.changes, self.payload, self.trouble)
         return "  ".join(part for part in parts if part)
 
 
@@ -134,6 +137,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 sent=order.sources[at] if order.sources[at] >= 0 else None,
                 causes=order.edges[at],
                 violates=at == last,
+                locations=tuple(map(safe, describe_locations(entry))),
             )
         )
     return found

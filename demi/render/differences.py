@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from demi.core.events import EventName
-from demi.render.cells import Glyphs, brief, safe
+from demi.render.cells import Abbreviated, Glyphs, brief, safe
 from demi.render.timeline import UNKNOWN, VALUE_MAX, Change
 from demi.trace.model import Entry, Trace
 
@@ -27,6 +27,8 @@ def phrases(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]
 
     texts = []
     for change in changes:
+        if _is_client_bookkeeping(change):
+            continue
         name = safe(change.field[:VALUE_MAX], plain)
         if change.grown:
             texts.append(f"{name} +{said(change.new)}")
@@ -36,6 +38,19 @@ def phrases(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]
             was = "" if change.old is UNKNOWN else f"{said(change.old)}{glyphs.to}"
             texts.append(f"{name} {was}{said(change.new)}")
     return sorted(texts, key=lambda text: "[" in text or "{" in text)
+
+
+def _is_client_bookkeeping(change: Change) -> bool:
+    """Return whether a change is demi's HTTP client noting a request, which the messages show anyway."""
+    if change.field != "history":
+        return False
+    if isinstance(change.new, Abbreviated):
+        return "ask(" in change.new.text
+    return (
+        isinstance(change.new, list)
+        and bool(change.new)
+        and all(isinstance(event, dict) and event.get("f") == "ask" for event in change.new)
+    )
 
 
 def _appended(old: Any, new: Any) -> list[Any]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from demi.core.events import THREAD_STOPPED_PREFIX, EventName, Kind
+from demi.core.events import INTERRUPT, THREAD_STOPPED_PREFIX, EventName, Kind
 from demi.core.invariant import Violation
-from demi.core.quoting import spoken
+from demi.render.cause import describe_locations
 from demi.render.cells import (
     ASCII,
     UNICODE,
@@ -26,6 +26,7 @@ from demi.render.cells import (
 )
 from demi.render.differences import phrases
 from demi.render.outline import Outline, outline
+from demi.render.payloads import summarize
 from demi.render.summary import WORD, WORDS_SCANNED, ending, guilty, heading, stories
 from demi.render.timeline import Change, Fold, StepDiff, is_crash, losses, story_of, why_lost
 from demi.trace.model import Entry, RunHeader, Trace
@@ -333,10 +334,10 @@ class Painter:
             error, where, text = (entry.fail.get(key, "") for key in ("error", "where", "text"))
             said = f"{self.glyphs.crash} raised {error} in {where}: {text}"
             parts.append((safe(said, self.plain), "bad"))
-        payload = brief(spoken(entry.msg), PAYLOAD_MAX, self.glyphs.more, self.plain)
+        payload = brief(summarize(entry.msg), PAYLOAD_MAX, self.glyphs.more, self.plain)
         if name.kind == Kind.INJECT and entry.msg is not None:
-            parts.append((payload, "input"))
-        stops = [
+            parts.append((_describe_interrupt(entry, name, self.plain) or payload, "input"))
+        stops = describe_locations(entry) or [
             line.removeprefix(THREAD)
             for line in entry.log
             if line.startswith(THREAD_STOPPED_PREFIX)
@@ -373,6 +374,13 @@ class Painter:
             if cells - at < 2:
                 break
             at = strip.put(at, clip(text, cells - at, self.glyphs.more), style) + 2
+
+
+def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
+    """Describe an input that only counts down to a preemption, whose place a later row names."""
+    if name.label == INTERRUPT and isinstance(entry.msg, dict) and entry.msg.keys() == {"turns"}:
+        return f"preempts the next step of {safe(name.node, plain)}"
+    return ""
 
 
 def _ends(name: EventName) -> tuple[str, ...]:

@@ -20,14 +20,18 @@ from itertools import groupby
 from typing import NamedTuple
 
 from demi.core.events import NEXT_TURN, Kind, parse_id
+from demi.core.locations import RESUMED
 from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cells import safe
-from demi.render.timeline import STREAM_ENDS, ends_stream, losses
+from demi.render.conflicts import Conversations, unrelated_statements
+from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
+from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
 SHOWN_MAX = 40  # steps: a screen
 WHOLE_MAX = 2 * SHOWN_MAX  # steps: a second screen is better than a guess at what matters
 REPEATED_MIN = 3  # steps that are worth a line of their own instead
+INTERRUPTIONS_MAX = 8  # preemptions and cancellations that a long run keeps
 NAMED_MAX = 2  # kinds of repeated steps that such a line names
 RESUMES = ":resume"  # ends the name of an event by which a thread goes on
 
@@ -48,11 +52,13 @@ class Outline(NamedTuple):
 
     repeated: for a step that stands for those behind it as well, what they do.
     connections: all that is left out besides only opens or ends a connection.
+    by_conflict: the steps were chosen because they conflict on shared data or lead to such steps.
     """
 
     steps: frozenset[int] = frozenset()
     repeated: Mapping[int, str] = {}
     connections: bool = False
+    by_conflict: bool = False
 
     @property
     def told(self) -> str:
@@ -61,13 +67,23 @@ class Outline(NamedTuple):
         said += ["repeated steps in one line"] * bool(self.repeated)
         if said:
             return ", ".join(said)
+        if self.by_conflict:
+            return f"showing the {len(self.steps)} steps around the conflict"
         others = "the others in the ordinary order"
         return f"showing {len(self.steps)}, {others}" if self.steps else ""
 
 
 def outline(trace: Trace) -> Outline:
-    """The steps to show."""
-    return _repeated(trace) if trace.chosen is None else _telling(trace, trace.chosen)
+    """Return the steps that a view shows at first."""
+    shown = _repeated(trace) if trace.chosen is None else _telling(trace, trace.chosen)
+    steps = shown.steps or frozenset(range(1, len(trace) + 1))
+    unrelated = unrelated_statements(trace) & (steps - {len(trace)})
+    return Outline(steps - unrelated, by_conflict=True) if len(unrelated) >= REPEATED_MIN else shown
+
+
+def count_shown(trace: Trace) -> int:
+    """Return how many steps a view shows at first."""
+    return len(outline(trace).steps) or len(trace)
 
 
 def _repeated(trace: Trace) -> Outline:
@@ -102,7 +118,7 @@ def _routine(entry: Entry, arrives: set[str]) -> str:
     """What several such steps in a row do, with a place for their number; "" for a step that matters."""
     if not entry.is_timer or entry.delta or entry.also or entry.fail or entry.log or entry.lost:
         return ""
-    if _goes_on(entry) or not arrives.isdisjoint(entry.out):
+    if _goes_on(entry) or _is_interrupted(entry) or not arrives.isdisjoint(entry.out):
         return ""
     node, label = (
         part.replace("{", "{{").replace("}", "}}") for part in (entry.name.node, entry.name.label)
@@ -130,16 +146,58 @@ def _telling(trace: Trace, chosen: Sequence[str]) -> Outline:
     arrives = set(steps)
     quiet |= {step for step, one in enumerate(entries, 1) if _routine(one, arrives)} - {*needed}
     rest = frozenset(steps.values()) - quiet
+    if len(rest) > SHOWN_MAX and (around := _around_conflicts(trace, steps, needed, quiet)):
+        return Outline(around, by_conflict=True)
     if len(rest) <= WHOLE_MAX:
         return Outline(rest) if quiet else Outline()
     work = [_work(entries, step) - quiet for step in needed if entries[step - 1].is_external]
     races = _nearest([*_races(entries, steps, set().union(*work))])[: SHOWN_MAX // 2]
-    order = [*needed, *races, *_leading(trace, steps, last)]
+    interrupted = [step for step, entry in enumerate(entries, 1) if _is_interrupted(entry)]
+    order = [*needed, *interrupted[-INTERRUPTIONS_MAX:], *races, *_leading(trace, steps, last)]
     shown = frozenset([*dict.fromkeys(step for step in order if step not in quiet)][:SHOWN_MAX])
     for one in sorted(work, key=len):
         if len(one) <= SHOWN_MAX and len(shown | one) <= WHOLE_MAX:
             shown |= one
     return Outline(shown)
+
+
+def _around_conflicts(
+    trace: Trace, steps: Mapping[str, int], needed: Sequence[int], quiet: Set[int]
+) -> frozenset[int]:
+    """Return the accesses to shared data that conflict, with what leads to them; none if there are none.
+
+    If they do not all fit, those nearest to the chosen events and to the violation are kept.
+    """
+    entries, conversations = trace.entries, Conversations(trace.entries)
+    late = [step for step in needed[1:] if entries[step - 1].name.kind == Kind.DELIVER]
+    neighbours = [one for step in late[:SHOWN_MAX] for one in conversations.neighbours(step)]
+    accesses = conversations.conflicting()
+    if not accesses or not needed:
+        return frozenset()
+    anchors = [step for step in needed if not entries[step - 1].is_external] or needed
+    accesses.sort(key=lambda step: min(abs(step - anchor) for anchor in anchors))
+    accesses = accesses[: SHOWN_MAX // 2]
+    read = trace.violation.detail.read if trace.violation else ()
+    judged = [
+        step
+        for step, entry in enumerate(entries, 1)
+        if any(f"{entry.name.node}.{field}" in read for field in entry.delta)
+    ]
+    order = [
+        *needed,
+        *_nearest([*_races(entries, steps, set())])[: SHOWN_MAX // 4],
+        *accesses,
+        *neighbours,
+        *judged[-INTERRUPTIONS_MAX:],
+        *conversations.context(sorted(accesses))[::-1],
+        *(reply for step in accesses for reply in conversations.with_replies(step)),
+    ]
+    return frozenset([*dict.fromkeys(step for step in order if step not in quiet)][:SHOWN_MAX])
+
+
+def _is_interrupted(entry: Entry) -> bool:
+    """Return whether a step has preempted a thread or cancelled a task of the program."""
+    return any(location.kind != RESUMED for location in locations_in(entry.extra))
 
 
 def _connections(entries: Sequence[Entry]) -> set[int]:
@@ -157,7 +215,7 @@ def _connections(entries: Sequence[Entry]) -> set[int]:
         elif name.label not in ENDING or not all(map(ends_stream, entry.out)):
             continue
         stops = any(parse_id(timer).label == NEXT_TURN for timer in entry.armed)
-        said = entry.delta or entry.also or entry.log or entry.decides
+        said = entry.delta or entry.also or entry.log or entry.decides or _is_interrupted(entry)
         if not (said or stops or entry.fail or entry.fell or losses(entry)):
             found.add(step)
     return found
@@ -167,7 +225,7 @@ def _leading(trace: Trace, steps: Mapping[str, int], last: Sequence[int]) -> lis
     """The changes that the violation in `last` speaks of, the messages that led to them, other changes."""
     entries, found = trace.entries, trace.violation
     guilty = found.detail.nodes if found else ()
-    changed = [step for step, entry in enumerate(entries, 1) if entry.delta]
+    changed = [step for step, entry in enumerate(entries, 1) if entry.delta.keys() - {LAST_LINE}]
     ends = [step for step in changed if entries[step - 1].name.node in guilty]
     ends = sorted({*ends, *last}, reverse=True)
     chains = [_chain(entries, steps, end) for end in ends]

@@ -21,6 +21,7 @@ from typing import Any
 
 from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
+from demi.render.cause import cause_lines
 from demi.render.cells import Glyphs, Row, brief, clip, safe, styled, width
 from demi.render.timeline import Observed, StepDiff, story_of
 from demi.trace.model import RECORDING, Entry, Trace, original_text
@@ -99,7 +100,24 @@ def heading(
     lines += _folded([safe(fact, plain) for fact in size], dot, cells, glyphs, "dim")
     if trace.violation is not None:
         lines += _folded([_verdict(trace, plain)], "", cells, glyphs, "bad")
+        lines += _cause_rows(trace, cells, glyphs, plain)
     return [*lines, Row("")]
+
+
+def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[Row]:
+    """Return the violation's text and its cause in the source, if the trace shows one."""
+    cause = cause_lines(trace, plain)
+    if not cause or trace.violation is None:
+        return []
+    words = safe(trace.violation.detail.text, plain).split(" ")
+    rows = _folded(words, " ", cells, glyphs, "", INDENT)
+    for text, style in cause:
+        indent = INDENT + " " * (len(text) - len(text.lstrip(" ")))
+        first, *rest = _folded(text.lstrip(" ").split(" "), " ", cells, glyphs, style, indent)
+        more = " ".join(row.text.lstrip() for row in rest)
+        continued = clip(f"{indent}{INDENT}{more}", cells, glyphs.more).rstrip()
+        rows += [first, styled(continued, style)] if more else [first]
+    return rows
 
 
 def ending(

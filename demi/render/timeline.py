@@ -32,6 +32,8 @@ ITEMS_MAX = 64
 """Items and characters of one observed value that are kept; beyond, its brief form is."""
 TEXT_MAX = 2000
 HEARD_MAX = 512  # links and types of messages remembered per node; more is a flood nobody reads
+LAST_LINE = "says"
+"""The field in which a process without other fields shows its last line of output."""
 _LIFE = (Kind.START, Kind.RESTART, Kind.CRASH)
 
 
@@ -142,6 +144,8 @@ class Fold:
             links = {(first, second)} if ">" in entry.id else {(first, second), (second, first)}
             self.cut = cut | links if name.kind == Kind.CUT else cut - links
         changes = self._changes(name.node, entry.delta) if entry.delta else ()
+        if entry.log and LAST_LINE in entry.delta:  # the step's log already shows that line
+            changes = tuple([change for change in changes if change.field != LAST_LINE])
         for node, delta in entry.also.items() if entry.extra else ():
             changes += tuple([
                 replace(change, field=f"{node} {change.field}") for change in self._changes(node, delta)

@@ -14,8 +14,11 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from demi.core.events import FIRST_EXTERNAL, Drawn, Event, External, delivery_id, timer_id
+from demi.core.invariant import HANG, Violation
+from demi.core.locations import DEADLOCKED, SupportsLocations, Suspension
 from demi.core.world import Facts, Step, SupportsDeferredRecording, World, supports
 from demi.interpose.payload import to_json
+from demi.trace.locations import LOCATIONS, SourceFiles
 from demi.trace.model import ALSO, DRAWN, Entry
 
 Taken = Event | External
@@ -145,6 +148,9 @@ class Recorder:
         self._deferred_world = (
             world if block > 1 and supports(world, SupportsDeferredRecording) else None
         )
+        self._located_world = world if supports(world, SupportsLocations) else None
+        self._resumed: Sequence[Suspension] = ()
+        self._sources = SourceFiles()
         self._block = block
         self._buffered: list[Noticed] = []
         self._noted: list[Any] = []  # of the same steps
@@ -182,6 +188,8 @@ class Recorder:
         self._enabled = count = len(enabled)
         if count and enabled[-1][0] >= FIRST_EXTERNAL:
             self._enabled = internal_count(enabled)
+        if self._located_world is not None:
+            self._resumed = self._located_world.locate_before(event)
 
     def begun(self) -> Entry:
         """Return an entry for the event that is about to be executed, without its effects."""
@@ -201,6 +209,10 @@ class Recorder:
                 self._seen[node] = now
         if external is not None or step.wide or step.involved:
             extra = self._extra_keys(step, node)
+        if self._located_world is not None:
+            suspensions = [*self._resumed, *self._located_world.locate_after(step)]
+            if suspensions and (locations := self._sources.encode(suspensions, self._world.names)):
+                extra = {**extra, LOCATIONS: locations}
         row = step, external, self._enabled, delta, extra
         if self._deferred_world is None:
             self._emit_entry(row, _facts(self._world, step))
@@ -254,6 +266,19 @@ class Recorder:
                 found[self._world.names[node]] = changes(before, now)
                 self._seen[node] = now
         return found
+
+
+def unfinished_locations(world: World, violation: Violation) -> list[Any]:
+    """Return where threads and tasks wait at a deadlock or hang, as a footer stores it."""
+    names = world.names
+    unfinished = world.locate_unfinished() if supports(world, SupportsLocations) else ()
+    if violation.detail.key.rpartition("/")[2] not in ("deadlock", "livelock", HANG):
+        unfinished = [one for one in unfinished if one.kind == DEADLOCKED]
+    guilty_first = sorted(
+        unfinished,
+        key=lambda one: (one.kind != DEADLOCKED, names[one.node] not in violation.detail.nodes),
+    )
+    return SourceFiles().encode(guilty_first, names)
 
 
 def _drawn(drawn: Drawn) -> dict[str, Any]:

@@ -29,6 +29,7 @@ from demi.core.atomic_write import finish, make_folder, parts_of
 from demi.core.errors import TraceError, UsageError
 from demi.core.invariant import violation_to_json
 from demi.trace.foreign import HEAD_BYTES, refusal
+from demi.trace.locations import LOCATIONS
 from demi.trace.model import (
     DECIDES,
     HEADER_KEYS,
@@ -142,24 +143,30 @@ def encode(trace: Trace) -> bytes:
     return b"".join(lines)
 
 
-def _without_decides(entry: Entry) -> Entry:
-    extra = {key: value for key, value in entry.extra.items() if key != DECIDES}
-    return msgspec.structs.replace(entry, extra=extra)
+def _without_commentary(extra: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in extra.items() if key not in (DECIDES, LOCATIONS)}
 
 
 def digest(trace: Trace) -> str:
     """Return the hexadecimal digest by which a minimized trace refers to its original.
 
-    It ignores package versions, the source digest, the fields that the invariant read and the
-    results of `demi why`, so the same run has the same digest on every machine.
+    It ignores package versions, the source digest, source locations, the fields that the invariant
+    read and the results of `demi why`, so the same run has the same digest on every machine.
     """
     normalized = replace(trace, header=replace(trace.header, versions={}, code=""))
-    if any(DECIDES in entry.extra for entry in trace.entries):
-        normalized = replace(normalized, entries=tuple(map(_without_decides, trace.entries)))
+    if any(map(_extra, trace.entries)):
+        entries = tuple(
+            msgspec.structs.replace(entry, extra=_without_commentary(entry.extra))
+            for entry in trace.entries
+        )
+        normalized = replace(normalized, entries=entries)
     found = trace.violation
-    if found is not None and found.detail.read and trace.footer is not None:
+    if found is not None and trace.footer is not None:
         found = replace(found, detail=replace(found.detail, read=()))
-        normalized = replace(normalized, footer=replace(trace.footer, violation=found))
+        footer = replace(
+            trace.footer, violation=found, extra=_without_commentary(trace.footer.extra)
+        )
+        normalized = replace(normalized, footer=footer)
     return hashlib.blake2b(encode(normalized), digest_size=8).hexdigest()
 
 

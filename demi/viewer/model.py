@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
+from demi.render.cause import cause_lines
 from demi.render.outline import Outline, outline
 from demi.render.timeline import Story
 from demi.trace.model import CHOSEN, Entry, Trace
@@ -74,6 +75,7 @@ class ViewerModel:
         self._side = 0
         self.version = 0
         self._trail: list[RowRef] = []
+        self._causes: dict[int, list[tuple[str, str]]] = {}
         self.base: Rows = pairs or AllRows(sides[0].source)
         self._rows: Rows = self.base
         self._lines = ShownLines(0)
@@ -88,6 +90,15 @@ class ViewerModel:
             self.row = self._rows.row(self.bad(side), side)
 
     # ---- what there is
+
+    def cause_lines(self) -> list[tuple[str, str]]:
+        """Return the cause of the selected trace's violation. Of a long trace, only the footer is read."""
+        source = self.facts.source
+        if self.side not in self._causes:
+            entries = tuple(map(source.entry, range(len(source) if len(source) <= READ_MAX else 0)))
+            trace = Trace(source.header, entries, source.footer)
+            self._causes[self.side] = cause_lines(trace, self.plain)
+        return self._causes[self.side]
 
     @property
     def side(self) -> int:

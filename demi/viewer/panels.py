@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from demi.core.events import Kind
 from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
+from demi.render.cause import describe_locations
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
 from demi.render.summary import story
 from demi.render.timeline import UNKNOWN, losses
@@ -155,7 +156,7 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
     found = source.footer.violation if source.footer else None
     if found is None:
         return None
-    lines = [(safe(found.detail.text, plain, TEXT_MAX), "bad")]
+    lines = [(safe(found.detail.text, plain, TEXT_MAX), "bad"), *model.cause_lines()]
     before = original_text(source.header, found)
     if before:
         lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
@@ -199,6 +200,7 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
         lines.append((f"{word} in step {cause} by {safe(facts.entry(cause).id, plain)}", ""))
     elif entry.is_external:
         lines.append(("external", "input"))
+    lines += [(safe(text, plain), "timer") for text in describe_locations(entry)]
     lines += [(f'"{safe(text, plain)}"', "") for text in entry.log[:LOGGED_HERE]]
     if len(entry.log) > LOGGED_HERE:
         lines.append((f"and {len(entry.log) - LOGGED_HERE} more lines in its log", "dim"))

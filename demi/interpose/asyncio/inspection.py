@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from types import FrameType
 from typing import Any
 
+from demi.core.events import Event
+from demi.core.locations import CANCELLED, PREEMPTED, RESUMED, WAITING, Suspension
+from demi.core.world import Step
 from demi.interpose.asyncio.host import HOST, Host
+from demi.interpose.asyncio.host_threads import HostThread
 from demi.interpose.asyncio.lifecycle import set_running, suspend
+from demi.interpose.asyncio.loop import HeldTask
 from demi.interpose.python.inspection import (
     NodeNames,
     Resting,
     Wake,
     files_of,
+    program_stack,
     register,
     stack_from,
 )
@@ -37,8 +44,37 @@ def _leave_host() -> Wake:
 register(_leave_host)
 
 
+CANCELLATIONS_MAX = 100  # in one step
+_cancelled: list[Suspension] = []
+
+
+@functools.wraps(asyncio.Task.cancel)  # a timer is named after its callback, which this may be
+def _cancel_and_locate(task: asyncio.Task[Any], msg: Any = None) -> bool:
+    """Replace `Task.cancel` during a recorded step: afterwards the task has left its `await`."""
+    host, is_running = HOST.get(), getattr(task.get_coro(), "cr_running", False)
+    if host is not None and not (task.done() or is_running) and len(_cancelled) < CANCELLATIONS_MAX:
+        _cancelled.append(_locate_task(CANCELLED, host.index, task))
+    return asyncio.Task.cancel(task, msg)
+
+
+def _locate_task(kind: str, node: int, task: asyncio.Task[Any]) -> Suspension:
+    stack = program_stack(_awaited_frames(task.get_coro()))
+    name = stack[-1].function.rpartition("<locals>.")[2] if stack else ""
+    return Suspension(kind, node, name, stack)
+
+
+def _locate_thread(kind: str, thread: HostThread) -> Suspension:
+    return Suspension(
+        kind, thread.host.index, thread.name, program_stack(stack_from(thread.gr_frame))
+    )
+
+
+def _is_runnable(task: Any) -> bool:
+    return not task.done() and (task._fut_waiter is None or task._fut_waiter.done())
+
+
 class AsyncioInside:
-    """The part of `AsyncioWorld` that implements `Inside`."""
+    """The part of `AsyncioWorld` that implements `Inside` and `SupportsLocations`."""
 
     names: Sequence[str]
     hosts: list[Host | None]
@@ -63,10 +99,49 @@ class AsyncioInside:
             frames = () if task.done() else _awaited_frames(task.get_coro())
             if frames:
                 suspended.append(Resting(getattr(task.get_coro(), "__qualname__", ""), frames))
-        threads = self.loop.threads
-        for thread in threads.waiting(node) if threads is not None else ():
+        for thread in self._suspended_threads(node):
             suspended.append(Resting(f"thread {thread.name}", stack_from(thread.gr_frame)))
         return suspended
+
+    def locate_before(self, event: Event) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        _cancelled.clear()
+        type.__setattr__(HeldTask, "cancel", _cancel_and_locate)
+        return [
+            _locate_thread(RESUMED, thread)
+            for thread in self._suspended_threads(event[1])
+            if thread.timer is not None and thread.timer.event == event
+        ]
+
+    def locate_after(self, step: Step) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        if "cancel" in vars(HeldTask):
+            type.__delattr__(HeldTask, "cancel")
+        node, found = step.event[1], [*dict.fromkeys(_cancelled)]
+        host = self.hosts[node] if step.stopped else None
+        if host is not None:
+            found += [
+                _locate_task(PREEMPTED, node, task) for task in host.tasks if _is_runnable(task)
+            ]
+        for thread in self._suspended_threads(node):
+            event = None if thread.timer is None else thread.timer.event
+            if event in step.armed and event in self.loop.timers.preempted:
+                found.append(_locate_thread(PREEMPTED, thread))
+        return found
+
+    def locate_unfinished(self) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        found: list[Suspension] = []
+        for node, host in enumerate(self.hosts):
+            if host is not None:
+                found += [
+                    _locate_task(WAITING, node, task) for task in host.tasks if not task.done()
+                ]
+                found += [_locate_thread(WAITING, one) for one in self._suspended_threads(node)]
+        return found
+
+    def _suspended_threads(self, node: int) -> list[HostThread]:
+        return [] if self.loop.threads is None else [*self.loop.threads.waiting(node)]
 
     def files(self) -> list[str]:
         return files_of(sys.modules)

@@ -15,6 +15,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from types import FrameType
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
+from demi.core.errors import is_users
+from demi.core.locations import CodePoint
 from demi.core.world import World
 from demi.interpose.python.sandbox import unguarded
 
@@ -119,6 +121,15 @@ def stack_from(frame: FrameType | None) -> tuple[FrameType, ...]:
         frames.append(frame)
         frame = frame.f_back
     return tuple(frames[::-1])
+
+
+def program_stack(frames: Sequence[FrameType]) -> tuple[CodePoint, ...]:
+    """Return the program's part of a stack that is given outermost first, innermost first."""
+    return tuple(
+        CodePoint(frame.f_code.co_filename, frame.f_lineno or 0, frame.f_code.co_qualname)
+        for frame in reversed(frames)
+        if is_users(frame.f_code.co_filename)
+    )
 
 
 def files_of(modules: Mapping[str, Any]) -> list[str]:

@@ -7,16 +7,21 @@ from contextlib import contextmanager
 from typing import Any
 
 from demi.core.errors import is_users
+from demi.core.events import Event
+from demi.core.locations import DEADLOCKED, PREEMPTED, RESUMED, WAITING, Suspension
+from demi.core.world import Step
 from demi.interpose.python.inspection import (
     NodeNames,
     Resting,
     Wake,
     files_of,
+    program_stack,
     register,
     stack_from,
 )
-from demi.interpose.threads.host import CURRENT, LOOKS_MAX, rewind, unread
+from demi.interpose.threads.host import CURRENT, LOOKS_MAX, Task, rewind, unread
 from demi.interpose.threads.kernel import Kernel
+from demi.interpose.threads.lifecycle import deadlock
 from demi.interpose.threads.program import Image
 from demi.interpose.threads.watchdog import suspend
 
@@ -47,12 +52,19 @@ def _sleep() -> Wake:
 register(_sleep)
 
 
+def _locate(kind: str, task: Task) -> Suspension:
+    return Suspension(
+        kind, task.host.index, task.name, program_stack(stack_from(task.green.gr_frame))
+    )
+
+
 class ThreadsInside:
     """The part of `ThreadsWorld` for somebody who looks."""
 
     names: Sequence[str]
     kernel: Kernel
     _images: list[Image]
+    _resumes: dict[Event, Task]
 
     def inside(self, node: int) -> Any:
         host, image = self.kernel.hosts[node], self._images[node]
@@ -71,6 +83,26 @@ class ThreadsInside:
             if task.green.gr_frame is not None:  # else it has not begun, or runs now
                 frames = stack_from(task.green.gr_frame)
                 found.append(Resting(f"{task.name}, waits for {task.waits}", frames))
+        return found
+
+    def locate_before(self, event: Event) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        task = self._resumes.get(event)
+        return () if task is None else [_locate(RESUMED, task)]
+
+    def locate_after(self, step: Step) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        resumes = self._resumes
+        return [_locate(PREEMPTED, resumes[event]) for event in step.preempted if event in resumes]
+
+    def locate_unfinished(self) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        found: list[Suspension] = []
+        for host in self.kernel.hosts:
+            cycle = deadlock(host)
+            found += [
+                _locate(DEADLOCKED if task in cycle else WAITING, task) for task in host.tasks
+            ]
         return found
 
     def files(self) -> list[str]:

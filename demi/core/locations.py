@@ -1,0 +1,50 @@
+"""Define source locations: where a thread or task of the program stands at a moment of a run.
+
+Only a recorder asks a world for locations, so a search does not pay for them. They are commentary:
+a replay does not compare them, and the digest of a trace leaves them out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol, runtime_checkable
+
+from demi.core.events import Event
+from demi.core.world import Step
+
+PREEMPTED, RESUMED, CANCELLED = "preempted", "resumed", "cancelled"
+"""The kinds of location that a step has. Traces store these words."""
+WAITING, DEADLOCKED = "waiting", "deadlocked"
+"""The kinds at the end of a run. A deadlocked thread is part of a cycle of threads and locks."""
+
+
+class CodePoint(NamedTuple):
+    """One frame of a stack, as the interpreter names it."""
+
+    path: str
+    line: int
+    function: str
+
+
+class Suspension(NamedTuple):
+    """A thread or task that a world has found suspended."""
+
+    kind: str
+    node: int
+    task: str
+    stack: tuple[CodePoint, ...]
+    """The frames outside of demi and the standard library, innermost first."""
+
+
+@runtime_checkable
+class SupportsLocations(Protocol):
+    """A world that can tell where its threads and tasks stand in the program's source."""
+
+    def locate_before(self, event: Event) -> Sequence[Suspension]:
+        """Return the thread that an event is about to resume, and watch the coming step."""
+
+    def locate_after(self, step: Step) -> Sequence[Suspension]:
+        """Return the threads and tasks that the watched step has preempted or cancelled."""
+
+    def locate_unfinished(self) -> Sequence[Suspension]:
+        """Return all threads and tasks that have not finished."""

@@ -1,0 +1,154 @@
+"""Store source locations in a trace, read them back, and check them against today's files.
+
+The project is the current directory. A trace holds no absolute path, and it holds the text of each
+line, so showing it needs no source file.
+"""
+
+from __future__ import annotations
+
+import tokenize
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from demi.core.locations import RESUMED, CodePoint, Suspension
+
+LOCATIONS = "locations"
+"""The key of an entry or a footer that lists its source locations."""
+CHANGED, MISSING = "changed since the recording", "file not found"
+LOCATIONS_MAX = 20
+FRAMES_MAX = 3
+TEXT_MAX = 200
+FILE_BYTES_MAX = 4 << 20
+_PACKAGE_FOLDERS = ("site-packages", "dist-packages")
+_DEMI = Path(__file__).parent.parent
+
+
+class SourceLine(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A line of the program. `text` is empty if it was not recorded."""
+
+    file: str
+    line: int
+    function: str = ""
+    text: str = ""
+    external: bool = False
+    """The file is not part of the project; its path starts at its package or is only its name."""
+
+
+class Location(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Where `count` threads or tasks of a node stand. `frames` starts with the innermost."""
+
+    kind: str
+    node: str
+    task: str
+    frames: tuple[SourceLine, ...]
+    count: int = 1
+
+
+def locations_in(extra: Mapping[str, Any]) -> list[Location]:
+    """Return the locations among the extra keys of an entry or footer. Malformed ones count as none."""
+    if LOCATIONS not in extra:
+        return []
+    try:
+        found = msgspec.convert(extra[LOCATIONS], list[Location])
+    except (msgspec.ValidationError, UnicodeError):
+        return []
+    return [location for location in found[:LOCATIONS_MAX] if location.frames]
+
+
+class SourceFiles:
+    """Reads the program's source files, each at most once."""
+
+    def __init__(self) -> None:
+        self._lines: dict[Path, list[str] | None] = {}
+        self._names: dict[str, tuple[str, bool]] = {}
+
+    def encode(self, suspensions: Iterable[Suspension], nodes: Sequence[str]) -> list[Any]:
+        """Return suspensions as a trace stores them. Tasks with the same stack become one location."""
+        counts = Counter[Suspension]()
+        first_names: dict[Suspension, str] = {}
+        for suspension in suspensions:
+            if suspension.stack:
+                anonymous = suspension._replace(task="")
+                counts[anonymous] += 1
+                first_names.setdefault(anonymous, suspension.task)
+        locations = [
+            Location(key.kind, nodes[key.node], first_names[key], self._frames(key), count)
+            for key, count in [*counts.items()][:LOCATIONS_MAX]
+        ]
+        # The detour through JSON makes the data equal to what a reader of the file gets.
+        encoded: list[Any] = msgspec.json.decode(msgspec.json.encode(locations))
+        return encoded
+
+    def _frames(self, suspension: Suspension) -> tuple[SourceLine, ...]:
+        """Return the innermost frames, and the project's own innermost one wherever it is."""
+        stack = suspension.stack
+        own = [point for point in stack if not self._name(point.path)[1]][:1]
+        if suspension.kind == RESUMED:
+            kept = own or [stack[0]]
+        else:
+            kept = [*dict.fromkeys([*stack[:FRAMES_MAX], *own])]
+        return tuple(map(self._source_line, kept))
+
+    def _source_line(self, point: CodePoint) -> SourceLine:
+        file, external = self._name(point.path)
+        text = self._text(Path(point.path), point.line) or ""
+        return SourceLine(file, point.line, point.function, text, external)
+
+    def _name(self, path: str) -> tuple[str, bool]:
+        """Return the name of a file in a trace, and whether the file is outside the project."""
+        if path not in self._names:
+            name, external = _portable_name(Path(path))
+            self._names[path] = name.encode(errors="replace").decode(), external
+        return self._names[path]
+
+    def _text(self, path: Path, line: int) -> str | None:
+        """Return a line without its indentation, or None if the file cannot be read."""
+        if path not in self._lines:
+            self._lines[path] = _read_lines(path)
+        lines = self._lines[path]
+        if lines is None:
+            return None
+        return lines[line - 1].strip()[:TEXT_MAX] if 0 < line <= len(lines) else ""
+
+    def check(self, frame: SourceLine) -> str:
+        """Return `CHANGED` or `MISSING` if a recorded line of the project is out of date, else "".
+
+        A trace may come from anyone, so a path that leads out of the project is never opened.
+        """
+        if frame.external or not frame.text:
+            return ""
+        try:
+            project = Path.cwd().resolve()
+            path = (project / frame.file).resolve()
+        except (OSError, ValueError, RuntimeError):  # such as a null byte or a loop of links
+            return MISSING
+        text = self._text(path, frame.line) if path.is_relative_to(project) else None
+        if text is None:
+            return MISSING
+        return "" if text == frame.text else CHANGED
+
+
+def _portable_name(path: Path) -> tuple[str, bool]:
+    if path.is_relative_to(_DEMI):  # a bundled target
+        return path.relative_to(_DEMI.parent).as_posix(), True
+    for index, part in reversed([*enumerate(path.parts)]):
+        if part in _PACKAGE_FOLDERS:
+            return "/".join(path.parts[index + 1 :]), True
+    real, project = path.resolve(), Path.cwd().resolve()
+    if real.is_relative_to(project):
+        return real.relative_to(project).as_posix(), False
+    return path.name, True
+
+
+def _read_lines(path: Path) -> list[str] | None:
+    try:
+        if not path.is_file() or path.stat().st_size > FILE_BYTES_MAX:
+            return None
+        with tokenize.open(path) as file:  # it follows the file's own declaration of its encoding
+            return file.readlines()
+    except (OSError, SyntaxError, ValueError):
+        return None
