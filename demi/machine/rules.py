@@ -30,6 +30,9 @@ class Rules:
     """Django's in-memory cache survives from run to run, and using it is no preemption point."""
     lenient_primitives: bool = False
     """An asyncio host may sleep for a negative time, and release the `RLock` of another thread."""
+    naive_database_labels: bool = False
+    """A leading comment is the label of an SQL statement, PostgreSQL's protocol 3.2 is not
+    recognized, and MongoDB's `writeConcernError` is labelled `ok`."""
     atomic_begin: bool = False
     """A thread cannot be preempted before SQLite's `BEGIN IMMEDIATE` or `BEGIN EXCLUSIVE`."""
     ignores_busy_timeout: bool = False
@@ -78,6 +81,7 @@ _VERSION_2 = Rules(
     unbounded_pools=True,
     shared_django_cache=True,
     lenient_primitives=True,
+    naive_database_labels=True,
     atomic_begin=True,
     ignores_busy_timeout=True,
     databases_beside_disk=True,

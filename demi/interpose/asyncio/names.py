@@ -1,7 +1,4 @@
-"""Names and addresses among the hosts of a run.
-
-An address is the index of a host, so whoever has either knows the other.
-"""
+"""Resolve the names and addresses of a run's hosts. An address encodes the index of its host."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ _KINDS = {int(one): one for one in socket.SocketKind}
 
 
 def numeric(name: Any, anywhere: str) -> str:
-    """The address that a program means; no address at all is `anywhere`.  Raises socket.gaierror."""
+    """Return the numeric address for a name, or `anywhere` for none. Raise socket.gaierror."""
     host = HOST.get()
     if host is not None and not host.loop.wires.rules.silent:
         if name in EVERYWHERE or name is None:
@@ -46,7 +43,7 @@ def _host_index(name: str, hosts: Mapping[str, int]) -> int | None:
 
 
 def resolve(name: Any) -> int:
-    """The host index of a name or address, for the host that runs.  Raises socket.gaierror."""
+    """Return the index of the host that a name or address stands for. Raise socket.gaierror."""
     host = HOST.get()
     if host is None:
         raise ContractError("a name is resolved outside any host", where=call_site())
@@ -65,7 +62,7 @@ def resolve(name: Any) -> int:
 
 
 def getaddrinfo(name: Any, port: Any, *args: Any, **options: Any) -> list[Any]:
-    """`socket.getaddrinfo` among the hosts of the run."""
+    """Implement `socket.getaddrinfo`."""
     kind = options.get("type") or (args[1] if len(args) > 1 else 0) or socket.SOCK_STREAM
     proto = 17 if kind == socket.SOCK_DGRAM else 6
     number = (
@@ -78,8 +75,8 @@ def getaddrinfo(name: Any, port: Any, *args: Any, **options: Any) -> list[Any]:
 
 
 def by_address(address: str) -> tuple[str, list[str], list[str]]:
-    """`socket.gethostbyaddr` and `gethostbyname_ex`."""
+    """Implement `socket.gethostbyaddr` and `socket.gethostbyname_ex`."""
     index = resolve(address)
     host = HOST.get()
-    assert host is not None  # `resolve` has asked it
+    assert host is not None  # `resolve` has checked it
     return list(host.loop.hosts)[index], [], [address_of(index)]

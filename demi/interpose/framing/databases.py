@@ -14,6 +14,7 @@ labels a statement by its first word, `ok SELECT` or `error` its answer.  Source
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
@@ -232,20 +233,28 @@ _ASKS, _ANSWERS = b"QSHXFpcf", b"ZGW"  # types that end a message
 class Postgres(WireProtocol):
     """PostgreSQL without TLS."""
 
+    _as_version_2 = False  # see `Rules.naive_database_labels`
+
     def pair(self) -> Pair:
-        talk = _Talk()
+        talk = _Talk(self._as_version_2)
         return _Direction(talk, False), _Direction(talk, True)
 
     def begins(self, data: bytes, answers: bool) -> bool:
-        size, code = int.from_bytes(data[:4], "big"), int.from_bytes(data[4:8], "big")
+        size, code = int.from_bytes(data[:4], "big"), _code(data, self._as_version_2)
         return not answers and code in _UNTYPED and 8 <= size <= len(data)
 
 
 class _Talk:
     """What both directions know.  begun: the client has sent its startup; offers: of TLS, not answered."""
 
-    def __init__(self) -> None:
-        self.begun, self.offers = False, 0
+    def __init__(self, as_version_2: bool) -> None:
+        self.begun, self.offers, self.as_version_2 = False, 0, as_version_2
+
+
+def _code(data: bytes | bytearray, only_3_0: bool) -> int:
+    """Return the code of a client's first message. Any minor version of protocol 3 is a start-up."""
+    code = int.from_bytes(data[4:8], "big")
+    return STARTUP if code >> 16 == STARTUP >> 16 and not only_3_0 else code
 
 
 class _Direction(Buffered):
@@ -282,7 +291,7 @@ class _Direction(Buffered):
             talk.offers -= 1
             return 1, "tls" if buffer[0] == ord("S") else "no tls"
         if not self._answers and not talk.begun:
-            size, code = int.from_bytes(buffer[:4], "big"), int.from_bytes(buffer[4:8], "big")
+            size, code = int.from_bytes(buffer[:4], "big"), _code(buffer, talk.as_version_2)
             if len(buffer) < 8 or (code in _UNTYPED and len(buffer) < size):
                 return 0, ""
             if code not in _UNTYPED or size < 8:
@@ -307,9 +316,18 @@ class _Direction(Buffered):
             return "authentication" if "R" in parts else "ready" if "Z" in parts else "answer"
         sql = parts.get("Q") or parts.get("P", b"\0").partition(b"\0")[2]
         if sql.strip(b"\0 \n"):
-            return _text(sql).split()[0].upper()
+            text = _text(sql) if self._talk.as_version_2 else without_leading_comments(_text(sql))
+            return text.split()[0].upper()
         names = {"E": "execute", "p": "password", "X": "terminate", "S": "sync", "H": "flush"}
         return next((name for kind, name in names.items() if kind in parts), "message")
+
+
+_LEADING_COMMENTS = re.compile(r"(?:\s|--[^\n]*|/\*(?!!).*?\*/)*+", re.S)  # MySQL executes /*! */
+
+
+def without_leading_comments(sql: str) -> str:
+    """Return a statement from its first word on, or as it is if it consists only of comments."""
+    return _LEADING_COMMENTS.sub("", sql, count=1) or sql
 
 
 def _said(word: str, data: bytes) -> str:

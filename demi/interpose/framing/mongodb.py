@@ -42,8 +42,10 @@ _BEGINNING = datetime(1970, 1, 1, tzinfo=UTC)
 class Mongo(WireProtocol):
     """MongoDB without TLS."""
 
+    _as_version_2 = False  # see `Rules.naive_database_labels`
+
     def pair(self) -> Pair:
-        talk = _Talk()
+        talk = _Talk(self._as_version_2)
         return Buffered(talk.cut), Buffered(talk.cut)
 
     def begins(self, data: bytes, answers: bool) -> bool:
@@ -56,7 +58,8 @@ class Mongo(WireProtocol):
 class _Talk:
     """What both directions know.  asked: number of a request -> its command."""
 
-    def __init__(self) -> None:
+    def __init__(self, as_version_2: bool) -> None:
+        self._as_version_2 = as_version_2
         self._asked: dict[int, str] = {}
 
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
@@ -86,7 +89,8 @@ class _Talk:
         command = self._asked.pop(answered, "")
         if code == _MESSAGE and data[_HEAD] & _MORE:
             self._asked[number] = command
-        return "error" if _wrong(said) else fit(f"ok {command}".rstrip())
+        unacknowledged = "writeConcernError" in said and not self._as_version_2
+        return "error" if unacknowledged or _wrong(said) else fit(f"ok {command}".rstrip())
 
 
 def _wrong(said: dict[str, Any]) -> bool:

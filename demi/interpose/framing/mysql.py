@@ -26,6 +26,7 @@ from demi.interpose.framing.base import (
     fit,
     value_of,
 )
+from demi.interpose.framing.databases import without_leading_comments
 
 _HEAD = 4  # bytes in front of a packet
 _FULL = 0xFFFFFF  # a packet of this size goes on in the next one
@@ -46,8 +47,10 @@ _COMMANDS = {
 class MySql(WireProtocol):
     """MySQL and MariaDB without TLS."""
 
+    _as_version_2 = False  # see `Rules.naive_database_labels`
+
     def pair(self) -> Pair:
-        talk = _Talk()
+        talk = _Talk(self._as_version_2)
         return Buffered(talk.asked), Buffered(talk.answered)
 
     def begins(self, data: bytes, answers: bool) -> bool:
@@ -73,7 +76,8 @@ _LOGIN = _Request(_USER, "login", False)
 class _Talk:
     """What both directions know.  waiting: requests without an answer, oldest first."""
 
-    def __init__(self) -> None:
+    def __init__(self, as_version_2: bool) -> None:
+        self._as_version_2 = as_version_2
         self._short: bool | None = None  # None until the client has said what it can
         self._waiting: deque[_Request] = deque([_LOGIN])
         self._walk: _Walk | None = None  # through the answer that is not complete
@@ -97,7 +101,8 @@ class _Talk:
             command = data[_HEAD] if end > _HEAD else 0
             label = _COMMANDS.get(command, "command")
             if command in (_QUERY, _PREPARE):
-                words = _sql(data).split(None, 1)
+                sql = _sql(data) if self._as_version_2 else without_leading_comments(_sql(data))
+                words = sql.split(None, 1)
                 label = fit(words[0].upper().rstrip(";")) if words else "query"
             if command not in _SILENT:
                 self._waiting.append(_Request(command, label, bool(self._short)))

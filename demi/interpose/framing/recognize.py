@@ -9,9 +9,10 @@ Every way of intercepting (`asyncio`, `threads`, `processes`) asks here.  Not he
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from demi.core.errors import TargetError, raised_at, user_line
 from demi.interpose.framing import http1
@@ -38,6 +39,16 @@ FIRST: tuple[WireProtocol, ...] = (Http2(), Resp(), Nats(), Mqtt(), Postgres(), 
 """What was recognized on machine 1."""
 KNOWN: tuple[WireProtocol, ...] = (*FIRST, MySql(), Mongo(), Amqp())
 """What is recognized besides HTTP/1.1; no two begin alike."""
+
+_Framing = TypeVar("_Framing")
+
+
+def as_version_2(framing: _Framing) -> _Framing:
+    """Return a framing as it labelled messages up to machine version 2."""
+    if isinstance(framing, Postgres | MySql | Mongo):
+        framing = copy.copy(framing)
+        framing._as_version_2 = True
+    return framing
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,12 +1,9 @@
-"""Files and directories of a node: `open` and the functions of `os` that touch them, on its disk in memory.
+"""Run `open` and the file functions of `os` on a node's own disk in memory.
 
-Reading code, certificates and configuration from the real disk changes nothing, so what
-the node has not written itself is read from there, and nothing is ever written there: what it changes is
-copied first.  A list of the directories that were made and the names of all files are enough to answer for
-directories.
-
-The same for services and threaded programs: each registers how to find the node that runs.  Not here: what a
-crash leaves (`machine/disk.py`); links and memory maps.
+A file that the node has not written is read from the real disk, so code, certificates and
+configuration are available. Nothing is ever written there: a file is copied before it is changed.
+Each Python runtime registers a function that finds its running node. `machine/disk.py` decides what a
+crash leaves behind. Symbolic links and memory maps cannot be created.
 """
 
 from __future__ import annotations
@@ -43,7 +40,7 @@ from demi.machine.disk import (
 
 
 class FileHost(Protocol):
-    """A node that has a disk.  random: its stream."""
+    """A node that has a disk and a random stream."""
 
     @property
     def disk(self) -> Any: ...
@@ -55,7 +52,7 @@ _finders: list[Callable[[], FileHost | None]] = []
 
 
 def register(find: Callable[[], FileHost | None]) -> None:
-    """Ask this for the node that runs, from now on."""
+    """Add a runtime's function that returns its running node, or None."""
     _finders.append(find)
 
 
@@ -63,7 +60,7 @@ _descriptors: list[Callable[[int], io.RawIOBase | None]] = []
 
 
 def register_descriptors(find: Callable[[int], io.RawIOBase | None]) -> None:
-    """Ask this for what a descriptor of a node is that is no file: a pipe, the terminal."""
+    """Add a runtime's function that opens a descriptor which is no file, such as a pipe."""
     _descriptors.append(find)
 
 
@@ -73,7 +70,7 @@ def _no_file(fd: int) -> io.RawIOBase | None:
 
 @contextlib.contextmanager
 def without_nodes() -> Iterator[None]:
-    """For what asks the machine: it has its own temporary files."""
+    """Let code inside this context use the real disk, even while a node is running."""
     kept = _finders[:]
     _finders.clear()
     try:
@@ -83,7 +80,7 @@ def without_nodes() -> Iterator[None]:
 
 
 def running() -> FileHost | None:
-    """The node that runs and has a disk in memory."""
+    """Return the running node, if it has a disk in memory."""
     for find in _finders:
         host = find()
         if host is not None:
@@ -108,7 +105,7 @@ def held_open(
     closefd: bool = True,
     opener: Any = None,
 ) -> Any:
-    """`open`: the host's disk first, then the real one for reading."""
+    """Replace `open`. A file that the node has not written is read from the real disk."""
     host = running()
     if isinstance(file, int) and file not in OPEN_FILES and (other := _no_file(file)) is not None:
         return buffered(other, mode, buffering, encoding, errors, newline)
@@ -137,15 +134,15 @@ def on_disk(host: FileHost, path: Any) -> tuple[Disk, str]:
 
 
 def stat(host: FileHost, path: Any, **options: Any) -> Any:
-    """os.stat, os.lstat."""
+    """Implement `os.stat`, `os.lstat` and `os.fstat`."""
     if isinstance(path, int):
-        disk, thing = behind(path)
+        disk, opened_file = behind(path)
         if disk is None:
             return REAL["stat"](path)
-        return _state(disk, thing.file if isinstance(thing, Raw) else None)
+        return _stat_result(disk, opened_file.file if isinstance(opened_file, Raw) else None)
     disk, name = on_disk(host, path)
     if name in disk.files or name in disk.dirs:
-        return _state(disk, disk.files.get(name))
+        return _stat_result(disk, disk.files.get(name))
     disk.find(name)
     return REAL["stat"](path, **options)
 
@@ -153,19 +150,19 @@ def stat(host: FileHost, path: Any, **options: Any) -> Any:
 _DEVICE = 0xDE  # of the disks of nodes
 
 
-def _state(disk: Disk, file: File | None) -> os.stat_result:
-    """Of a file, or of a folder."""
+def _stat_result(disk: Disk, file: File | None) -> os.stat_result:
+    """Return the status of a file, or of a folder if `file` is None."""
     user, group = os.getuid(), os.getgid()
     if file is None:
         return os.stat_result((modes.S_IFDIR | 0o755, 0, _DEVICE, 2, user, group, 4096, 0, 0, 0))
-    names, changed = sum(one is file for one in disk.files.values()), file.changed
+    names, changed = sum(item is file for item in disk.files.values()), file.changed
     head = modes.S_IFREG | 0o644, file.number, _DEVICE, names, user, group, len(file.data)
     dates = (int(changed),) * 3 + (changed,) * 3 + (int(changed * 1e9),) * 3
     return os.stat_result((*head, *dates))
 
 
 def remove(host: FileHost, path: Any, **options: Any) -> None:
-    """os.remove, os.unlink."""
+    """Implement `os.remove` and `os.unlink`."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FOLDER:
         raise failed(errno.EISDIR, name)
@@ -173,7 +170,7 @@ def remove(host: FileHost, path: Any, **options: Any) -> None:
 
 
 def rename(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
-    """os.rename, os.replace."""
+    """Implement `os.rename` and `os.replace`."""
     disk, name = on_disk(host, src)
     to = _path(dst)
     disk.check_folder(name)
@@ -205,22 +202,23 @@ def _forget_folder(disk: Disk, name: str) -> None:
 
 
 def fsync(host: FileHost, fd: Any) -> None:
-    """os.fsync, os.fdatasync, of a file or a directory."""
+    """Implement `os.fsync` and `os.fdatasync`, for files and folders."""
     fd = fd if isinstance(fd, int) else fd.fileno()
-    disk, thing = behind(fd)
+    disk, opened_file = behind(fd)
     if disk is None:
         REAL["fsync"](fd)
-    elif isinstance(thing, Raw):
-        disk.sync(thing.file)
+    elif isinstance(opened_file, Raw):
+        disk.sync(opened_file.file)
     else:
-        disk.sync_dir(str(thing))
+        disk.sync_dir(str(opened_file))
 
 
 def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options: Any) -> int:
+    """Implement `os.open`."""
     disk, name = on_disk(host, path)
     kind, writes = disk.kind(name), flags & (os.O_WRONLY | os.O_RDWR)
     new = flags & os.O_CREAT
-    if kind == FOLDER and not writes and not new:  # whatever it has, its names are of this disk
+    if kind == FOLDER and not writes and not new:  # its listing always comes from the node's disk
         return open_folder(disk, name)
     if kind == FILE and flags & os.O_DIRECTORY:
         raise failed(errno.ENOTDIR, name)
@@ -238,18 +236,18 @@ def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options
 
 
 def close(host: FileHost, fd: int) -> None:
-    disk, thing = behind(fd)
+    disk, opened_file = behind(fd)
     if disk is None:
         REAL["close"](fd)
-    elif isinstance(thing, Raw):
-        thing.release()
+    elif isinstance(opened_file, Raw):
+        opened_file.release()
     else:
         OPEN_FILES[fd] = disk, None
-        thing.opened.closed_once()
+        opened_file.opened.closed_once()
 
 
 def _to_write(fd: int) -> Any:
-    """The file of a descriptor, None for one of this machine.  Raises OSError where it cannot be written."""
+    """Return the file of a descriptor, or None for a real one. Raise OSError if it is not writable."""
     _, raw = behind(fd)
     if isinstance(raw, str) or (raw is not None and not raw.writable()):
         raise failed(errno.EBADF)
@@ -257,7 +255,7 @@ def _to_write(fd: int) -> Any:
 
 
 def _to_read(fd: int) -> Any:
-    """The same for reading."""
+    """Return the file of a descriptor, or None for a real one. Raise OSError if it is not readable."""
     _, raw = behind(fd)
     if isinstance(raw, str) or (raw is not None and not raw.readable()):
         raise failed(errno.EISDIR if isinstance(raw, str) else errno.EBADF)
@@ -270,7 +268,7 @@ def write(host: FileHost, fd: int, data: Any) -> int:
 
 
 def write_many(host: FileHost, fd: int, buffers: Any) -> int:
-    """os.writev."""
+    """Implement `os.writev`."""
     return write(host, fd, b"".join(buffers))
 
 
@@ -279,54 +277,57 @@ def read(host: FileHost, fd: int, size: int) -> bytes:
     return bytes(REAL["read"](fd, size) if raw is None else raw.read(size))
 
 
-def _at(raw: Any, offset: int, does: Callable[[Any], Any], what: Any) -> Any:
+def _at_offset(raw: Any, offset: int, operation: Callable[[Any], Any], what: Any) -> Any:
     before = raw.tell()
     raw.seek(offset)
     try:
-        return does(what)
+        return operation(what)
     finally:
         raw.seek(before)
 
 
 def read_at(host: FileHost, fd: int, size: int, offset: int) -> bytes:
-    """os.pread."""
-    raw = (
-        _to_read(fd) if offset >= 0 else None
-    )  # the kernel refuses that before it looks at anything else
-    found = REAL["pread"](fd, size, offset) if raw is None else _at(raw, offset, raw.read, size)
+    """Implement `os.pread`."""
+    # The kernel rejects a negative offset before it looks at the descriptor.
+    raw = _to_read(fd) if offset >= 0 else None
+    found = (
+        REAL["pread"](fd, size, offset) if raw is None else _at_offset(raw, offset, raw.read, size)
+    )
     return bytes(found)
 
 
 def write_at(host: FileHost, fd: int, data: Any, offset: int) -> int:
-    """os.pwrite."""
+    """Implement `os.pwrite`."""
     raw = _to_write(fd) if offset >= 0 else None
     return int(
-        REAL["pwrite"](fd, data, offset) if raw is None else _at(raw, offset, raw.write, data)
+        REAL["pwrite"](fd, data, offset)
+        if raw is None
+        else _at_offset(raw, offset, raw.write, data)
     )
 
 
 def duplicate(host: FileHost, fd: int) -> int:
-    """os.dup: both descriptors share one position, and one lock."""
-    disk, thing = behind(fd)
+    """Implement `os.dup`. Both descriptors share one position and one lock."""
+    disk, opened_file = behind(fd)
     if disk is None:
         return int(REAL["dup"](fd))
-    if isinstance(thing, Raw):
-        return thing.copy(own=True).fileno()
-    return open_folder(disk, thing, thing.opened)
+    if isinstance(opened_file, Raw):
+        return opened_file.copy(own=True).fileno()
+    return open_folder(disk, opened_file, opened_file.opened)
 
 
 def lock(host: FileHost, fd: Any, operation: int, *args: Any) -> Any:
-    """fcntl.flock, for a node that cannot wait: what would wait for ever is an error."""
+    """Implement `fcntl.flock` for a node that cannot block, so a lock that is taken is an error."""
     if not take_lock(fd, operation):
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
 
 def take_lock(fd: Any, operation: int) -> bool:
-    """Lock or unlock an open file or folder; False where it would have to wait."""
-    _, thing = behind(fd if isinstance(fd, int) else fd.fileno())
-    if thing is None:  # a file of this machine
+    """Lock or unlock an open file or folder. Return False if that would block."""
+    _, opened_file = behind(fd if isinstance(fd, int) else fd.fileno())
+    if opened_file is None:  # a real file
         return True
-    opened: OpenFile = thing.opened
+    opened: OpenFile = opened_file.opened
     if operation & fcntl.LOCK_UN:
         opened.lock.leave(opened)
         return True
@@ -334,23 +335,23 @@ def take_lock(fd: Any, operation: int) -> bool:
 
 
 def lock_of(fd: Any) -> FileLock:
-    """The lock of an open file or folder of a node."""
+    """Return the lock of a node's open file or folder."""
     found: FileLock = behind(fd if isinstance(fd, int) else fd.fileno())[1].opened.lock
     return found
 
 
 def no_lock(host: FileHost, fd: Any, *args: Any) -> Any:
-    """fcntl.lockf, fcntl.fcntl: such locks are between processes, and a node is one."""
+    """Implement `fcntl.lockf` and `fcntl.fcntl`, whose locks exclude only other processes."""
     return 0
 
 
 def truncate(host: FileHost, path: Any, size: int) -> None:
-    """os.truncate, os.ftruncate."""
+    """Implement `os.truncate` and `os.ftruncate`."""
     if size < 0:
         raise failed(errno.EINVAL)
     if isinstance(path, int):
         raw = behind(path)[1]
-        if not isinstance(raw, Raw) or not raw.writable():  # those of this machine are only read
+        if not isinstance(raw, Raw) or not raw.writable():  # real files are read-only
             raise failed(errno.EINVAL)
         raw.truncate(size)
         return
@@ -363,7 +364,7 @@ def truncate(host: FileHost, path: Any, size: int) -> None:
 
 
 def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
-    """os.lseek."""
+    """Implement `os.lseek`."""
     _, raw = behind(fd)
     if isinstance(raw, str):
         return offset
@@ -377,7 +378,7 @@ def access(host: FileHost, path: Any, mode: int, **options: Any) -> bool:
 
 
 def change(host: FileHost, path: Any, *args: Any, **options: Any) -> None:
-    """os.chmod, os.utime: permissions and times are not kept."""
+    """Implement `os.chmod` and `os.utime`. Permissions and times are not stored."""
     if not isinstance(path, int):
         stat(host, path)
 
@@ -389,7 +390,7 @@ def list_attributes(host: FileHost, path: Any = ".", **options: Any) -> list[str
 
 
 def link(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
-    """os.link: a second name of a file."""
+    """Implement `os.link`."""
     disk, name = on_disk(host, src)
     kind, to = disk.find(name), _path(dst)
     disk.check_folder(to)
@@ -407,11 +408,13 @@ HELD = {
     "truncate": truncate, "ftruncate": truncate, "writev": write_many, "pread": read_at, "pwrite": write_at,
     "dup": duplicate, "listxattr": list_attributes,
 }  # fmt: skip
-HELD = {name: held for name, held in HELD.items() if hasattr(os, name)}  # macOS lacks some
+HELD = {
+    name: simulated for name, simulated in HELD.items() if hasattr(os, name)
+}  # macOS lacks some
 
 
 def listdir(host: FileHost, path: Any = ".") -> Any:
-    """os.listdir."""
+    """Implement `os.listdir`."""
     if isinstance(path, int):
         if path not in OPEN_FILES:
             return REAL["listdir"](path)
@@ -423,7 +426,7 @@ def listdir(host: FileHost, path: Any = ".") -> Any:
 
 
 class FoundFile:
-    """One entry of `os.scandir`."""
+    """An entry that `os.scandir` yields."""
 
     def __init__(self, host: FileHost, folder: str, name: str) -> None:
         self.name = name
@@ -448,7 +451,7 @@ class FoundFile:
 
 
 class Scan:
-    """What `os.scandir` gives for a directory on a host's disk."""
+    """The iterator that `os.scandir` returns on a node."""
 
     def __init__(self, entries: list[FoundFile]) -> None:
         self._entries = iter(entries)
@@ -463,14 +466,14 @@ class Scan:
         return self
 
     def __exit__(self, *exc: object) -> None:
-        """Nothing is open."""
+        """Do nothing: the iterator holds no descriptor."""
 
     close = __exit__
 
 
 def scandir(host: FileHost, path: Any = ".") -> Any:
-    """os.scandir: a directory of the host's own, or a real one."""
-    return Scan([FoundFile(host, os.fsdecode(path), one) for one in listdir(host, path)])
+    """Implement `os.scandir`."""
+    return Scan([FoundFile(host, os.fsdecode(path), item) for item in listdir(host, path)])
 
 
 def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
@@ -497,7 +500,7 @@ REAL = {name: getattr(os, name) for name in (*HELD, *HELD_FOLDERS)}
 def remove_tree(
     host: FileHost, path: Any, ignore_errors: bool = False, *args: Any, **options: Any
 ) -> None:
-    """shutil.rmtree."""
+    """Implement `shutil.rmtree`."""
     disk, name = on_disk(host, path)
     try:
         if disk.find(name) == FILE:
@@ -506,8 +509,8 @@ def remove_tree(
         if ignore_errors:
             return
         raise
-    for one in disk.names(name):
-        inner = f"{name}/{one}"
+    for item in disk.names(name):
+        inner = f"{name}/{item}"
         if disk.kind(inner) == FOLDER:
             remove_tree(host, inner)
         else:
@@ -515,30 +518,34 @@ def remove_tree(
     _forget_folder(disk, name)
 
 
-def _names(host: FileHost) -> Iterator[str]:
-    """tempfile._get_candidate_names, from the node's stream."""
+def _temporary_names(host: FileHost) -> Iterator[str]:
+    """Yield names for `tempfile` from the node's random stream."""
     while True:
         yield f"{host.random.getrandbits(40):010x}"
 
 
-def _dispatch(name: str, real: Callable[..., Any], held: Callable[..., Any]) -> Callable[..., Any]:
-    """`held(host, ...)` while a node runs, the real function otherwise."""
+def _dispatch(
+    name: str, real: Callable[..., Any], simulated: Callable[..., Any]
+) -> Callable[..., Any]:
+    """Return a function that calls `simulated(host, ...)` while a node runs, and `real` otherwise."""
 
     def substitute(*args: Any, **kwargs: Any) -> Any:
         host = running()
-        return real(*args, **kwargs) if host is None else held(host, *args, **kwargs)
+        return real(*args, **kwargs) if host is None else simulated(host, *args, **kwargs)
 
     substitute.__name__ = substitute.__qualname__ = name
     return substitute
 
 
-def _of_file(name: str, real: Callable[..., Any], held: Callable[..., Any]) -> Callable[..., Any]:
-    """`held(host, ...)` for a file of the node that runs, the real function otherwise."""
+def _for_node_files(
+    name: str, real: Callable[..., Any], simulated: Callable[..., Any]
+) -> Callable[..., Any]:
+    """Return a function that calls `simulated(host, ...)` for a node's files, and `real` for others."""
 
     def substitute(fd: Any, *args: Any) -> Any:
         host, number = running(), fd if isinstance(fd, int) else fd.fileno()
         own = host is not None and number in OPEN_FILES
-        return held(host, fd, *args) if own else real(fd, *args)
+        return simulated(host, fd, *args) if own else real(fd, *args)
 
     substitute.__name__ = substitute.__qualname__ = name
     return substitute
@@ -546,18 +553,21 @@ def _of_file(name: str, real: Callable[..., Any], held: Callable[..., Any]) -> C
 
 def _table() -> Iterator[tuple[Any, str, Any]]:
     held_os: dict[str, Any] = {**HELD, **HELD_FOLDERS}
-    for name, held in held_os.items():
-        yield os, name, _dispatch(name, getattr(os, name), held)
+    for name, simulated in held_os.items():
+        yield os, name, _dispatch(name, getattr(os, name), simulated)
     yield shutil, "rmtree", _dispatch("rmtree", shutil.rmtree, remove_tree)
     real = vars(tempfile)["_get_candidate_names"]
-    yield tempfile, "_get_candidate_names", _dispatch("_get_candidate_names", real, _names)
-    real = vars(tempfile)[
-        "_gettempdir"
-    ]  # the first call would try folders, with names that it draws
+    yield (
+        tempfile,
+        "_get_candidate_names",
+        _dispatch("_get_candidate_names", real, _temporary_names),
+    )
+    # Its first call would probe folders with random names.
+    real = vars(tempfile)["_gettempdir"]
     yield tempfile, "_gettempdir", _dispatch("_gettempdir", real, lambda host: "/tmp")
-    yield fcntl, "flock", _of_file("flock", fcntl.flock, lock)
+    yield fcntl, "flock", _for_node_files("flock", fcntl.flock, lock)
     for name in ("lockf", "fcntl"):
-        yield fcntl, name, _of_file(name, getattr(fcntl, name), no_lock)
+        yield fcntl, name, _for_node_files(name, getattr(fcntl, name), no_lock)
     yield builtins, "open", held_open
     yield io, "open", held_open
 
@@ -570,9 +580,8 @@ def _unlink(path: Any) -> None:
 
 
 for _function in vars(vars(tempfile)["_TemporaryFileCloser"]).values():
-    if os.unlink in (
-        getattr(_function, "__defaults__", None) or ()
-    ):  # kept before there was a substitute
+    # `tempfile` binds the real `os.unlink` as a default argument.
+    if os.unlink in (getattr(_function, "__defaults__", None) or ()):
         _function.__defaults__ = tuple(
-            _unlink if one is os.unlink else one for one in _function.__defaults__
+            _unlink if item is os.unlink else item for item in _function.__defaults__
         )
