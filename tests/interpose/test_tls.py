@@ -49,7 +49,7 @@ def finish(world):
 def verification_code(error):
     while error is not None and not isinstance(error, ssl.SSLCertVerificationError):
         error = error.__cause__ or error.__context__
-    return error.verify_code
+    return error and error.verify_code
 
 
 async def with_streams(context):
@@ -101,7 +101,7 @@ def test_asyncio_clients_verify_the_server(certificates, fetch, served, trusted,
         try:
             results.append(await fetch(ssl.create_default_context(cafile=certificates[trusted])))
         except Exception as error:
-            results.append(verification_code(error))
+            results.append(verification_code(error) or repr(error))
 
     labels = finish(AsyncioWorld({"api": Service(api), "client": Service(client)}, threads=True))
     assert results == [expected]

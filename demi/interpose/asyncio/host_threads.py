@@ -118,6 +118,27 @@ class ThreadId(NamedTuple):
     """A number that is unique in this process, since thread-local objects can outlive a run."""
 
 
+_LoopState = tuple[Any, Any]
+_swap_current_task = (
+    vars(asyncio.tasks)["_swap_current_task"] if sys.version_info >= (3, 14) else None
+)
+
+
+def _swap_loop_state(new: _LoopState) -> _LoopState:
+    """Install a running loop and its current task, and return the previous ones.
+
+    asyncio stores the loop for each real thread, which all greenlets share. From Python 3.14 on, it
+    stores the current task there too.
+    """
+    loop, task = asyncio._get_running_loop(), None
+    if _swap_current_task is not None and loop is not None:
+        task = _swap_current_task(loop, None)
+    asyncio._set_running_loop(new[0])
+    if _swap_current_task is not None and new[0] is not None:
+        _swap_current_task(*new)
+    return loop, task
+
+
 class HostThread(greenlet):  # type: ignore[misc]
     """One thread, or one job of a pool."""
 
@@ -134,8 +155,8 @@ class HostThread(greenlet):  # type: ignore[misc]
     """The event that resumes it, while it is runnable."""
     object: Any = None
     """Its `threading.Thread`."""
-    running_loop: Any = None
-    """The event loop that runs inside it while it is suspended; see `thread_loop.py`."""
+    loop_state: _LoopState = None, None
+    """The event loop and the task that run inside it, while it is suspended."""
     default_loop: Any = None
     """The loop that it gave to `asyncio.set_event_loop`."""
 
@@ -145,14 +166,11 @@ class HostThread(greenlet):  # type: ignore[misc]
             return
         self.timer = None
         self.parent = getcurrent()
-        # asyncio keeps the running loop for each real thread, and all greenlets share one.
-        outer_loop = asyncio._get_running_loop()
-        asyncio._set_running_loop(self.running_loop)
+        outer_state = _swap_loop_state(self.loop_state)
         try:
             self.switch()
         finally:
-            self.running_loop = asyncio._get_running_loop()
-            asyncio._set_running_loop(outer_loop)
+            self.loop_state = _swap_loop_state(outer_state)
         if not self:
             self.host.loop.threads.forget(self)
 
@@ -345,9 +363,8 @@ class HostThreads:
         """End all threads. Their clean-up code runs without waiting for anything."""
         for thread in self._threads:
             thread.dead = True
-        outer_loop = asyncio._get_running_loop()
         for thread in self._threads:
-            asyncio._set_running_loop(thread.running_loop)
+            outer_state = _swap_loop_state(thread.loop_state)
             for _ in range(MAX_EXIT_ATTEMPTS):
                 if not thread:
                     break
@@ -356,7 +373,7 @@ class HostThreads:
                     thread.throw(GreenletExit)
                 except BaseException:  # whatever its clean-up raises no longer matters
                     continue
-        asyncio._set_running_loop(outer_loop)
+            _swap_loop_state(outer_state)
         self._threads.clear()
         self._pools.clear()
         if self.databases is not None:

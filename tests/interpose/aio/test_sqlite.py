@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import resource
 import shutil
 import sqlite3
 from contextlib import closing, contextmanager
@@ -263,6 +264,22 @@ def test_a_full_temporary_folder_ends_the_run(monkeypatch):
         pytest.raises(EnvironmentFailure, match=os.strerror(errno.ENOSPC)),
         run(catching_everything),
     ):
+        pass
+
+
+def test_a_write_that_the_disk_rejects_ends_the_run():
+    def work():
+        connection = connect("real.db")
+        limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, limits[1]))
+        try:
+            connection.execute("INSERT INTO notes VALUES (zeroblob(2000000))")
+        except sqlite3.Error:
+            return 500
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+    with pytest.raises(EnvironmentFailure), run(work):
         pass
 
 
