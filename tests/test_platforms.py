@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 from imitations import like_docker, macos_environment
-from marks import mostly_slow
 
 from demi.interpose.processes.launch import missing
 
@@ -23,6 +22,12 @@ def run(command, folder, environment=os.environ):
     return subprocess.run(
         command, cwd=folder, env=environment, capture_output=True, text=True, check=False
     )
+
+
+def test_the_python_runtimes_import_on_macos(tmp_path):
+    code = "import demi.interpose.asyncio.world, demi.interpose.threads.world"
+    result = run([sys.executable, "-c", code], tmp_path, macos_environment())
+    assert result.returncode == 0, result.stderr
 
 
 def traces(folder):
@@ -40,7 +45,8 @@ def start_project(kind, folder):
     return f"my_{kind}.py"
 
 
-@pytest.mark.parametrize("kind", mostly_slow(["actor", "asyncio", "threads", "web"], "threads"))
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["actor", "asyncio", "threads", "web"])
 def test_macos_finds_what_linux_finds(kind, tmp_path):
     found = []
     for name, environment in (("linux", os.environ), ("macos", macos_environment())):

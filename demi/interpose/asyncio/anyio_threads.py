@@ -18,6 +18,7 @@ from demi.interpose.asyncio.host_threads import thread_name
 from demi.interpose.python.locks import Local
 
 _patched: list[None] = []
+_thread_locals = Local()
 
 
 def patch_anyio() -> None:
@@ -26,17 +27,16 @@ def patch_anyio() -> None:
         return
     _patched.append(None)
     module: Any = importlib.import_module("anyio._backends._asyncio")
-    _separate_thread_locals(module.threadlocals)
+    _separate_thread_locals(sys.modules["anyio._core._eventloop"].threadlocals)
     (_patch_version_4 if hasattr(module, "AsyncIOBackend") else _patch_version_3)(module)
 
 
 def _separate_thread_locals(original: object) -> None:
     """Give anyio a thread-local object that tells simulated threads apart."""
-    replacement = Local()
     importlib.import_module("anyio.from_thread")
     for name, module in sys.modules.copy().items():
         if name.startswith("anyio.") and vars(module).get("threadlocals") is original:
-            vars(module)["threadlocals"] = replacement
+            vars(module)["threadlocals"] = _thread_locals
 
 
 def _patch_version_4(module: Any) -> None:
@@ -56,7 +56,7 @@ def _patch_version_4(module: Any) -> None:
         loop = module.get_running_loop()
 
         def claim(scope: Any) -> AbstractContextManager[object]:
-            module.threadlocals.current_cancel_scope = scope
+            _thread_locals.current_cancel_scope = scope
             worker: AbstractContextManager[object] = module.claim_worker_thread(backend, loop)
             return worker
 
@@ -78,7 +78,7 @@ def _patch_version_3(module: Any) -> None:
         loop = module.get_running_loop()
 
         def claim(scope: Any) -> AbstractContextManager[object]:
-            module.threadlocals.loop = loop
+            _thread_locals.loop = loop
             worker: AbstractContextManager[object] = module.claim_worker_thread("asyncio")
             return worker
 

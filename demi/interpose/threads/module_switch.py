@@ -323,7 +323,7 @@ def _used_by(modules: Iterable[Any]) -> set[str]:
 def _uses(space: Mapping[str, Any]) -> frozenset[str]:
     names = [
         value.__name__
-        if isinstance(value, types.ModuleType)
+        if issubclass(type(value), types.ModuleType)
         else getattr(value, "__module__", None)
         for value in space.values()
     ]
@@ -343,8 +343,8 @@ def _connects(module: Any) -> bool:
 
 @remembered
 def _has_sockets(space: Mapping[str, Any]) -> bool:
-    return any(
-        isinstance(value, types.ModuleType) and value.__name__ in _NETWORK
+    return any(  # `isinstance` would wake lazy proxies, such as Django's settings
+        issubclass(type(value), types.ModuleType) and value.__name__ in _NETWORK
         for value in space.values()
     )
 

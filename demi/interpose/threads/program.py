@@ -17,7 +17,8 @@ import importlib.machinery
 import importlib.util
 import sys
 import types
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -212,7 +213,7 @@ class Image:
             hold_random(importlib.import_module("random"))
             hold_logging(importlib.import_module("logging"), self.log)
             vars(importlib.import_module("uuid"))["_node"] = HARDWARE + self.host.index
-            with ImportLimit("the import of a program"):
+            with ImportLimit("the import of a program"), _known_temporary_folder():
                 for name in self.program.imports:
                     importlib.import_module(name)
                 module = self._import_main()
@@ -246,6 +247,16 @@ class Image:
         sys.modules[self._module] = module
         spec.loader.exec_module(module)
         return module
+
+
+@contextmanager
+def _known_temporary_folder() -> Iterator[None]:
+    """Keep `tempfile` from probing folders by writing to them, as a node has no disk at its import."""
+    settings = vars(importlib.import_module("tempfile"))
+    settings["tempdir"] = "/tmp"
+    yield
+    if settings["tempdir"] == "/tmp":
+        settings["tempdir"] = None  # runs probe their own disk, as stored traces did
 
 
 def _check(program: Program) -> None:

@@ -592,3 +592,9 @@ def test_the_name_of_a_library_is_found_as_without_demi(tmp_path: Path) -> None:
     text = "import ctypes.util\ndef main(): OUT.append(ctypes.util.find_library('c'))"
     kernel, image = held(tmp_path, text)
     assert run(kernel, image) == [ctypes.util.find_library("c")]
+
+
+def test_the_temporary_folder_can_be_asked_for_at_import(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", None)
+    text = "import tempfile\nFOLDER = tempfile.gettempdir()\ndef main(): OUT.append(FOLDER)"
+    assert run(*held(tmp_path, text)) == ["/tmp"]
