@@ -62,7 +62,7 @@ def test_macos_finds_what_linux_finds(kind, tmp_path):
 def test_processes_fall_back_to_a_black_box_without_privileged_ports(tmp_path):
     folder = tmp_path / "project"
     target = start_project("process", folder)
-    command = [*DEMI, "fuzz", target, "--seed", "1", "-j", "1", "-n", "200"]
+    command = [*DEMI, "fuzz", target, "--seed", "1", "-j", "1", "--no-minimize"]
     result = run(command, folder, macos_environment())
     assert result.returncode == 1, result.stdout + result.stderr
     header = json.loads(next(folder.glob("traces/*")).read_text().splitlines()[0])
