@@ -153,7 +153,9 @@ class ActorWorld(ActorState, ActorsInside):
         events = self.events
         if self._late:
             late = set(self._late.values())
-            events = [one for one in events if one[0] != DELIVER or (one[1], one[2]) not in late]
+            events = [
+                event for event in events if event[0] != DELIVER or (event[1], event[2]) not in late
+            ]
         if self._free:
             return events
         middle = bisect_left(events, (TIMER, -1, -1, -1))

@@ -186,7 +186,7 @@ class Modules:
         shared = {id(module): name for name, module in self._before.items()}
         for user in filter(sys.modules.get, users if shared else ()):
             known = vars(sys.modules[user])
-            codes = [item.__code__ for item in known.values() if iscoroutinefunction(item)]
+            codes = [value.__code__ for value in known.values() if iscoroutinefunction(value)]
             used = {name for code in codes for name in code.co_names}
             for name in sorted(used & known.keys()):
                 if found := shared.get(id(known[name])):
@@ -268,7 +268,7 @@ def function(host: Host, place: str) -> Any:
 
 def _receive_output(text: str) -> None:
     if (host := HOST.get()) is not None:
-        host.says(text)
+        host.collect_output(text)
 
 
 _STREAMS = NodeStream("stdout", _receive_output), NodeStream("stderr", _receive_output)
@@ -289,11 +289,11 @@ class HostGuard(EscapeGuard):
         super().__init__(reading, kinds, notices)
 
     def refuse(self, kind: str, what: str, remedy: str = "") -> str:
-        told = super().refuse(kind, what, remedy)
+        notice = super().refuse(kind, what, remedy)
         host = HOST.get()
         if host is not None:
-            host.note(told)
-        return told
+            host.note(notice)
+        return notice
 
     def note(self, error: EscapeError) -> None:
         super().note(error)

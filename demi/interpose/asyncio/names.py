@@ -16,7 +16,7 @@ from demi.machine.tcp import ANYWHERE
 
 _LOOPBACK = ("localhost", "127.0.0.1", "::1", "0.0.0.0", "::", "", None)
 _PASSIVE = int(socket.AI_PASSIVE)  # enumerations are slow
-_KINDS = {int(one): one for one in socket.SocketKind}
+_KINDS = {int(kind): kind for kind in socket.SocketKind}
 
 
 def numeric(name: Any, anywhere: str) -> str:

@@ -65,7 +65,7 @@ class ServicesView(CachingView):
         return super().quiescent() and not (self._net.delayed or self._timers.cut_off())
 
 
-def said(packet: WirePacket) -> Any:
+def decode_message(packet: WirePacket) -> Any:
     """Return the content of a message as JSON data or text. The caller may modify it."""
     read, data = packet.read, packet.data
     if read is None:
@@ -81,7 +81,7 @@ def _decode_http(data: bytes) -> bytes:
     return marshal.dumps(to_json(http1.read(data)))
 
 
-class Reading(Lifecycle):
+class ServiceObservation(Lifecycle):
     """The part of `AsyncioWorld` that only reads its state."""
 
     names: Sequence[str]
@@ -131,7 +131,7 @@ class Reading(Lifecycle):
             packet = self.net.flight.get(event) or self.packet(event)
             if packet.op not in (DATA, OUTCOME, DATAGRAM):
                 return {"port": packet.args.port} if packet.op == "connect" else None
-            shown = said(packet)
+            shown = decode_message(packet)
             if not packet.call:
                 return shown
             return {"call": packet.call, **(shown if isinstance(shown, dict) else {"data": shown})}
@@ -220,4 +220,4 @@ def content(packet: WirePacket) -> str:
     """Return the content of a message as text that is equal in equivalent runs."""
     if packet.read is None:
         return packet.data.hex()
-    return json.dumps(said(packet), sort_keys=True)
+    return json.dumps(decode_message(packet), sort_keys=True)

@@ -74,14 +74,16 @@ async def serve(host: Host, app: Any) -> None:
             first, *lines = head.decode("latin1").split("\r\n")[:-2]
             headers = [
                 (name.lower(), value.strip())
-                for name, _, value in (one.partition(":") for one in lines)
+                for name, _, value in (line.partition(":") for line in lines)
             ]
             body = await reader.readexactly(int(dict(headers).get("content-length", 0)))
             enter_request(dict(headers).get(REQUEST_HEADER))
             headers = [header for header in headers if header[0] != REQUEST_HEADER]
             method, target, _ = first.split(" ")
-            status, said, data = await answer(app, method, target, headers, body)
-            writer.write(_encode_response(status, said, data if method != "HEAD" else b""))
+            status, response_headers, data = await answer(app, method, target, headers, body)
+            writer.write(
+                _encode_response(status, response_headers, data if method != "HEAD" else b"")
+            )
 
     await asyncio.start_server(connected, "0.0.0.0", PORT, limit=MAX_HEADER_BYTES)
 
@@ -124,7 +126,7 @@ def _log_error(error: BaseException) -> None:
 
 async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
     """Run the start-up of an ASGI lifespan, and return the state that it shares with requests."""
-    said: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue()
+    messages: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue()
     pending_events = [{"type": "lifespan.startup"}]
 
     async def receive() -> Any:
@@ -137,16 +139,18 @@ async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
     async def run_lifespan() -> None:
         try:
             await app(
-                {"type": "lifespan", "asgi": {"version": "3.0"}, "state": state}, receive, said.put
+                {"type": "lifespan", "asgi": {"version": "3.0"}, "state": state},
+                receive,
+                messages.put,
             )
         except Exception as error:
-            await said.put({"type": "raised", "message": f"{type(error).__name__}: {error}"})
+            await messages.put({"type": "raised", "message": f"{type(error).__name__}: {error}"})
         else:
-            await said.put({"type": "raised", "message": ""})
+            await messages.put({"type": "raised", "message": ""})
 
     state: dict[str, Any] = {}
     host.loop.create_task(run_lifespan())
-    answer = await said.get()
+    answer = await messages.get()
     if answer["type"] == "lifespan.startup.failed":
         lines = str(answer.get("message", "")).strip().splitlines()
         raise TargetError(
@@ -178,7 +182,7 @@ async def _call_asgi(
         "state": dict(state),
     }
     pending_events = [{"type": "http.request", "body": body, "more_body": False}]
-    said: dict[str, Any] = {}
+    start: dict[str, Any] = {}
     parts: list[bytes] = []
     done = asyncio.get_running_loop().create_future()
 
@@ -191,7 +195,7 @@ async def _call_asgi(
 
     async def send(message: Mapping[str, Any]) -> None:
         if message["type"] == "http.response.start":
-            said.update(message)
+            start.update(message)
         elif message["type"] == "http.response.body":
             parts.append(message.get("body", b""))
             if not message.get("more_body") and not done.done():
@@ -208,12 +212,12 @@ async def _call_asgi(
     task = asyncio.get_running_loop().create_task(run_request())  # it continues after the response
     await done
     del task
-    if "status" not in said:
+    if "status" not in start:
         return FAILED
     response_headers = [
-        (k.decode("latin1"), v.decode("latin1")) for k, v in said.get("headers", ())
+        (k.decode("latin1"), v.decode("latin1")) for k, v in start.get("headers", ())
     ]
-    return said["status"], response_headers, b"".join(parts)
+    return start["status"], response_headers, b"".join(parts)
 
 
 # ---- WSGI
@@ -244,12 +248,12 @@ async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: byt
         environ[key if key in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{key}"] = value
 
     def call() -> Reply:
-        said: list[Any] = []
+        started: list[Any] = []
 
         def start_response(
             status: str, headers: Any, exc_info: Any = None
         ) -> Callable[[bytes], Any]:
-            said[:] = [int(status.split()[0]), list(headers)]
+            started[:] = [int(status.split()[0]), list(headers)]
             return written.append
 
         written: list[bytes] = []
@@ -263,7 +267,7 @@ async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: byt
         except Exception as error:
             _log_error(error)
             return FAILED
-        return said[0], said[1], b"".join(written)
+        return started[0], started[1], b"".join(written)
 
     host = HOST.get()
     assert host is not None  # only hosts serve

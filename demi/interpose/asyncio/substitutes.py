@@ -213,7 +213,7 @@ def _table() -> list[tuple[Any, str, Any]]:
     # `platform.platform()` and `platform.architecture()` would start `uname` and `file`.
     add(vars(platform)["_Processor"], "from_subprocess", lambda host: "")
     add(platform, "_syscmd_file", lambda host, target, default="": default)
-    rows += [(socket, "socket", sockets.HeldSocket), (random, "Random", HeldRandom)]
+    rows += [(socket, "socket", sockets.SimulatedSocket), (random, "Random", HeldRandom)]
     return rows
 
 

@@ -45,7 +45,7 @@ _WAITS = {
 _HERE = os.path.dirname(__file__)
 _LIFECYCLE_FILE = os.path.join(_HERE, "lifecycle.py")  # calls the program
 _LIBRARY_FOLDERS = tuple(
-    os.path.dirname(one) + os.sep for one in (asyncio.__file__, _HERE, lanes.__file__)
+    os.path.dirname(file) + os.sep for file in (asyncio.__file__, _HERE, lanes.__file__)
 )
 _INSTALLED = f"{os.sep}site-packages{os.sep}"
 _library_timer_names: set[str] = set()  # names of timers
@@ -195,7 +195,7 @@ class Timers:
         if when <= self._life:
             return
         self._life += delay
-        for timer in [one for one in self._past_limit.values() if one.due <= self._life]:
+        for timer in [late for late in self._past_limit.values() if late.due <= self._life]:
             del self._past_limit[timer.event]
             self._put(timer)
 
@@ -258,7 +258,7 @@ class Timers:
         for _, _, event in tuple(self._due[index]):
             self.disarm(self.armed[event])
         self._past_limit = {
-            e: one for e, one in self._past_limit.items() if one.host.index != index
+            e: timer for e, timer in self._past_limit.items() if timer.host.index != index
         }
 
     def forget(self) -> None:
@@ -298,10 +298,12 @@ class Timers:
     ) -> list[Event]:
         """Return what `enabled` would if the paused hosts had no timers."""
         due, paused = self._due, self.paused
-        self._due = [[] if host in paused else one for host, one in enumerate(due)]
+        self._due = [[] if host in paused else timers for host, timers in enumerate(due)]
         self.paused = set()
         try:
-            return [one for one in self.enabled(clocks, deliveries, since) if one[1] not in paused]
+            return [
+                event for event in self.enabled(clocks, deliveries, since) if event[1] not in paused
+            ]
         finally:
             self._due, self.paused = due, paused
 
@@ -456,7 +458,7 @@ class Turns:
         else:
             loop.timers.disarm_turn(host)
 
-    def told(self, step: Step) -> bool:
+    def has_sent(self, step: Step) -> bool:
         """Return whether the host has sent anything since it was last quiescent."""
         self._has_sent = self._has_sent or len(step.sent) > 0
         return self._has_sent

@@ -14,7 +14,7 @@ from demi.core.errors import DemiError
 from demi.machine.tcp import ESTABLISHED
 
 if TYPE_CHECKING:
-    from demi.interpose.asyncio.sockets import HeldSocket
+    from demi.interpose.asyncio.sockets import SimulatedSocket
 
 _selector_events: Any = asyncio.selector_events
 _Stream = _selector_events._SelectorSocketTransport
@@ -39,7 +39,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
     _closing: bool
 
     def __init__(
-        self, loop: Any, sock: HeldSocket, protocol: Any, waiter: Any, extra: Any, server: Any
+        self, loop: Any, sock: SimulatedSocket, protocol: Any, waiter: Any, extra: Any, server: Any
     ) -> None:
         # The hot paths avoid `super()`, which is slow before Python 3.12.
         self.end: Any = sock.end
@@ -126,7 +126,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
 class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: ignore[misc]
     """The transport of a UDP socket. `end` is its simulated socket."""
 
-    def __init__(self, loop: Any, sock: HeldSocket, *args: Any) -> None:
+    def __init__(self, loop: Any, sock: SimulatedSocket, *args: Any) -> None:
         self.end: Any = sock.end
         super().__init__(loop, sock, *args)
 

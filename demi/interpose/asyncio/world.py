@@ -16,14 +16,14 @@ from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.world import LOOP, Capabilities, RunDiagnostics, Step, node_names
 from demi.interpose.asyncio import substitutes
-from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
+from demi.interpose.asyncio.faults import RESERVED, FaultInjection, HostFaults
 from demi.interpose.asyncio.host import CALL, Host, HostClock, Input, Service
 from demi.interpose.asyncio.inspection import AsyncioInside
 from demi.interpose.asyncio.isolation import Absent, HostGuard, KeptModule, Logs, Modules
-from demi.interpose.asyncio.lifecycle import HandlerWatch
+from demi.interpose.asyncio.lifecycle import Watchdog
 from demi.interpose.asyncio.loop import make_loop
 from demi.interpose.asyncio.modeled import Modeled
-from demi.interpose.asyncio.observation import Reading, ServicesView, said
+from demi.interpose.asyncio.observation import ServiceObservation, ServicesView, decode_message
 from demi.interpose.asyncio.ports import ServicePorts
 from demi.interpose.asyncio.timers import TIMER, Timers, Turns
 from demi.interpose.framing.base import MakeDecoder
@@ -55,7 +55,7 @@ RUN_SECONDS = 300.0  # of wall time
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
 
 
-class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
+class AsyncioWorld(FaultInjection, ServiceObservation, AsyncioInside):
     """A world of asyncio services, given by host name.
 
     Args:
@@ -121,11 +121,11 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         confine_connections(escapes)
         self.notices = Notices()
         self._guard = HostGuard(escapes, self.notices)
-        self._watch = HandlerWatch(step_seconds, run_seconds, self._report_slow_run)
+        self._watch = Watchdog(step_seconds, run_seconds, self._report_slow_run)
         self._run_seconds = run_seconds
         # `closes_too` closes helper worlds, such as that of an application's sequential runs.
         self._closed, self.closes_too = False, list[Callable[[], None]]()
-        own = [one for one in self._program_modules() if one.split(".")[0] != "demi"]
+        own = [module for module in self._program_modules() if module.split(".")[0] != "demi"]
         for name in own:
             if name in sys.modules:  # it is missing if the program loaded the file itself
                 import_late(sys.modules[name])
@@ -163,8 +163,11 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
 
     def _program_modules(self) -> list[str]:
         """Return the modules that define the services and inputs."""
-        made = [*(one.main for one in self._services), *self._inputs.values()]
-        return sorted({one.__module__ for one in made if hasattr(one, "__module__")} - {"__main__"})
+        functions = [*(service.main for service in self._services), *self._inputs.values()]
+        return sorted(
+            {function.__module__ for function in functions if hasattr(function, "__module__")}
+            - {"__main__"}
+        )
 
     # ---- the life of a run
 
@@ -182,7 +185,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         free = self._policy.word == "free"
         clocks = [HostClock() for _ in range(count)] if free else [HostClock()] * count
         self.clocks = clocks
-        self.calls = CallTree(self.names, said, self._working)
+        self.calls = CallTree(self.names, decode_message, self._working)
         aged = self._policy.word == "bounded" and not self.rules.endless
         time_of = (lambda node: clocks[node].now) if free else None
         self.net = LaneNet(self.events, self.calls.notes, time_of)
@@ -256,9 +259,9 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             ran = self.loop.ran = []
         served = [call for context in ran if (call := context.get(CALL)) is not None]
         return [
-            (one.id, one.since)
-            for one in dict.fromkeys(served)
-            if one.id and one.until in (0, self.loop.steps)
+            (call.id, call.since)
+            for call in dict.fromkeys(served)
+            if call.id and call.until in (0, self.loop.steps)
         ]
 
     def enabled(self) -> Sequence[Event]:
@@ -287,7 +290,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         """
         self.net.wakes(node)
         clock = self.clocks[node]
-        latest = max(one.now for one in self.clocks)
+        latest = max(other.now for other in self.clocks)
         clock.now = latest if seconds is None else clock.now + seconds
 
     def durations(self) -> Sequence[float]:
@@ -302,7 +305,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             self._fire(event)
             self._finish(node)
             idle = not (step.sent or step.log or step.cancelled)
-            self.timers.fired(event, idle and all(one[1:3] == event[1:3] for one in step.armed))
+            self.timers.fired(event, idle and all(armed[1:3] == event[1:3] for armed in step.armed))
         else:
             if self.timers.calm:
                 self.timers.calm.clear()
@@ -351,14 +354,14 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
                 return
             event = due[2]
             if event in step.armed:  # armed in this very step, so it leaves no trace
-                step.armed = [one for one in step.armed if one != event]
+                step.armed = [armed for armed in step.armed if armed != event]
             else:
                 step.cancelled = [*step.cancelled, event]
-            said = len(step.sent) + len(step.log)
+            effects = len(step.sent) + len(step.log)
             self._fire(event)
             self._passed.add(event[1])
             self._finish(event[1])
-            self.timers.fired(event, said == len(step.sent) + len(step.log))
+            self.timers.fired(event, effects == len(step.sent) + len(step.log))
 
     def _finish(self, node: int) -> None:
         """Complete a step: send partial messages, and sort the step's effects into canonical order."""
@@ -388,7 +391,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             step.cancelled.sort()
         if host is not None and host.turns is not None and host.between_turns:
             self._view.touched = ()  # invariants see a preempted host only if it has sent something
-            if host.state is not None and host.turns.told(step):
+            if host.state is not None and host.turns.has_sent(step):
                 self._view.forget(node)
             return
         view = self._view

@@ -155,7 +155,7 @@ def _stat_result(disk: Disk, file: File | None) -> os.stat_result:
     user, group = os.getuid(), os.getgid()
     if file is None:
         return os.stat_result((modes.S_IFDIR | 0o755, 0, _DEVICE, 2, user, group, 4096, 0, 0, 0))
-    names, changed = sum(item is file for item in disk.files.values()), file.changed
+    names, changed = sum(other is file for other in disk.files.values()), file.changed
     head = modes.S_IFREG | 0o644, file.number, _DEVICE, names, user, group, len(file.data)
     dates = (int(changed),) * 3 + (changed,) * 3 + (int(changed * 1e9),) * 3
     return os.stat_result((*head, *dates))
@@ -434,8 +434,8 @@ class FoundFile:
         self._host = host
 
     def stat(self, *, follow_symlinks: bool = True) -> os.stat_result:
-        made: os.stat_result = stat(self._host, self.path)
-        return made
+        status: os.stat_result = stat(self._host, self.path)
+        return status
 
     def is_dir(self, *, follow_symlinks: bool = True) -> bool:
         return modes.S_ISDIR(self.stat().st_mode)
@@ -473,7 +473,7 @@ class Scan:
 
 def scandir(host: FileHost, path: Any = ".") -> Any:
     """Implement `os.scandir`."""
-    return Scan([FoundFile(host, os.fsdecode(path), item) for item in listdir(host, path)])
+    return Scan([FoundFile(host, os.fsdecode(path), name) for name in listdir(host, path)])
 
 
 def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
@@ -509,8 +509,8 @@ def remove_tree(
         if ignore_errors:
             return
         raise
-    for item in disk.names(name):
-        inner = f"{name}/{item}"
+    for child in disk.names(name):
+        inner = f"{name}/{child}"
         if disk.kind(inner) == FOLDER:
             remove_tree(host, inner)
         else:
@@ -583,5 +583,5 @@ for _function in vars(vars(tempfile)["_TemporaryFileCloser"]).values():
     # `tempfile` binds the real `os.unlink` as a default argument.
     if os.unlink in (getattr(_function, "__defaults__", None) or ()):
         _function.__defaults__ = tuple(
-            _unlink if item is os.unlink else item for item in _function.__defaults__
+            _unlink if default is os.unlink else default for default in _function.__defaults__
         )
