@@ -70,7 +70,7 @@ def texts(extra):
 
 
 async def desk(host):
-    host.state = SimpleNamespace(gate=asyncio.Lock(), tasks=[])
+    host.state = SimpleNamespace(gate=asyncio.Lock(), tasks=[], open=0)
 
 
 def test_tasks_are_located_where_they_are_preempted_cancelled_and_stuck(tmp_path, monkeypatch):
@@ -80,6 +80,7 @@ def test_tasks_are_located_where_they_are_preempted_cancelled_and_stuck(tmp_path
     @builder.input("desk")
     async def serve(host):
         state = host.state
+        state.open += 1
         state.tasks.append(asyncio.current_task())
         await state.gate.acquire()
         await asyncio.sleep(0)  # first
@@ -89,11 +90,11 @@ def test_tasks_are_located_where_they_are_preempted_cancelled_and_stuck(tmp_path
     @builder.input("desk")
     async def hang_up(host):
         host.state.tasks[0].cancel()
+        host.state.open -= 1
 
     @builder.eventually
     def served(view):
-        tasks = view["desk"].tasks
-        return "a guest waits" if any(not task.done() for task in tasks) else None
+        return "a guest waits" if view["desk"].open else None
 
     inputs = [
         inject("desk", "interrupt", {"turns": 2}),
@@ -128,7 +129,7 @@ def test_threads_that_deadlock_are_located(tmp_path, monkeypatch):
 
     @builder.invariant
     def no_deadlock(view):
-        return "a deadlock" if "deadlock" in str(dict(view["app"])) else None
+        return "a deadlock" if "deadlock" in str(view.state(0)) else None
 
     inputs = [
         inject("app", "interrupt", {"turns": 2}),
