@@ -223,9 +223,10 @@ def _count_modules(roots: tuple[str, ...]) -> int:
 
 def _can_be_imported_once(info: AppInfo) -> bool:
     """Is it a large application with SQLite files, none of which it keeps open except through a pool?"""
-    if _count_modules(info.roots) <= SMALL_MODULES_MAX or not info.databases:
-        return False
     engines = objects_of("sqlalchemy.engine", "Engine")
+    has_many_modules = _count_modules(info.roots) > SMALL_MODULES_MAX
+    if not (info.databases and (has_many_modules or (info.is_large and engines))):
+        return False
     if any(engine.url.database in (None, "", ":memory:") for engine in engines):
         return False
     for engine in engines:

@@ -1,0 +1,162 @@
+"""The plain command on applications as projects really arrange them."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from demi.interpose.processes.launch import missing
+from demi.servers.databases import installed
+
+pytestmark = pytest.mark.slow
+needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
+needs_redis = pytest.mark.skipif(installed("redis-server") is None, reason="no redis-server")
+
+
+def demi(folder: Path, *arguments: str, python: str = sys.executable, **variables: str):
+    """Run a command, and return its exit code and its records."""
+    done = subprocess.run(
+        [python, "-m", "demi", *arguments, "--json"],
+        cwd=folder,
+        env={**os.environ, **variables},
+        capture_output=True,
+        text=True,
+        timeout=900,
+        check=False,
+    )
+    return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
+
+
+def fuzz(folder: Path, files: dict[str, str], target: str, *options: str):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text, "utf-8")
+    return demi(folder, "fuzz", target, "--seed", "0", "-j", "1", "--no-minimize", *options)
+
+
+def assert_found_and_replays(folder: Path, result, target: str) -> None:
+    code, records = result
+    assert code == 1, records
+    (trace,) = folder.glob("traces/*.gz")
+    code, records = demi(folder, "replay", str(trace), "--target", target)
+    assert code == 1, records
+    assert any(record.get("lenient") is False for record in records), records
+
+
+KIOSK = """
+import sqlite3
+import redis  # imported, but never used
+from flask import Flask
+
+def query(sql):
+    with sqlite3.connect("kiosk.db", isolation_level=None) as db:
+        return db.execute(sql).fetchone()
+
+def create_app():
+    query("CREATE TABLE IF NOT EXISTS stock (n)")
+    app = Flask(__name__)
+    for number in range(ROUTES):
+        app.add_url_rule(f"/page{number}", f"page{number}", lambda: "")
+
+    @app.post("/buy")
+    def buy():
+        (left,) = query("SELECT n FROM stock")
+        query(f"UPDATE stock SET n = {left - 1}")
+        return {}
+
+    return lambda env, respond: app(env, respond)
+"""
+
+
+@pytest.mark.parametrize("routes", [0, 30], ids=["imported for each run", "forked"])
+def test_a_wrapped_factory_in_a_src_layout_with_data_from_a_file(routes, tmp_path):
+    files = {
+        "src/kiosk/web.py": KIOSK.replace("ROUTES", str(routes)),
+        "seed.sql": "INSERT INTO stock VALUES (5);",
+    }
+    result = fuzz(tmp_path, files, "kiosk.web:create_app", "--setup", "seed.sql", "-n", "30")
+    assert_found_and_replays(tmp_path, result, "kiosk.web:create_app")
+    assert not list(tmp_path.glob("*.db"))
+
+
+def test_an_operation_that_always_fails_is_shown_with_its_exception_and_line(tmp_path):
+    code, records = fuzz(tmp_path, {"kiosk.py": KIOSK.replace("ROUTES", "0")}, "kiosk:create_app()")
+    assert code == 2
+    assert "TypeError" in json.dumps(records) and "kiosk.py:18" in json.dumps(records)
+
+
+JOBS = {
+    "shop.py": """
+import redis
+from flask import Flask
+app, store = Flask(__name__), redis.Redis.from_url("redis://localhost")
+
+@app.post("/orders")
+def order():
+    store.incr("ordered")
+    store.rpush("jobs", "ship")
+    return {}
+""",
+    "worker.py": """
+import redis
+store = redis.Redis.from_url("redis://localhost", socket_timeout=None)
+while store.blpop(["jobs"]):
+    store.incr("shipped")
+""",
+    "target.py": """
+import json
+import demi
+target = demi.application("shop:app", servers=["redis"], workers=["python worker.py"])
+FAULT
+
+@target.invariant
+def every_order_is_shipped(view):
+    stored = json.dumps(view.tables)
+    return "an order was not shipped" if "ordered" in stored and "shipped" not in stored else None
+""",
+}
+
+
+@needs_processes
+@needs_redis
+@pytest.mark.parametrize(("fault", "exit_code"), [("", 0), ('target.fault("crash", "api")', 1)])
+def test_a_worker_runs_and_a_crash_between_two_writes_loses_its_job(fault, exit_code, tmp_path):
+    result = fuzz(
+        tmp_path,
+        {**JOBS, "target.py": JOBS["target.py"].replace("FAULT", fault)},
+        "target.py",
+        "-n",
+        "1",
+    )
+    assert result[0] == exit_code, result
+    if exit_code:
+        assert_found_and_replays(tmp_path, result, "target.py")
+
+
+SERVER = """
+import json, time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+claims = []
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        is_free = not claims
+        time.sleep(0.01)
+        claims.append(1)
+        self.send_response(200 if is_free else 410)
+        self.end_headers()
+
+ThreadingHTTPServer(("127.0.0.1", 8000), Handler).serve_forever()
+"""
+
+
+@needs_processes
+def test_a_command_needs_no_database_server(tmp_path):
+    files = {"server.py": SERVER, "api.json": '{"paths": {"/claim": {"post": {}}}}'}
+    code, records = fuzz(tmp_path, files, "python -S server.py", "--api", "api.json", "-n", "1")
+    assert code == 1, records
