@@ -110,7 +110,10 @@ def fuzz(
       --login NAME:PASSWORD  Log in as this user instead of registering one.
       --header 'NAME: TEXT'  Send this header with every request; repeatable.
       --skip PATTERN         Do not send requests that match this expression.
-      --api FILE             Read the routes from this OpenAPI document.
+      --setup FILE           Create data with this SQL or Python file first.
+      --api FILE             Read the routes from this OpenAPI or HAR file.
+      --host NAME            Use only this host's requests of a HAR file.
+      --worker COMMAND       Run this background worker too; repeatable.
       --with SERVER          Start this database for it, such as postgres.
       --worker COMMAND       Run this background worker beside it; repeatable.
       --setup FILE|COMMAND   Create its initial data with this; repeatable.
