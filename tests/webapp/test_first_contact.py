@@ -42,7 +42,7 @@ def fuzz(folder: Path, files: dict[str, str], target: str, *options: str):
 def assert_found_and_replays(folder: Path, result, target: str) -> None:
     code, records = result
     assert code == 1, records
-    (trace,) = folder.glob("traces/*.gz")
+    (trace,) = folder.glob("traces/*.jsonl*")
     code, records = demi(folder, "replay", str(trace), "--target", target)
     assert code == 1, records
     assert any(record.get("lenient") is False for record in records), records
