@@ -7,24 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from demi.history.racing import read_tables, written_tables
+from demi.webapp.scenes.statements import parse_redis
 
 _CATALOG = re.compile(r"pg_|sqlite_|information_schema")
-_REDIS_READS = re.compile(
-    r"M?GET$|GETRANGE|EXISTS|P?TTL|TYPE|STRLEN|WATCH|.(M?GET|GETALL|EXISTS|KEYS|VALS|LEN|INDEX|CARD|COUNT"
-    r"|M?SCORE|SCAN|(REV)?RANGE\w*|(REV)?RANK|M?ISMEMBER|MEMBERS|READ)$"
-)
-_REDIS_WITHOUT_KEY = (
-    "HELLO",
-    "CLIENT",
-    "AUTH",
-    "SELECT",
-    "PING",
-    "INFO",
-    "SCRIPT",
-    "KEYS",
-    "SCAN",
-    "CONFIG",
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,13 +32,10 @@ def sql_accesses(sql: str, changed_rows: bool) -> list[Access]:
 
 
 def redis_accesses(words: Sequence[str]) -> list[Access]:
-    """Return the access of a Redis command. Keys that begin with the same word count as one table."""
-    command = words[0].upper() if words else ""
-    keys = words[3:4] if command.startswith("EVAL") else words[1:2]
-    if not keys or command in _REDIS_WITHOUT_KEY:
-        return []
-    writes = _REDIS_READS.match(command) is None
-    return [Access("redis " + re.split(r"[:\d]", keys[0].lstrip(":0123456789"))[0], writes, writes)]
+    """Return the accesses of a Redis command. Keys of one pattern count as one table."""
+    statement = parse_redis([words or ["PING"]])
+    reads = [Access(f"redis {key}", False) for key in sorted(statement.reads)]
+    return [*reads, *(Access(f"redis {key}", True, True) for key in sorted(statement.writes))]
 
 
 def count_conflicts(first: Sequence[Access], second: Sequence[Access]) -> int:

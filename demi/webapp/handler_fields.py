@@ -355,9 +355,12 @@ class _SourceReader:
             return
         named = self._resolved(function) if isinstance(function, ast.Name) else None
         if issubclass(type(named), type) and hasattr(named, "_unbound_fields"):
-            self._found.has_body = self._found.is_form = (
-                True  # a form of WTForms reads the request itself
-            )
+            # A form of WTForms reads the request itself.
+            self._found.has_body = self._found.is_form = True
+            for name in dir(named):
+                kind = getattr(getattr(named, name, None), "field_class", None)
+                if isinstance(kind, type) and kind.__name__ != "SubmitField":
+                    self._found.body.setdefault(name, guess_schema(name))
         at = [place for place, one in enumerate(arguments) if self._is_body(one)]
         called = self._resolved(function) if at and self._depth < DEPTH_MAX else None
         if called is None:

@@ -60,6 +60,8 @@ def _werkzeug(module: Any) -> None:
         return hashed
 
     module.generate_password_hash = generate_password_hash
+    # An application that is imported only once has taken the real function already.
+    real.__defaults__ = ("pbkdf2:sha256:1", *real.__defaults__[1:])
 
 
 def _django(module: Any) -> None:

@@ -14,6 +14,7 @@ import re
 import sqlite3
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import ModuleType
@@ -31,11 +32,12 @@ from demi.scheduler.outcome import Observer
 from demi.webapp.django_login import is_django
 from demi.webapp.inprocess.schema import make_tables, objects_of
 from demi.webapp.loading import MissingNameError, evaluate_name, interface_of
-from demi.webapp.route_tables import find_applications
+from demi.webapp.route_tables import find_applications, framework_of
 from demi.webapp.routes import document_of, web_sockets
 
 SHARED = ("sqlmodel",)  # packages that keep a registry of the program's classes
 SMALL_MODULES_MAX, SMALL_PATHS_MAX = 20, 20
+TEMPLATES_MAX = 80
 IMPORT_SECONDS = 300.0  # of a program with large packages, on a busy machine
 _SERVERS = {"uvicorn": "run", "aiohttp.web": "run_app", "flask": "Flask.run"}
 
@@ -155,6 +157,7 @@ def inspect_app(place: str, may_import_once: bool = False) -> AppInfo | None:
             if may_import_once and roots and _can_be_imported_once(info):
                 _first_imports[place] = app, objects_of("sqlalchemy.engine", "Engine")
                 info = replace(info, roots=(), is_imported_once=True)
+                _compile_templates(app)
             if may_import_once and not info.roots:
                 info = replace(
                     info, files=host.written_files(), folders=tuple(sorted(host.disk.dirs))
@@ -234,6 +237,15 @@ def _can_be_imported_once(info: AppInfo) -> bool:
             engine.dispose()
     gc.collect()
     return not any(map(_is_open, objects_of("demi.interpose.asyncio.sqlite", "SqliteConnection")))
+
+
+def _compile_templates(outer: Any) -> None:
+    """Compile Flask's templates now, since every fork would otherwise do it again."""
+    for _, app in find_applications(outer):
+        names = app.jinja_env.list_templates(["html"]) if framework_of(app) == "flask.Flask" else []
+        for name in names if len(names) <= TEMPLATES_MAX else ():
+            with suppress(Exception):  # the application reports it when it uses that template
+                app.jinja_env.get_template(name)
 
 
 def _is_open(connection: Any) -> bool:

@@ -241,7 +241,9 @@ class ApplicationBuilder(TargetBuilder):
 
     def _describe_start(self, config: Config) -> list[str]:
         look, backend = self._look, self._backend(config)
-        files = ", ".join(sorted(os.path.relpath(path) for path in look.databases))
+        files = ", ".join(
+            sorted(path.removeprefix(os.getcwd() + os.sep) for path in look.databases)
+        )
         mode = "the application runs inside demi" + (f", on copies of {files}" if files else "")
         try:
             runs_max = (

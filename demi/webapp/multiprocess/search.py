@@ -160,7 +160,8 @@ class ServiceHunt:
                 mildest = mildest or Violation(RecordedSerialCheck.name, suspect.detail, 0)
             elif suspect is not None and (violation := self._confirm_once(suspect)[0]):
                 return violation, run, count
-        return mildest, run, count
+        trace = next(iter(self._own_traces), None) or next(self._own.try_crashes(scenario), None)
+        return (trace.violation if trace else mildest), run, count
 
     def close(self) -> None:
         """End all servers."""
