@@ -161,7 +161,8 @@ class HuntStore:
                 "target": rebase_target_path(self._prepared.loaded.spec, Path(), root),
             }
             with suppress(OSError, DemiError):  # `record` will say what is wrong with the store
-                marker = make_folder(self._folder) / f"{path.stem}{PENDING_SUFFIX}"
+                folder = self._folder if self._exists else make_folder(self._folder)
+                marker = folder / f"{path.stem}{PENDING_SUFFIX}"
                 write(marker, json.dumps(data))
         try:
             yield

@@ -502,10 +502,7 @@ def test_what_is_checked_at_rest_needs_a_run_that_rests(demi: Demi) -> None:
     done = demi("fuzz", target, "-n", 3, "--steps", 20, "--seed", 1, "-j", 1)
     said = " ".join(done.out.split())
     assert "never had anything to check in any run: done" in said
-    assert (
-        "never came to rest in any run: what is checked at rest needs a check after every step"
-        in said
-    )
+    assert "never became quiescent in any run" in said
 
 
 RESTLESS = """

@@ -78,7 +78,7 @@ def test_a_recording_that_ends_early_is_not_judged_at_rest(demi: Demi) -> None:
     assert demi.here("export", recorded, "--to", "otlp", "-o", "spans.jsonl").code == 0
     demi.write("ruled.py", f"{RULED}\ntarget.check(demi.no_answer_lost())\n")
     done = demi.here("import", "spans.jsonl", "--check", "ruled.py")
-    assert done.code == 5 and "cannot be judged: no_answer_lost" in done.text, done.text
+    assert done.code == 5 and "cannot be checked: no_answer_lost" in done.text, done.text
 
 
 def test_a_property_of_contents_cannot_be_judged_without_them(demi: Demi) -> None:
@@ -89,7 +89,7 @@ def test_a_property_of_contents_cannot_be_judged_without_them(demi: Demi) -> Non
     done = demi.here("import", "spans.json", "--check", "ruled.py")
     reason = "the recording does not have the content of POST /charge (outside/1/2)"
     said = " ".join(done.text.split())
-    assert done.code == 5 and f"cannot be judged: compensated ({reason})" in said, said
+    assert done.code == 5 and f"cannot be checked: compensated ({reason})" in said, said
     assert "is broken" not in said
 
 

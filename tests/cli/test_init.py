@@ -59,7 +59,7 @@ def test_nothing_is_overwritten(demi: Demi) -> None:
     demi.write("mine_program.py", "precious")
     done = demi.here("init", "threads", "mine.py")
     assert done.code == 2
-    assert "mine_program.py exists" in done.err
+    assert "mine_program.py already exists" in done.err
     assert not (demi.folder / "mine.py").exists()
     assert (demi.folder / "mine_program.py").read_text() == "precious"
 

@@ -91,8 +91,8 @@ def test_what_could_show_nothing_is_said_first(demi: Demi, name: str) -> None:
     last = json.loads(done.out.splitlines()[-1])
     runs = 100 if name == "invariant" else LOOK_RUNS  # there, a crash may still come
     assert (done.code, last["verdict"], last["runs"]) == (5, "nothing tested", runs)
-    said = " ".join(demi("fuzz", "t.py", "--seed", 1).out.split())
-    assert re.search("result " + why, said), said
+    said = " ".join(demi("fuzz", "t.py", "--seed", 1, "-n", 100).out.split())
+    assert re.search(r"result inconclusive after .*?\): " + why, said), said
     assert "not a proof" not in said and following in last["next"][0]
 
 
@@ -129,7 +129,7 @@ def test_a_service_at_127_0_0_1_is_the_cause_that_comes_first(demi: Demi) -> Non
     text = SERVICES.replace('"0.0.0.0", PORT', '"127.0.0.1", 80').replace("PATH", "/items")
     done = demi.here("fuzz", demi.write("t.py", text), "--seed", 1, "-n", 2, "-j", 1)
     said = " ".join(done.out.split())
-    assert done.code == 5 and "result api listens at 127.0.0.1:80, which no other node" in said
+    assert done.code == 5 and "): api listens at 127.0.0.1:80, which no other node" in said
     assert "remedy let it listen at 0.0.0.0" in said
 
 
@@ -219,7 +219,9 @@ def test_an_exploration_without_an_end_says_so_after_its_first_runs(demi: Demi) 
     polls = demi.write("t.py", POLLS)
     done = demi.here("explore", polls, "--algorithm", "source", "--max-executions", 65)
     early, said = " ".join(done.err.split()), " ".join(done.out.split())
-    assert "no run has reached its end" in early and "--bound timers=4. The search goes on" in early
+    assert (
+        "no run has reached its end" in early and "--bound timers=4. The search continues" in early
+    )
     assert "0 executions, 0 blocked, 65 cut" in said and done.next[0].endswith("--bound timers=4")
 
 
@@ -233,7 +235,7 @@ def test_an_exploration_whose_time_is_up_proposes_a_bound_on_delays(demi: Demi) 
 
 def test_runs_that_are_all_cut_off_propose_more_steps(demi: Demi) -> None:
     done = demi.here("fuzz", demi.write("t.py", POLLS + HOLDS), "--seed", 1, "-n", 5, "-j", 1)
-    assert done.code == 0 and "limit each run was cut off after 40 steps" in " ".join(
+    assert done.code == 0 and "limit every run was cut off after 40 steps" in " ".join(
         done.out.split()
     )
     assert "demi fuzz t.py --steps 160 -n 5" in done.next

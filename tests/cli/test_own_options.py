@@ -21,8 +21,8 @@ def test_a_setting_is_an_option(demi: Demi) -> None:
     [
         (("--sede", "1"), "did you mean '--seed'?"),
         (("--client", "1"), "did you mean '--clients'?"),
-        (("--clients",), "--clients wants a value"),
-        (("--clients", "--fragile"), "--clients wants a value"),
+        (("--clients",), "--clients needs a value"),
+        (("--clients", "--fragile"), "--clients needs a value"),
         (("--clients", "--deny 1>2"), "must be int"),
         (("one",), "'one' is not expected here"),
         (("--clients=x",), "must be int"),

@@ -108,7 +108,7 @@ def test_a_minimized_run_shows_a_bug_that_its_seed_no_longer_does(demi: Demi) ->
     demi.write("toy.py", calm.replace('Server(config["forgetful"])', "Server(False)"))
     mended = demi(*HUNT, "-n", 5, "-j", 1)
     assert mended.code == 0
-    assert "\nfirst     2 runs that failed before: no violation now\n" in mended.out
+    assert "\nfirst     retried 2 runs that failed before: no violation now\n" in mended.out
 
 
 @pytest.mark.parametrize("at", [100, 160, 220])
@@ -228,7 +228,7 @@ def test_a_full_disk_costs_no_violation(demi: Demi) -> None:
     again = with_full_disk(demi, 0, "again")
     assert again.returncode == 1
     assert again.stdout.startswith("still     finding 1")
-    assert "these answers are not remembered: " in again.stdout
+    assert "these results are not stored: " in again.stdout
 
 
 def test_what_cannot_be_compared_is_refused(demi: Demi) -> None:

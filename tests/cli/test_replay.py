@@ -46,7 +46,7 @@ def test_how_many_orders_are_tried_does_not_depend_on_the_machine(demi: Demi) ->
     words = ("--lenient", "--set", "variant=fixed", "--orders", 100_000)
     done = demi.here("replay", trace, *words)
     assert done.code == 0
-    assert "no violation in 304 other orders of its inputs: " in done.out
+    assert "no violation in 304 other orders of its inputs; the limit" in done.out
 
 
 @pytest.mark.parametrize("until", ["5", None])

@@ -163,7 +163,7 @@ def _reject_other_kind(text: str, file: Path) -> None:
 
     kind = kind_of(text[:HEAD_BYTES])
     if is_archive(text):
-        remedy = "check them against the application that responded, with --service app.main:app"
+        remedy = "use --service app.main:app to check them against the application"
         raise TraceError(
             "these are recorded HTTP requests, for which there is no model",
             where=str(file),
