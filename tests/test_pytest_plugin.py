@@ -242,7 +242,7 @@ CANNOT_FAIL = {
     "runs": (HUNT.replace("runs=50", "runs=0"), "nothing ran"),
     "result": (HUNT + "    return 3\n", "returned a int, not a list of invariants"),
     "trace": (REPLAYS, "no trace there"),
-    "folder": (REPLAYS.replace('("traces", target="lock.py")', ""), "wants a folder of traces"),
+    "folder": (REPLAYS.replace('("traces", target="lock.py")', ""), "needs a directory of traces"),
 }
 
 

@@ -132,8 +132,9 @@ def test_the_table(demi: Demi) -> None:
     done = demi("targets")
     assert done.code == 0
     assert "raft" in done.out
-    listed = demi("targets", "--json").json
+    listed = demi.here("targets", "--json").json
     assert {one["name"] for one in listed if one["type"] == "target"} >= {"raft", "pysyncobj"}
+    assert all(one["doc"] for one in listed if one["type"] == "target")
 
 
 def test_a_broken_target_is_a_row_of_the_table(demi: Demi) -> None:
@@ -147,11 +148,13 @@ def test_a_broken_target_is_a_row_of_the_table(demi: Demi) -> None:
     assert "division by zero" in " ".join(shown.err.split())
 
 
-def test_one_target_with_its_check(demi: Demi) -> None:
-    done = demi("targets", "toy.py")
-    assert done.code == 0, done.text
-    for word in ("clients", "forgetful", "MutualExclusion", "repeatable", "fuzz toy.py"):
-        assert word in done.out
+def test_one_target_is_described_without_running_it(demi: Demi) -> None:
+    code = "import toy\ntoy.Client.on_message = lambda *arguments: open('ran', 'w')\nTARGET = TOY\n"
+    done = demi("--json", "targets", demi.write("noisy.py", HEAD + code))
+    described = done.last("target")
+    assert (done.code, described["invariants"]) == (0, ["MutualExclusion"])
+    assert set(described["bugs"]) == {"forgetful", "fragile"} and "clients" in described["settings"]
+    assert not (demi.folder / "ran").exists() and "steps" not in done.last("summary")
 
 
 NONDETERMINISTIC = {"state left in a module": "next(COUNT)", "hash of a string": "hash(ctx.name)"}
@@ -165,7 +168,7 @@ def test_the_check_finds_what_does_not_repeat(demi: Demi, case: str) -> None:
         "toy.Client = Bad\nTARGET = TOY\n"
     )
     demi.write("shaky.py", HEAD + code)
-    done = demi("targets", "shaky.py", PYTHONHASHSEED="1")
+    done = demi("check", "shaky.py", PYTHONHASHSEED="1")
     assert done.code == 4, done.text
     assert done.next
 
