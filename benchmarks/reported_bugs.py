@@ -42,7 +42,7 @@ REPORTS = {
         "celery==5.3.6 kombu==5.3.4 redis==4.6.0", "celery==5.3.6 kombu==5.4.0 redis==4.6.0"
     ),
     "psycopg_1275": Releases("psycopg[binary]==3.3.2 psycopg-pool==3.3.0"),
-    "dbos_541": Releases("dbos==2.6.0", "dbos==2.8.0"),
+    "dbos_541": Releases("dbos==2.6.0", "dbos==2.11.0"),
 }
 
 
