@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from demi.core.formatting import plural
 from demi.core.target import HANG_LIMIT
 from demi.core.world import CALLS, LOOP, STATEMENTS, diagnostics_of
@@ -30,9 +32,15 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
     if turns == LOOP:
         return f"at most {plural(most, 'interruption')} of an event loop in a run"
     bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
-    if turns == STATEMENTS and diagnostics_of(subject.world).uninstrumented_modules:
+    if _uninstrumented_modules(subject):
         return f"{bound}, and only where they wait or use a lock"
     return bound
+
+
+def _uninstrumented_modules(subject: Subject) -> Sequence[str]:
+    """Return what `switches` could name. Other worlds have no diagnostics before their first run."""
+    has_threads = subject.world.capabilities.turns == STATEMENTS
+    return diagnostics_of(subject.world).uninstrumented_modules if has_threads else ()
 
 
 def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
@@ -54,7 +62,7 @@ def _races_timers(plan: FuzzPlan) -> bool:
 def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[str, str]:
     """Return the settings without which more runs or longer ones cannot reach a part of the program."""
     capabilities, settings = subject.world.capabilities, {}
-    modules = diagnostics_of(subject.world).uninstrumented_modules
+    modules = _uninstrumented_modules(subject)
     if modules:
         settings["switches"] = ",".join(modules)
     if capabilities.timers == "free" or not capabilities.exact or _races_timers(plan):

@@ -248,3 +248,12 @@ def test_a_search_without_switches_names_them_as_what_is_missing(tmp_path):
 
     assert missing_in() == {"switches": "racing"}
     assert missing_in(switches=("racing",)) == {}
+
+
+@needs_processes
+def test_processes_with_ordered_timers_are_advised_a_policy_before_any_run_in_this_process():
+    target = demi.processes("idle", {"a": "sleep 9"}, timers="ordered").target
+    stats = RunStats(1, possible={("timer", "clock"): 1})
+    with Subject(target, {}) as subject:
+        settings = missing_settings(subject, make_plan(target, {}, (), "", 3, 0), stats)
+    assert settings == {"timers": "bounded(60)"}
