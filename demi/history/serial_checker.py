@@ -1,21 +1,18 @@
-"""Is what a service answered to requests at once what some order of them, one after the other, gives?
+"""Check strictly whether some sequential order gives every response of a concurrent run.
 
-A service is its own specification.  Line-Up (Burckhardt, Dern, Musuvathi, Tan, PLDI 2010)
-asks this of classes: each answer, and what reads say afterwards, must be those of one serial run of the same
-requests, in which nothing comes before what it was answered after (linearizability, Herlihy and Wing 1990).
+This checker serves recorded histories, `demi.Serial()` on targets other than web applications, and traces
+that were recorded before verdicts had grades (see `grading.py`). The idea is that of Line-Up (Burckhardt,
+Dern, Musuvathi and Tan, PLDI 2010): a program's sequential runs are its specification.
 
-Serial runs are made when they are asked for, the likeliest order first, and kept.  What differs between two
-orders without being a defect:
+These differences are allowed:
 
-- *generated values* (tokens, times, uuids): the places where two equal serial runs with other seeds and dates
-  differ.  Numbers and times there say nothing; texts are names, and must correspond one to one.
-- *numbers of rows*, in fields that are called so: names, each kind of thing with its own.
-- *the order of a list*.
-- *a refused request* (409, 429, 503, ...): it may have done nothing.
-- *the answer to a DELETE*: that something is deleted, or that it is gone.
+- Generated values, which are those that differ between equal runs with other seeds and clocks. Numbers and
+  times are ignored there, and strings must correspond one to one.
+- The ids of rows, and the order of lists.
+- A request that is refused with one of `REFUSALS` may have done nothing.
+- A DELETE may report either success or that the thing is gone.
 
-Nothing is said where the service is no specification: equal serial runs give other statuses, or the
-comparison has too many ways.  Not here: who runs the service (a `SerialRun`), what is asked (`demi/imports`).
+There is no verdict if equal sequential runs give different statuses, or if a comparison takes too long.
 """
 
 from __future__ import annotations

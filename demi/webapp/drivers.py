@@ -19,6 +19,11 @@ if TYPE_CHECKING:
     from demi.scheduler.workers import TaskEngine
     from demi.trace.model import Trace
 
+UNTESTED_AS_PROCESSES = (
+    "Two SQL statements never overlap, so a race inside one, such as INSERT ... WHERE NOT EXISTS, was"
+    " not tested. The application's memory, and its files other than SQLite's, were not compared."
+)
+
 
 class WebDriver(DefaultDriver):
     """Reports how far the operations of a web application came."""
@@ -76,6 +81,10 @@ class MultiprocessDriver(WebDriver):
 
     def describe_plan(self, config: Config) -> Sequence[str]:
         return self._scope.before(config) if self._scope else ()
+
+    def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
+        limits = () if result.found else (UNTESTED_AS_PROCESSES,)
+        return [*super().closing_notes(config, result), *limits]
 
     def make_workers(
         self, subject: Subject, plan: FuzzPlan, count: int, *, keep: int, single_pass: bool

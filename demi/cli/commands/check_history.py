@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 SHOWN_MAX = 12  # operations of a failing prefix that people see without -v
 BANK = "bank"
 TRANSACTIONS = ("list-append", "rw-register")
+_BLIND_WRITES = frozenset({"write", "put", "append", "delete", "enqueue", "add", "remove"})
 _CODES = {"holds": ExitCode.OK, "violated": ExitCode.VIOLATION, "unknown": ExitCode.NOTHING}
 _STYLES = {"holds": "good", "violated": "bad", "unknown": "warn"}
 
@@ -75,7 +76,8 @@ def check_history(
 ) -> int:
     """Check a recorded history: operations for linearizability, transactions for anomalies.
 
-    The exit code is 0 if it passes, 1 if it does not, and 5 if the result is unknown.
+    The exit code is 0 if it passes, 1 if it does not, and 5 if the result is unknown
+    or no operation that reads has succeeded.
 
     \b
     Examples:
@@ -240,6 +242,8 @@ def _check_objects(
     for finding in findings:
         if finding.answer is not Judgement.YES:
             session.writer.emit(_finding_message(finding, session.verbose))
+    if answer is Judgement.YES and not _observes_anything(operations):
+        return _untested(session, operations)
     code = _CODES[answer.value]
     keys = plural(len(findings), "key")
     text = {
@@ -259,6 +263,29 @@ def _check_objects(
         )
     )
     return code
+
+
+def _observes_anything(operations: list[Operation]) -> bool:
+    """Tell whether any operation succeeded whose result could have contradicted the model."""
+    from demi.history.operations import OK
+
+    return any(entry.status == OK and entry.f not in _BLIND_WRITES for entry in operations)
+
+
+def _untested(session: CommandSession, operations: list[Operation]) -> ExitCode:
+    """Report a history that every system would pass."""
+    from demi.console.messages import summary
+    from demi.history.operations import OK
+
+    succeeded = sum(entry.status == OK for entry in operations)
+    text = f"nothing was tested: {count(succeeded)} of {plural(len(operations), 'operation')} succeeded"
+    line = Line("result", text + (", and none of them reads" if succeeded else ""), "warn")
+    session.writer.emit(
+        summary(
+            "unknown", ExitCode.NOTHING, (line,), operations=len(operations), succeeded=succeeded
+        )
+    )
+    return ExitCode.NOTHING
 
 
 def _make_model(name: str, initial: str) -> Model:
@@ -354,6 +381,8 @@ def _check_transactions(
     anomalies = find_anomalies(operations, level, workload)
     for anomaly in anomalies:
         session.writer.emit(_anomaly_message(anomaly))
+    if not anomalies and not _observes_anything(operations):
+        return _untested(session, operations)
     what = plural(len(operations), "transaction")
     if anomalies:
         answer, text = Judgement.NO, f"not {level}: {len(anomalies)} found"

@@ -60,7 +60,10 @@ def repeats(target: Target, spec: str) -> SerialRun:
 
     Raises TargetError for any other target.
     """
-    for one in target.invariants(dict(target.defaults)) if target.started is None else ():
+    # A recording's generated ids are recognized because they differ between equal sequential runs.
+    # Under the graded rules they would not, since each request then has a fixed random stream.
+    config = {**target.defaults, **target.since}
+    for one in target.invariants(config) if target.started is None else ():
         if isinstance(one, Serial) and one.judge is not None and one.judge.run is not None:
             return _InItsWords(one.judge.run)
     what = (

@@ -1,11 +1,7 @@
-"""A system that is started once for many runs, and what it is asked in them.
+"""Run scenarios against a deployment that is started once for many runs.
 
-A start costs seconds and a run milliseconds, so between two runs only the rows of the
-databases go back to those of the start.  What the application keeps in its memory stays; so whatever is found
-is repeated by an ordinary run with a start of its own, and only that counts.
-
-Not here: which servers there are (`demi/webapp/multiprocess/deployment.py`), which order explains a run
-(`demi/history/serial.py`), the runs of a hunt (`services.py`).
+A start costs seconds and a run milliseconds, so only the stored data is restored between two runs. The
+application's memory stays, which is why `confirmation.py` repeats every finding from a fresh start.
 """
 
 from __future__ import annotations
@@ -46,6 +42,7 @@ from demi.webapp.accesses import redis_accesses, sql_accesses
 from demi.webapp.config import CLIENTS
 from demi.webapp.exceptions import exception_in_output
 from demi.webapp.multiprocess.deployment import SETUP_NODE, Deployment
+from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
 from demi.webapp.multiprocess.recorded import client_result, looks_into, state_results
 from demi.webapp.results import positions_of
@@ -183,8 +180,8 @@ class ProcessBackend:
 
     @property
     def restarts_for_each_run(self) -> bool:
-        """Without a store to restore, only a new start undoes a run."""
-        return not self.rows
+        """Without a database server the state may be in memory, so only a new start undoes a run."""
+        return not self.deployment.databases
 
     def close(self) -> None:
         self.subject.world.close()
@@ -272,6 +269,8 @@ class ProcessBackend:
             name: database_kind(node.kind).rows(partial(self.look, looks_into(name)), place)
             for name, node in self.deployment.databases.items()
         }
+        if self.deployment.has_effects_node:
+            saved[EFFECTS] = EffectRows(partial(self.look, looks_into(EFFECTS)), place)
         for rows in saved.values():
             rows.keep()
         return saved
@@ -458,7 +457,8 @@ class ProcessBackend:
             results.append(self._send(session, request, position))
             self._settle()
             self._wait_for_workers(JOB_SECONDS)
-            if len(results) == login_count and not log_in_again and self._saved:
+            can_save = self._saved is not None and not self.restarts_for_each_run
+            if len(results) == login_count and not log_in_again and can_save:
                 saved = self._save(f"{KEPT}_{len(self._logins) + 1}")
                 self._logins[key] = _Login(deepcopy(session), tuple(results), saved)
         return session, tuple(results)

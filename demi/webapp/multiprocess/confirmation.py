@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from demi.core.errors import TargetError
-from demi.core.invariant import Detail
+from demi.core.invariant import Detail, Severity
 from demi.core.target import Config, Target
 from demi.history.serial import PLAIN, Order, Scenario, SerialRun, ServiceRun
 from demi.scheduler.execute import Recording, Subject
@@ -134,7 +134,7 @@ class Confirmer:
         except TargetError:
             return None
         violation = fresh.session.violation
-        if violation is None:
+        if violation is None or violation.severity is Severity.ACCEPTED:
             return None
         outcome = Outcome(ExitReason.VIOLATION, fresh.session.steps, violation)
         trace = recording.trace(outcome, 0, switch.name)

@@ -30,8 +30,9 @@ from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import Server, split_command
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
-from demi.webapp.config import CLIENTS, OPTIONAL_SETTINGS, SETTINGS, SINCE
+from demi.webapp.config import CLIENTS, GRADED_RULES, OPTIONAL_SETTINGS, RULES, SETTINGS, SINCE
 from demi.webapp.loading import is_shell_hook, is_sql_hook
+from demi.webapp.multiprocess.effects import EFFECTS, add_effects_node
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
 from demi.webapp.multiprocess.project import (
     after_listening,
@@ -83,6 +84,8 @@ class Deployment:
     """The nodes that a search crashes after each write."""
     reason: str = ""
     """Why the application does not run inside demi, if that is not a database server."""
+    has_effects_node: bool = False
+    """Whether a further node stubs outside services and reads the application's SQLite files."""
 
     @property
     def has_own_server(self) -> bool:
@@ -154,16 +157,20 @@ class Deployment:
             nodes[ROUTES] = replace(served, command="")
         if self.setup:
             nodes[SETUP_NODE] = Server(environment=base_environment())
-        for name in looked_into:
+        stores = [name for name in looked_into if name != EFFECTS]
+        for name in stores:
             stored = self.databases[name]
             words = database_kind(stored.kind).asking(f"{{{name}}}", stored.port, stored.data)
             nodes[looks_into(name)] = Server(words, shows={"rows": r"^\{.*\}$"})
+        if self.has_effects_node:
+            nodes = add_effects_node(nodes, self.service, [*self.servers], self.databases)
+            stores.append(EFFECTS)
         made = processes_in(
             self.folder, "stack", nodes, None, "ordered", {}, one_machine=self.one_machine
         )
         made.input(*clients, request=[PLACEHOLDER_REQUEST])(ask)
-        if looked_into:  # an input is declared once, for all nodes that take it
-            made.input(*map(looks_into, looked_into), line=[""])(look)
+        if stores:  # an input is declared once, for all nodes that take it
+            made.input(*map(looks_into, stores), line=[""])(look)
         if runners := [
             name for name in (ROUTES, SETUP_NODE) if name in nodes and name not in self.servers
         ]:
@@ -196,6 +203,9 @@ def deployment_target(
     requests that no client sends).  project: the folder of the application.
     """
 
+    def deployment_of(config: Config) -> Deployment:
+        return replace(stack_of(config), has_effects_node=config[RULES] >= GRADED_RULES)
+
     def look_in(draw: Any, names: Any, number: int) -> list[External]:
         return [External(Kind.INJECT, (CLIENTS[0],), "ask", {"request": PLACEHOLDER_REQUEST})]
 
@@ -209,7 +219,7 @@ def deployment_target(
     return Target(
         name,
         "a service and its databases",
-        make=lambda config: stack_of(config).world(config),
+        make=lambda config: deployment_of(config).world(config),
         invariants=lambda config: [RecordedSerialCheck(config)],
         profile=lambda config: profile,
         defaults={**SETTINGS, **settings},
@@ -221,7 +231,7 @@ def deployment_target(
             lambda config, seed, runs: "",
         ),
         pipeline="deviations",
-        started=lambda config: _documented(stack_of(config), config),
+        started=lambda config: _documented(deployment_of(config), config),
     )
 
 

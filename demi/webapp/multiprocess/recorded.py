@@ -28,8 +28,10 @@ def looks_into(database: str) -> str:
     return f"{database}-rows"
 
 
-def state_results(shown: Mapping[str, Any]) -> list[HttpResult]:
+def state_results(shown: Mapping[str, Any], rules: int = GRADED_RULES) -> list[HttpResult]:
     """Return what the query of one store has printed as pieces of state."""
+    if rules >= GRADED_RULES:  # a query prints null for an empty table
+        shown = {name: rows or [] for name, rows in shown.items()}
     tables = {name: rows for name, rows in shown.items() if not name.startswith(OUTGOING)}
     effects = (HttpResult(name, 200, shown[name]) for name in sorted(shown.keys() - tables.keys()))
     return [*table_results(tables), *effects]
@@ -102,7 +104,9 @@ class RecordedSerialCheck:
         run = self._read_responses(histories, moments) if all(shown) else None
         if run is None:
             return (count, moments), None
-        state = [result for text in shown for result in state_results(json.loads(text))]
+        state = [
+            result for text in shown for result in state_results(json.loads(text), self._rules)
+        ]
         try:
             detail = self._checker.verdict(self._scenario, replace(run, then=(*run.then, *state)))
         except KeyError:  # another run than the recorded one, whose sequential runs are not known

@@ -77,6 +77,12 @@ class Stub:
         self._calls = Counter[str]()
         self._replies: dict[tuple[str, str, str], Response] = {}
 
+    def begin_again(self, messages: dict[str, list[dict[str, Any]]], salt: str) -> None:
+        """Begin another run with the given messages. Idempotency keys are forgotten."""
+        self.messages, self._salt = messages, salt
+        self._calls.clear()
+        self._replies.clear()
+
     def respond(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes, label: str = ""
     ) -> Response:

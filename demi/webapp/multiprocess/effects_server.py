@@ -1,0 +1,200 @@
+"""The program of the node that answers an application's outgoing calls and reads its SQLite files.
+
+It takes one command per line, and ends each reply with the line `DONE`:
+
+    show            print the messages received and the rows of all SQLite files, as one line of JSON
+    keep PLACE      save these under a name
+    restore PLACE   go back to what was saved
+    notices         print what the stub has answered, and any problems, as one line of JSON
+
+Its arguments are the application's folder and a JSON file with the rules of the stub.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import selectors
+import socket
+import sqlite3
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from copy import deepcopy
+from pathlib import Path
+from typing import Any, TypeVar
+
+from demi.webapp.outside.peers import HttpPeer, SmtpPeer
+from demi.webapp.outside.stub import Stub, StubRule
+
+Result = TypeVar("Result")
+DONE = "demi: done"
+HTTP_PORT, SMTP_PORT = 48080, 48025
+SQLITE_SUFFIXES = ".db", ".db3", ".sqlite", ".sqlite3"
+FOLDER_DEPTH_MAX = 3
+_DATA_FOLDERS = "data", "db", "instance", "var"
+_SKIPPED_FOLDERS = "node_modules", "venv", "__pycache__"
+
+
+class EffectStore:
+    """The stub's messages and the application's SQLite files, with their saved copies."""
+
+    def __init__(self, folder: Path, rules: list[StubRule]) -> None:
+        self.stub = Stub(rules)
+        self._folder = folder
+        self._saved: dict[str, tuple[Any, dict[Path, sqlite3.Connection]]] = {}
+        self._data_folders: set[Path] = set()
+        self._problems: set[str] = set()
+        self._runs = 0
+
+    def execute(self, line: str) -> Any:
+        """Carry out a command, and return the data to print, if any."""
+        command, _, place = line.partition(" ")
+        if command == "notices":
+            used = self.stub.default_destinations, self.stub.used_rules, self._problems
+            return [*map(sorted, used)]
+        if command == "keep":
+            self._saved[place] = deepcopy(self.stub.messages), self._for_each_file(_copy)
+            return None
+        if command == "restore":
+            messages, copies = self._saved[place]
+            self._runs += 1
+            self.stub.begin_again(deepcopy(messages), salt=str(self._runs))
+            self._for_each_file(lambda path: _restore(path, copies.get(path)))
+            return None
+        shown = {f"outgoing {name}": rows for name, rows in self.stub.messages.items()}
+        for path, tables in self._for_each_file(_read_tables).items():
+            shown |= {f"{path.stem}.{name}": rows for name, rows in tables.items()}
+        return shown
+
+    def _for_each_file(self, action: Callable[[Path], Result]) -> dict[Path, Result]:
+        """Apply an action to the SQLite files, and note those for which it fails."""
+        results = {}
+        for path in self._files():
+            try:
+                results[path] = action(path)
+            except sqlite3.Error as error:
+                self._problems.add(f"{path.name} was not always restored and compared: {error}.")
+        return results
+
+    def _files(self) -> list[Path]:
+        """Return the SQLite files. The project is searched once, since each system call is slow here."""
+        if not self._data_folders:
+            self._data_folders = {self._folder, *_find_data_folders(self._folder)}
+        paths = (
+            path for folder in self._data_folders if folder.is_dir() for path in folder.iterdir()
+        )
+        return sorted(
+            path for path in paths if path.suffix in SQLITE_SUFFIXES and _is_database(path)
+        )
+
+
+def _find_data_folders(project: Path) -> Iterator[Path]:
+    """Yield the folders that contain a database, or that are likely to get one on first use."""
+    for parent, folders, names in os.walk(project):
+        is_deep = len(Path(parent).relative_to(project).parts) >= FOLDER_DEPTH_MAX
+        folders[:] = [
+            name for name in folders if not (is_deep or name[0] == "." or name in _SKIPPED_FOLDERS)
+        ]
+        if os.path.basename(parent) in _DATA_FOLDERS or any(
+            name.endswith(SQLITE_SUFFIXES) for name in names
+        ):
+            yield Path(parent)
+
+
+def _is_database(path: Path) -> bool:
+    # A link may lead out of the node's copy of the project, to a file that must not be restored.
+    if path.is_symlink() or not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return file.read(15) == b"SQLite format 3"
+
+
+def _copy(path: Path) -> sqlite3.Connection:
+    copy = sqlite3.connect(":memory:")
+    with closing(sqlite3.connect(path, timeout=0)) as live:
+        _table_names(live)  # raises if the file is locked, where a backup would wait for ever
+        live.backup(copy)
+    return copy
+
+
+def _restore(path: Path, copy: sqlite3.Connection | None) -> None:
+    with closing(sqlite3.connect(path, timeout=0)) as live:
+        live.execute("BEGIN EXCLUSIVE").execute("ROLLBACK")  # raises where a backup would wait
+        if copy is not None:
+            copy.backup(live)
+        else:  # The file was made on first use, and the application may remember making its tables.
+            for name in _table_names(live):
+                live.execute(f"DELETE FROM {_quote(name)}")
+            live.commit()
+
+
+def _quote(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def _table_names(connection: sqlite3.Connection) -> list[str]:
+    query = "SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
+    return sorted(name for (name,) in connection.execute(query))
+
+
+def _read_tables(path: Path) -> dict[str, list[dict[str, Any]]]:
+    with closing(sqlite3.connect(path, timeout=0)) as connection:
+        connection.text_factory = lambda data: data.decode("utf-8", "backslashreplace")
+        connection.row_factory = sqlite3.Row
+        return {
+            name: [dict(row) for row in connection.execute(f"SELECT * FROM {_quote(name)}")]
+            for name in _table_names(connection)
+        }
+
+
+def main() -> None:
+    """Serve connections and commands until standard input ends."""
+    rules = [StubRule(**fields) for fields in json.loads(Path(sys.argv[2]).read_text("utf-8"))]
+    store = EffectStore(Path(sys.argv[1]), rules)
+    selector = selectors.DefaultSelector()
+    listeners = {socket.create_server(("", port)): port for port in (HTTP_PORT, SMTP_PORT)}
+    commands = sys.stdin
+    for source in (*listeners, commands):
+        selector.register(source, selectors.EVENT_READ)
+    while True:
+        for key, _ in selector.select():
+            if key.fd == commands.fileno():
+                line = commands.readline()
+                if not line:
+                    return
+                sys.stdout.write(_answer(store, line.strip()) + "\n")
+                sys.stdout.flush()
+            elif key.data is None:
+                assert isinstance(key.fileobj, socket.socket)
+                connection = key.fileobj.accept()[0]
+                is_mail = listeners[key.fileobj] == SMTP_PORT
+                peer = SmtpPeer(store.stub) if is_mail else HttpPeer(store.stub, "", "")
+                selector.register(connection, selectors.EVENT_READ, (connection, peer))
+                if peer.greeting:
+                    connection.sendall(peer.greeting)
+            elif not _relay(*key.data):
+                selector.unregister(key.fileobj)
+                key.data[0].close()
+
+
+def _answer(store: EffectStore, line: str) -> str:
+    try:
+        data = store.execute(line)
+    except OSError as error:
+        return f"ERROR: cannot use the application's SQLite files: {error}"
+    return DONE if data is None else f"{json.dumps(data, default=bytes.hex)}\n{DONE}"
+
+
+def _relay(connection: socket.socket, peer: HttpPeer | SmtpPeer) -> bool:
+    """Pass received bytes to a peer and send its reply. Return whether the connection stays open."""
+    with suppress(OSError):
+        data = connection.recv(65536)
+        if reply := peer.feed(data):
+            connection.sendall(reply)
+        return bool(data) and not peer.closed
+    return False
+
+
+if __name__ == "__main__":
+    main()
