@@ -20,12 +20,15 @@ def mostly_slow(names: Iterable[str], *quick: str) -> list[Any]:
 def one_in(count: int, names: Iterable[Any]) -> list[Any]:
     """Parameters where each example is as good as the next: all marked slow but the first of every `count`.
 
-    A tuple holds the values of several names.
+    An example is a value, a tuple with the values of several names, or a `pytest.param`.
     """
-    return [
-        pytest.param(
-            *(name if isinstance(name, tuple) else (name,)),
-            marks=[pytest.mark.slow] * (place % count != 0),
-        )
-        for place, name in enumerate(names)
-    ]
+    examples = []
+    for place, name in enumerate(names):
+        slow = [pytest.mark.slow] * (place % count != 0)
+        if isinstance(name, type(pytest.param())):
+            examples.append(pytest.param(*name.values, marks=[*name.marks, *slow], id=name.id))
+        else:
+            examples.append(
+                pytest.param(*(name if isinstance(name, tuple) else (name,)), marks=slow)
+            )
+    return examples

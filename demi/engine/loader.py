@@ -1,11 +1,9 @@
-"""Finding targets: by name, by `module:attribute`, by `file.py:ATTRIBUTE`, or by the folder of a package.
+"""Find a target by its name: an installed or configured name, `module:attribute`, a file or a
+package.
 
-Importing is running code, so only the *user* may name code to import (on the command
-line, or in `[tool.demi.targets.X]`); the target name inside a trace is data and is looked up among
-installed and configured names, never imported.
-
-Also the options that several commands share, and a target's settings as options of their own:
-`--topology line:3` means `--set topology=line:3`.  Not here: what settings mean (`demi/core/target.py`).
+Importing runs code, so only the user may name code to import, on the command line or in
+pyproject.toml. The name inside a trace is data: it is looked up among known names, never imported.
+`engine/applications.py` recognizes the names of web applications.
 """
 
 from __future__ import annotations
@@ -48,9 +46,12 @@ ATTRIBUTE = "TARGET"  # what `file.py` means without an attribute
 
 @dataclass(frozen=True, slots=True)
 class LoadedTarget:
-    """A target and how to name it again.  spec: what the user wrote; source: where the code is.
+    """A target, with what is needed to name it again.
 
-    file: of the module that defines it, "" where none does.  left_out: what a file says and demi does not do.
+    spec: the name by which a command loads it, usually as the user wrote it.
+    source: its `module:attribute` or path.
+    file: the file that defines it, or "" if there is none.
+    left_out: a description of the parts of that file that demi ignores.
     """
 
     target: Target
@@ -61,24 +62,24 @@ class LoadedTarget:
 
 
 def known_targets(configuration: Configuration) -> dict[str, str]:
-    """name -> `module:attribute` or path, of all that is configured and installed, sorted."""
+    """Return the `module:attribute` or path of each installed and configured target, by name."""
     known = {name: f"{point.module}:{point.attr}" for name, point in installed_targets().items()}
     known.update(configuration.paths)
     return dict(sorted(known.items()))
 
 
 def is_installed(spec: str, configuration: Configuration) -> bool:
-    """Is it the name of an installed target, which any code can import?"""
+    """Tell whether a name is that of an installed target, which any code can import."""
     return not is_code(spec) and spec not in configuration.paths and spec in installed_targets()
 
 
 def is_code(spec: str) -> bool:
-    """Does it name a file or a module, and not something installed?"""
+    """Tell whether a name refers to a file or a module, rather than to an installed target."""
     return ":" in spec or spec.lower().endswith((".py", ".toml", *COMPOSE_SUFFIXES))
 
 
 def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
-    """The target that the user asked for.  Raises TargetError."""
+    """Load the target that the user has named. Raise TargetError."""
     if spec in configuration.paths:
         return load_code(configuration.paths[spec], Path(configuration.folder), spec, spec)
     if is_server_command(spec):
@@ -88,22 +89,22 @@ def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
     known = known_targets(configuration)
     if spec in known:
         return load_code(known[spec], Path.cwd(), spec, spec)
-    package = _package(Path.cwd() / spec)
+    package = _find_package(Path.cwd() / spec)
     if package is not None:
-        module, folder_of_it = package
+        module, import_root = package
         code = f"{module}:{ATTRIBUTE}"
         name = next((name for name, value in known.items() if value == code), spec)
-        return load_code(code, folder_of_it, spec, name)
+        return load_code(code, import_root, spec, name)
     if spec.startswith("--"):
-        remedy = renamed_option(spec) or "the target comes first, its own options behind it"
+        remedy = renamed_option(spec) or "put the target first, and its own options after it"
         raise UsageError(f"{spec} stands where a target is expected", remedy=remedy)
     file = f"{spec}.py"
     remedy = f"{file} is here: name that" if Path(file).is_file() else _nearest(spec, known)
     raise UnknownTargetError(f"unknown target {spec!r}", remedy=remedy)
 
 
-def _package(folder: Path) -> tuple[str, Path] | None:
-    """The name of the package in a folder, and where it is to be imported from."""
+def _find_package(folder: Path) -> tuple[str, Path] | None:
+    """Return the dotted name of the package in a directory, and where to import it from."""
     folder = folder.resolve()
     parts: list[str] = []
     while (folder / "__init__.py").is_file():
@@ -113,7 +114,7 @@ def _package(folder: Path) -> tuple[str, Path] | None:
 
 
 def load_recorded(name: str, given: str, configuration: Configuration) -> LoadedTarget:
-    """The target of a trace.  name: from its header, so not to be trusted.  given: `--target`, or ""."""
+    """Load a trace's target: the value of `--target` if `given`, or else the untrusted `name`."""
     if given:
         return load_target(given, configuration)
     if name == RACES_TARGET:
@@ -140,7 +141,10 @@ def _nearest(word: str, known: Mapping[str, str]) -> str:
 
 
 def load_code(code: str, folder: Path, spec: str, name: str) -> LoadedTarget:
-    """The target that `code` names.  name: what a command calls it."""
+    """Load the target that a path or `module:attribute` names, relative to `folder`.
+
+    `spec` is what the user wrote, for error messages, and `name` is what commands will call it.
+    """
     if code.lower().endswith(".toml"):
         from demi.servers.toml_targets import read_target
 
@@ -149,18 +153,20 @@ def load_code(code: str, folder: Path, spec: str, name: str) -> LoadedTarget:
     if code.lower().endswith(COMPOSE_SUFFIXES):
         target, unsupported = load_compose_file(folder / code)
         return LoadedTarget(target, name, code, str(folder / code), unsupported)
-    place, _, attribute = code.rpartition(":") if ":" in code else (code, "", ATTRIBUTE)
-    known = place in sys.modules
-    asked = attribute if ":" in code else find_application_name(folder / place)
-    made_of = load_application(place, asked, folder, spec) if asked not in ("", ATTRIBUTE) else None
-    if made_of is not None:
-        return LoadedTarget(made_of, name, f"{place}:{asked}")
-    if place.endswith(".py"):
-        module = _import_file(folder / place, spec)
+    location, _, attribute = code.rpartition(":") if ":" in code else (code, "", ATTRIBUTE)
+    known = location in sys.modules
+    asked = attribute if ":" in code else find_application_name(folder / location)
+    application = (
+        load_application(location, asked, folder, spec) if asked not in ("", ATTRIBUTE) else None
+    )
+    if application is not None:
+        return LoadedTarget(application, name, f"{location}:{asked}")
+    if location.endswith(".py"):
+        module = _import_file(folder / location, spec)
     else:
-        _reach(folder)
+        _add_to_path(folder)
         with guarded_import(spec):
-            module = importlib.import_module(place)
+            module = importlib.import_module(location)
     found: object = module
     for part in attribute.split("."):
         found = getattr(found, part, None)
@@ -168,65 +174,68 @@ def load_code(code: str, folder: Path, spec: str, name: str) -> LoadedTarget:
     if defined is not None:
         return LoadedTarget(defined, name, code, module.__file__ or "")
     named = _targets_in(module)
-    if found is None and ":" not in code and len({id(one) for one in named.values()}) == 1:
+    if found is None and ":" not in code and len({id(item) for item in named.values()}) == 1:
         only = next(iter(named))
-        return LoadedTarget(named[only], name, f"{place}:{only}", module.__file__ or "")
-    if not known:  # corrected, it is read anew
-        sys.modules.pop(place, None)
-    raise _no_target(
-        module, place, attribute if ":" in code or found is not None else "", found, named, spec
+        return LoadedTarget(named[only], name, f"{location}:{only}", module.__file__ or "")
+    if not known:  # so that the module is read again once the user has fixed it
+        sys.modules.pop(location, None)
+    raise _missing_target_error(
+        module, location, attribute if ":" in code or found is not None else "", found, named, spec
     )
 
 
-def _no_target(
+def _missing_target_error(
     module: ModuleType,
-    place: str,
+    location: str,
     asked: str,
     found: object,
     named: Mapping[str, Target],
     spec: str,
 ) -> TargetError:
-    """What a file has in the place of one target.  asked: the name that was given, "" for none."""
+    """Return the error for a module without the expected target. `asked` is the attribute, if given."""
     if asked:
         what = (
-            f"{asked} in {place} is {_kind(found)}"
+            f"{asked} in {location} is {_describe_non_target(found)}"
             if found is not None
-            else f"{place} has no {asked}"
+            else f"{location} has no {asked}"
         )
-        return TargetError(what, where=spec, remedy=nearest(asked, named) if named else MAKES)
+        return TargetError(
+            what, where=spec, remedy=nearest(asked, named) if named else HOW_TO_DEFINE
+        )
     if named:
-        remedy = f"name one, as in {place}:{next(iter(named))}; known: {', '.join(named)}"
-        return TargetError(f"there are several targets in {place}", where=spec, remedy=remedy)
+        remedy = f"name one, as in {location}:{next(iter(named))}; known: {', '.join(named)}"
+        return TargetError(f"there are several targets in {location}", where=spec, remedy=remedy)
     for name, value in vars(module).items():
         if isinstance(value, list | tuple | dict) and value:
             inside = value.values() if isinstance(value, dict) else value
-            if all(as_target(one) is not None for one in inside):
+            if all(as_target(item) is not None for item in inside):
                 remedy = f"give each a name of its own, as in one = {name}[...], and name that"
                 return TargetError(
-                    f"{name} in {place} holds several targets", where=spec, remedy=remedy
+                    f"{name} in {location} holds several targets", where=spec, remedy=remedy
                 )
-    return TargetError(f"there is no target in {place}", where=spec, remedy=MAKES)
+    return TargetError(f"there is no target in {location}", where=spec, remedy=HOW_TO_DEFINE)
 
 
-MAKES = (
-    "demi.actors(...), services, programs or processes make one: keep it under a name of the module"
+HOW_TO_DEFINE = (
+    "assign the result of demi.actors, services, programs or processes to a module-level name"
 )
 
 
-def _kind(found: object) -> str:
-    """What something is that should be a target."""
+def _describe_non_target(found: object) -> str:
+    """Describe an object that should have been a target."""
     if isinstance(found, FunctionType):
         return "a function: name what it returns"
     return f"no target but {type(found).__name__} {found!r}"[:100]
 
 
 def _targets_in(module: ModuleType) -> dict[str, Target]:
-    """The targets and builders of targets in a module, by name."""
+    """Return the targets that a module defines or has builders for, by name."""
     made = {name: as_target(value) for name, value in vars(module).items()}
     return {name: target for name, target in made.items() if target is not None}
 
 
 def _import_file(path: Path, spec: str) -> ModuleType:
+    """Import a Python file under a name of its own, and make its neighbours importable."""
     if not path.is_file():
         beside = [file.name for file in path.parent.glob("*.py")]
         remedy = nearest(path.name, beside) if beside else "demi init writes a target to begin with"
@@ -239,20 +248,20 @@ def _import_file(path: Path, spec: str) -> ModuleType:
     assert made is not None and made.loader is not None  # a .py file always has a loader
     module = importlib.util.module_from_spec(made)
     sys.modules[name] = module  # messages of its classes are serialized by module name
-    _reach(path.parent)
+    _add_to_path(path.parent)
     with guarded_import(spec):
         made.loader.exec_module(module)
     return module
 
 
-def _reach(folder: Path) -> None:
-    """Make modules of a folder importable, behind all that already is."""
+def _add_to_path(folder: Path) -> None:
+    """Append a directory to the module search path."""
     if str(folder.resolve()) not in sys.path:
         sys.path.append(str(folder.resolve()))
 
 
 def target_names(incomplete: str) -> list[str]:
-    """Names of targets that begin so, for the shell's completion."""
+    """Return the known names that start with a text, for the shell's completion."""
     from demi.engine.loader import known_targets
     from demi.engine.settings import read_configuration
 

@@ -189,14 +189,17 @@ def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
                 typed("n", "n", "before = BALANCE[0]", "c"),
                 0,
                 [
-                    "changed   the run is another one from step 12, n2>n1:ok#1",
+                    "changed   the run differs from the recording at step 12, n2>n1:ok#1",
                     "with no violation, not MoneyKept",
                 ],
             ),
             (  # the transfer is left out
                 typed("n", "n", "jump 34", "c"),
                 0,
-                ["changed   the run is another one from step 12, n2>n1:ok#1", "ended     with "],
+                [
+                    "changed   the run differs from the recording at step 12, n2>n1:ok#1",
+                    "ended     with ",
+                ],
             ),
             (
                 typed("n", "restart 1", "c"),
