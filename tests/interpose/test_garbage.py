@@ -39,7 +39,7 @@ def test_what_runs_left_is_collected_between_them(monkeypatch: pytest.MonkeyPatc
     try:
         gc.collect()
         assert not process_setup.should_collect_garbage()
-        rings = [Ring() for _ in range(process_setup.YOUNG_MAX + 1)]
+        rings = [Ring() for _ in range(process_setup.MAX_YOUNG_OBJECTS + 1)]
         last = weakref.ref(rings[-1])
         rings.clear()
         assert process_setup.should_collect_garbage() and last() is not None

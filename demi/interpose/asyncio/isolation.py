@@ -268,7 +268,7 @@ def function(host: Host, place: str) -> Any:
 
 def _receive_output(text: str) -> None:
     if (host := HOST.get()) is not None:
-        host.collect_output(text)
+        host.says(text)
 
 
 _STREAMS = NodeStream("stdout", _receive_output), NodeStream("stderr", _receive_output)

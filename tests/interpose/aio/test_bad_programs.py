@@ -174,7 +174,7 @@ def sets_an_alarm() -> None:
         (starts_a_process, "a real subprocess escaped"),
         (starts_a_thread, "a real thread escaped"),
         (opens_a_database, r"a real file escaped: sqlite3.connect\('/tmp/real.db'\)"),
-        (adds_a_reader, r"loop.add_reader\(\) is not supported"),
+        (adds_a_reader, r"loop.add_reader\(\) supports only sockets"),
         (runs_a_loop, r"asyncio.run\(\) inside a host"),
         (makes_a_loop, "another event loop inside a host"),
         (reads_a_socket, "a blocking socket call"),
