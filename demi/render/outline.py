@@ -68,7 +68,7 @@ class Outline(NamedTuple):
         if said:
             return ", ".join(said)
         if self.by_conflict:
-            return f"showing the {len(self.steps)} steps around the conflict"
+            return f"showing {len(self.steps)}, the others folded"
         others = "the others in the ordinary order"
         return f"showing {len(self.steps)}, {others}" if self.steps else ""
 
