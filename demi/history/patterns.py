@@ -44,6 +44,10 @@ _ASSIGNED = re.compile(r"""(?:^|,)\s*["`]?(\w+)["`]?\s*=""")
 _PLAIN_INSERT = re.compile(r"\s*INSERT\s+INTO\b(?!.*\bON\s+(?:CONFLICT|DUPLICATE)\b)", _FLAGS)
 _LOCKING = re.compile(r"\bFOR\s+(?:NO\s+KEY\s+)?(?:UPDATE|SHARE)\b", _FLAGS)
 _TOTAL = re.compile(r"\b(?:count|sum)\s*\(", _FLAGS)
+_EXISTENCE = re.compile(r"\s*SELECT\s+(?:1|\?)\s", _FLAGS)
+_BY_PARENT = re.compile(r"\bWHERE\s+\S+_id\W*=\s*\S+\s*$", _FLAGS)
+ELIDED = "…"
+"""Stands for a long list of columns in the statements of some reports."""
 _PLACEHOLDER = re.compile(r"\?|%s|%\(|\$\d|(?<!:):[a-z_]", _FLAGS)
 
 
@@ -93,7 +97,10 @@ def _classify(first: _Attempt, second: _Attempt) -> Pattern | None:
 
 def _is_check(read: str) -> bool:
     """Return whether a query tests for rows or counts them, rather than computing a next number."""
-    return bool(_TOTAL.search(read)) or ("where" in _words(read) and "max" not in _words(read))
+    if _TOTAL.search(read) or _EXISTENCE.match(read):
+        return True
+    may_hide_maximum = ELIDED in read and _BY_PARENT.search(read)
+    return "where" in _words(read) and "max" not in _words(read) and not may_hide_maximum
 
 
 def _classify_updates(first: _Attempt, second: _Attempt) -> Pattern | None:
@@ -111,7 +118,7 @@ def _classify_updates(first: _Attempt, second: _Attempt) -> Pattern | None:
         return WRITE_SKEW if is_same_key and columns & _words(second.read) else None
     # A column that the UPDATE itself reads, in a new value or in its condition, is not overwritten blindly.
     blind = columns - _words(_ASSIGNED.sub(" ", later[1])) - _words(later[2] or "")
-    stale = blind if "*" in read[1] else blind & _words(read[1])
+    stale = blind if "*" in read[1] or ELIDED in read[1] else blind & _words(read[1])
     reads_one_row = bool(read[2]) and not columns & _words(read[2])
     is_guarded = bool(columns & _words(later[2] or ""))
     return LOST_UPDATE if stale and not is_guarded and (is_same_row or reads_one_row) else None

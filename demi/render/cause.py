@@ -14,10 +14,11 @@ from typing import NamedTuple
 from demi.core.events import Kind
 from demi.core.invariant import Violation
 from demi.core.locations import CANCELLED, DEADLOCKED, PREEMPTED, RESUMED, WAITING
-from demi.history.anomaly import RACE
+from demi.history.anomaly import RACE, TEXT_MAX
 from demi.history.patterns import (
     CHECK_THEN_INSERT,
     LOCK_ORDER,
+    LOST_UPDATE,
     RETRY_AFTER_LOST_RESPONSE,
     Pattern,
     recognize_race,
@@ -42,6 +43,7 @@ _VERBS = {
 }
 _RACING_REQUEST = re.compile(r"(request \d+|\w+):?\s*(?:(.+?):(\d{1,9})(?: (\S+))?(?: < .*)?)?")
 """The middle of a `race` row: `request 1  app.py:12` or `A: app.py:12 buy < app.py:30 post`."""
+_WRONG_TABLE = re.compile(r": table (?:\w+\.)*(\w+)")
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 
 
@@ -93,8 +95,14 @@ def racing_statements(violation: Violation) -> list[Site]:
 
 def race_pattern(violation: Violation) -> Pattern | None:
     """Return the pattern of a violation's racing statements, if it explains that violation."""
-    pattern = recognize_race([(site.what, site.sql) for site in racing_statements(violation)])
-    key = violation.detail.key
+    statements, key = racing_statements(violation), violation.detail.key
+    if any(len(site.sql) >= TEXT_MAX for site in statements):
+        return None  # the part that was cut off may hold a lock or a condition
+    pattern = recognize_race([(site.what, site.sql) for site in statements])
+    written = {table for site in statements for table in written_tables(site.sql)}
+    wrong_table = _WRONG_TABLE.search(key)
+    if pattern == LOST_UPDATE and wrong_table and wrong_table[1].lower() not in written:
+        return None  # something was overwritten, but that is not what went wrong
     if key.startswith("error"):
         # A request that fails has overwritten nothing, but it may have run into a unique constraint.
         return pattern if pattern == CHECK_THEN_INSERT and "locked" not in key else None

@@ -66,6 +66,7 @@ def test_statements_on_other_tables_are_folded_and_the_racing_lines_are_annotate
     assert outline(trace).steps == {2, 4, 5, 6, 8}
     assert find_cause(trace).pattern == LOST_UPDATE
     assert find_cause(trace_of(entries, rows, "error: database is locked")).pattern is None
+    assert find_cause(trace_of(entries, rows, "wrong state: table mails")).pattern is None
     (result,) = json.loads(write_sarif(Source(trace)))["runs"][0]["results"]
     places = [one["physicalLocation"] for one in result["locations"] + result["relatedLocations"]]
     assert [place["region"]["startLine"] for place in places] == [5, 5, 3, 3]
@@ -76,6 +77,9 @@ def test_statements_on_other_tables_are_folded_and_the_racing_lines_are_annotate
     ("read", "write", "pattern"),
     [
         (READ, WRITE, LOST_UPDATE),
+        ("SELECT … FROM posts WHERE id = ?", WRITE, LOST_UPDATE),
+        ("SELECT … FROM lists WHERE lists.owner_id = ?", "INSERT INTO lists VALUES (?)", None),
+        ("SELECT ? AS a FROM settings LIMIT ?", "INSERT INTO settings VALUES (?)", CHECK_THEN_INSERT),
         ('SELECT * FROM "p" WHERE "id" = %s', 'UPDATE "p" SET "n" = %(n)s WHERE "id" = %s', LOST_UPDATE),
         (READ, "UPDATE posts SET likes = likes + 1 WHERE id = ?", None),
         (READ, f"{WRITE} AND likes = ?", None),
