@@ -1,22 +1,21 @@
-"""From a failing run of thousands of events to its minimal causal sequence.
+"""Reduce a failing run of thousands of events to its minimal causal sequence.
 
-A candidate is a list of requested events.  One question is asked of it: does a lenient replay of these
-events show the violation with the same fingerprint?  Candidates are ordered by (externals, events), and
-everything defers to that one order: a run is better exactly when it is smaller.
+A candidate is a list of requested events. It is accepted if a lenient replay of those events shows a
+violation with the original fingerprint. Candidates are ordered by their number of external events, then
+by their length, and a run is better exactly if it is smaller in that order.
 
-Passes go from great cuts to small ones: rows of timers, prefixes, clusters by clock, stretches, externals,
-nodes that may be left out, trees of sends, internals in chunks and one by one, a bounded search, values,
-another order of what is left.  Each asks about plans made from the best run (`engine.py`) and starts from
-the best run of the one before, so stopping at any time gives the best so far.  Rounds of passes end when
-none of them improves: a local minimum under all of them.  Passes that may run in any order are ordered by
-events removed per replay.
+The passes go from large cuts to small ones: rows of timers, prefixes, clusters by logical clock,
+stretches, external events, unneeded nodes, trees of messages, chunks and single events, a bounded
+search, values, and finally a more readable order. Each starts from the best run so far, so the
+minimizer can be stopped at any time. The passes repeat until none of them makes progress.
 
-The result is certified: every remaining event is left out alone, and what happens then is kept beside it.
-When one of those runs fails, it is smaller, and the passes go on from there.  The result is replayed
-strictly before anybody sees it.
+The result is then certified: each remaining event is left out alone, and the outcome is stored beside
+it. If one of those runs still fails, it is smaller, and the passes continue from it. The final run is
+replayed strictly before it is reported.
 
-Which pass came from where (DEMi, NSDI 2016; STS, SIGCOMM 2014; ddmin, TSE 2002) is said in each module.
-Not here: the passes (`passes/`), their order (`pipelines/`), asking (`problem.py`).
+`driver.py` runs a minimization, `pipelines/` orders the passes, `passes/` proposes candidates, and
+`engine.py` and `problem.py` test them. Each pass names its source (DEMi, NSDI 2016; STS, SIGCOMM 2014;
+ddmin, TSE 2002).
 """
 
 from typing import TYPE_CHECKING

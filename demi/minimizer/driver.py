@@ -31,13 +31,16 @@ VERIFICATIONS = 3  # strict replays of the result: one could be luck on a nondet
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The outcome.  trace: minimized and strictly verified `verified` times.
+    """The result of a minimization.
 
-    reached: replays after which the size was that of the result; the rest looked for a smaller one.
-    others: the shortest run met of each other violation, by fingerprint; never mixed with this one.
-    refusals: candidates that the target could not run, and the last reason.
-    accepted: how many candidates each level of the oracle accepted, `lenient` first.
-    unread: events of the original behind its violation, which came earlier than recorded; left out.
+    Attributes:
+        trace: The minimized trace, which has been replayed strictly `verified` times.
+        reached: The number of replays after which the final size was reached.
+        others: The shortest run of each other violation that was met, by fingerprint.
+        refusals: How many candidates the target could not run, and the last reason.
+        accepted: How many candidates each oracle level accepted, beginning with `lenient`.
+        unread: How many events of the original were dropped because its violation came earlier than
+            recorded.
     """
 
     trace: Trace
@@ -71,14 +74,20 @@ def minimize(
     levels: Sequence[OracleLevel[Problem]] = (),
     workers: int = 1,
 ) -> Report:
-    """Shrink a violating trace of `subject` with a pipeline, by name or as it is; `default` is the target's.
+    """Reduce a failing trace to a minimal one with the same violation.
 
-    levels: what is tried for candidates in which lenient replay finds no violation, see `oracles.py`.
-    prove: steps of the world that the final search may take to prove the length, 0 for the usual.
-    workers: processes for replays that take long; they change nothing but the time.
+    On Ctrl-C or at the end of the budget, the best run so far is returned.
 
-    Ctrl-C and a spent budget end with the best so far.  Raises UsageError when the trace has no
-    violation, DivergenceError when it does not replay.
+    Args:
+        pipeline: A pipeline or its name. `default` selects the target's own.
+        levels: Further oracles for candidates in which lenient replay finds no violation.
+        prove: The step limit of the final search for a shorter run; 0 for the default.
+        keep: Receives every better trace at once, so that a killed process leaves a result.
+        workers: The number of processes for slow replays. It does not change the result.
+
+    Raises:
+        UsageError: If the trace has no violation.
+        DivergenceError: If the trace does not replay.
     """
     if trace.violation is None:
         raise UsageError(
@@ -119,13 +128,13 @@ def minimize(
 
 
 def _earlier(trace: Trace, first: ShorterRun) -> int:
-    """By how many events the original broke earlier than it says."""
+    """Return how many events earlier than recorded the original's violation occurs."""
     assert trace.violation is not None  # `minimize` refused others
     return max(0, trace.violation.step - first.violation.step)
 
 
 class RecordedRun:
-    """The best run as a trace, made once for each.  keep: gets every better one, without a certificate."""
+    """Records the best run as a trace, at most once for each run, and passes it to `keep`."""
 
     def __init__(self, problem: Problem, original: Trace, keep: Keep | None) -> None:
         self._problem, self._original, self._keep = problem, original, keep
@@ -139,7 +148,7 @@ class RecordedRun:
         self._keep(annotated(trace, ()))
 
     def best(self) -> Trace:
-        """The record of the best run."""
+        """Return the trace of the best run."""
         problem = self._problem
         if self._last is not None:
             subject, run, trace = self._last
@@ -151,7 +160,7 @@ class RecordedRun:
 def _shrunk(
     engine: Engine, pipeline: Pipeline, stages: list[Stage]
 ) -> Sequence[RemovalResult | None]:
-    """All passes, and rounds until nothing changes; then the certificate, and anew if it found less."""
+    """Run the pipeline and the certificate, and repeat both while the certificate finds a smaller run."""
     whys: list[RemovalResult | None] = []
     problem, certify = engine.problem, pipeline.certificate
     for name, work in pipeline.once.items():
@@ -187,7 +196,7 @@ def _rounds(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> None:
 
 
 def timed(engine: Engine, name: str, work: Pass, stages: list[Stage]) -> None:
-    """One pass, and what it gave."""
+    """Run one pass, and append its statistics to `stages`."""
     problem = engine.problem
     before, replays, started = len(problem.best.plan), problem.replays, problem.elapsed()
     problem.stage = name
@@ -200,7 +209,7 @@ def timed(engine: Engine, name: str, work: Pass, stages: list[Stage]) -> None:
 
 
 def first_run(subject: Subject, trace: Trace) -> ShorterRun:
-    """The original as a Run, by strict replay.  Raises DivergenceError with the first difference."""
+    """Replay the original trace strictly, and return it as a run. Raises DivergenceError."""
     follower = StrictReplay(trace, subject.world, len(trace))
     planner = CandidateRecorder(subject.world)
     outcome = execute(subject, follower, trace.header.seed, observer=Observers(follower, planner))
@@ -233,7 +242,7 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
 def _verified(
     problem: Problem, recorded: Trace, whys: Sequence[RemovalResult | None], times: int
 ) -> Trace:
-    """The record of the best run with its certificate, replayed strictly so many times."""
+    """Add the certificate to the best run's trace, and replay it strictly `times` times."""
     minimal = annotated(recorded, whys, problem.bound)
     if whys and minimal.footer is not None:
         homes = homes_of(problem.subject.world.names, problem.best.plan)
@@ -260,7 +269,7 @@ def _recorded(problem: Problem, run: ShorterRun, original: Trace) -> Trace:
 
 
 def descended(trace: Trace, original: Trace) -> Trace:
-    """The record of a smaller run, with what it came from in its header."""
+    """Return the trace with the digest and the violation text of its original in the header."""
     found = original.violation
     said = original.header.original or (found.detail.text if found else "")
     return replace(trace, header=replace(trace.header, parent=digest(original), original=said))

@@ -1,19 +1,16 @@
-"""Passes ask, the engine answers: which of these plans fails first?
+"""Run the passes of the minimizer, and test the candidates that they propose.
 
-A pass is a generator: it yields `Plans`, each list in the order in which it would try them, and is told the
-first that fails, or None.  It knows nothing of caches, ways of matching or processes.  Replays on other
-processes begin before their turn comes and are used in their turn, so that the number of processes changes
-nothing but the time (as `find_first_value` of Shrink Ray, MacIver).
+A pass is a generator. It yields `Plans` in the order in which it wants them tried, and receives the
+first one that fails, or None. It knows nothing about caches, matching modes or worker processes.
+Workers replay candidates ahead of time, but their results are used in order, so the number of workers
+changes only the duration (like `find_first_value` in Shrink Ray).
 
-*Ways of matching*: a wildcard asks for a message type on its link instead of one content (DEMi's TFB, NSDI
-2016), since after one election less every later term differs although nothing that matters did.  Which
-matching lets a shortened run go on (by content, by what the same event sent, by type) depends on the system
-and on how much has been cut already, so it is measured: a way pays by the events it removed per replay,
-older trials fade, and ties keep the listed order.
+A shortened run may need its messages matched loosely: with one election less, every later term number
+differs although nothing important has changed (DEMi's wildcards, NSDI 2016). The best matching mode (by
+content, by cause or by type) depends on the system and on how much has been removed, so the engine
+measures the events removed per replay for each mode and tries the best first.
 
-A pass that searches, tries other systems or comes from another package may also be a function that returns
-the run that it ended with; it can ask `Problem.test`, whose answers are kept for both.
-Not here: which plans are tried (`passes/`), what a replay is (`problem.py`), the processes (`replayers.py`).
+A pass may also be a plain function that calls `Problem.test` and returns its best run.
 """
 
 from __future__ import annotations
@@ -36,12 +33,14 @@ Result = TypeVar("Result")
 
 
 class Plans(NamedTuple):
-    """What a pass would try next, best first.
+    """The candidates that a pass wants to try next, most promising first.
 
-    plans: each with a key by which the pass knows it; made when their turn comes.  ways: so many ways of
-    matching are tried for each, those that pay best, until one gives a smaller run; 0: as the plan says.
-    fits: of a run that fails, whether it is what the pass asked for.  follow: makes the strategy of a plan
-    that is none of the pipeline's.  ends: gets how each replay ended, by its key.
+    Attributes:
+        plans: Pairs of a key of the pass's choice and a plan. They may be generated lazily.
+        ways: How many matching modes to try for each plan. 0 keeps the modes that the plan has.
+        fits: Decides whether a failing run is what the pass was looking for.
+        follow: Builds the strategy for a plan, in place of the pipeline's oracle.
+        ends: If given, receives the end of each replay under its key.
     """
 
     plans: Iterable[tuple[Any, Any]]
@@ -52,7 +51,7 @@ class Plans(NamedTuple):
 
 
 class FailedPlan(NamedTuple):
-    """The first plan that fails.  key: its own."""
+    """The key of the first plan that failed, and its run."""
 
     key: Any
     run: ShorterRun
@@ -67,7 +66,7 @@ FADING = 0.9  # of the weight of the past per trial: about the last ten count
 
 
 def matching(plan: Candidate, match: Match) -> Candidate:
-    """Every delivery is matched in that way."""
+    """Return the plan with every delivery matched in the given mode."""
     return tuple(
         want if want.external is not None or want.match is match else replace(want, match=match)
         for want in plan
@@ -75,22 +74,22 @@ def matching(plan: Candidate, match: Match) -> Candidate:
 
 
 def newest(plan: Candidate) -> Candidate:
-    """Every delivery matches the newest message of its type on its link."""
+    """Match every delivery to the newest message of its type on its link."""
     return matching(plan, Match.NEWEST)
 
 
 def by_cause(plan: Candidate) -> Candidate:
-    """Every delivery matches what the same event sent; if that did not happen, as `newest`."""
+    """Match every delivery to the message that the same event sent, or else as `newest` does."""
     return matching(plan, Match.CAUSE)
 
 
 def behind(plan: Candidate) -> Candidate:
-    """As `by_cause`; a message that nobody asks for arrives where it blocks one that is asked for."""
+    """Match as `by_cause` does, and also deliver unrequested messages that block a requested one."""
     return matching(plan, Match.BEHIND)
 
 
 def exact(plan: Candidate) -> Candidate:
-    """Deliveries match their own content."""
+    """Return the plan unchanged, so that deliveries match by their content."""
     return plan
 
 
@@ -98,13 +97,13 @@ WAYS: tuple[Way, ...] = (by_cause, exact, newest)
 
 
 def smaller_than(run: ShorterRun) -> Callable[[Any, ShorterRun], bool]:
-    """What fits where a replay may take more events than its plan has."""
+    """Return a test that accepts only smaller runs, for replays that may exceed their plan."""
     return lambda plan, found: found.size < run.size
 
 
 @dataclass(slots=True)
 class Yield:
-    """Events removed per trial, fading; the prior is one trial that removed one event."""
+    """A moving average of the events that a matching mode removes per replay."""
 
     events: float = 1.0
     trials: float = 1.0
@@ -119,7 +118,7 @@ class Yield:
 
 
 class Question(NamedTuple):
-    """One replay.  way: its number in `WAYS`, -1 for a plan that says itself how it is matched."""
+    """One replay to make. `way` is an index into `WAYS`, or -1 to keep the plan's own matching."""
 
     key: Any
     way: int
@@ -127,7 +126,7 @@ class Question(NamedTuple):
 
 
 class Engine:
-    """Carries out the passes of one minimization.  workers: processes for replays that take long."""
+    """Runs the passes of one minimization, using `workers` processes if replays are slow."""
 
     def __init__(self, problem: Problem, workers: int = 1) -> None:
         self.problem = problem
@@ -139,16 +138,18 @@ class Engine:
             problem.elsewhere = self._replayers = replayers.Replayers(problem, workers)
 
     def close(self) -> None:
-        """End its processes."""
+        """Stop the worker processes."""
         if self._replayers is not None:
             self._replayers.close()
 
     def run(self, work: Pass, run: ShorterRun) -> ShorterRun:
-        """One pass, to its end.  Raises BudgetSpent."""
+        """Run one pass to its end, and return its best run. Raises BudgetSpent."""
         return self.result(work(self.problem, run))
 
     def result(self, asking: Result | Questioning[Result]) -> Result:
-        """What it returns when all its questions are answered.  Raises BudgetSpent."""
+        """Test the candidates of a generator until it returns, and return its result. Raises
+        BudgetSpent.
+        """
         if not isinstance(asking, Generator):
             return asking
         answer: FailedPlan | None = None
@@ -160,7 +161,7 @@ class Engine:
             answer = self.first(plans)
 
     def first(self, plans: Plans) -> FailedPlan | None:
-        """The first plan that fails, and fits."""
+        """Return the first plan that fails and fits, or None."""
         problem, questions = self.problem, self._questions(plans)
         if self._replayers is not None:
             questions, coming = itertools.tee(questions)
@@ -187,7 +188,7 @@ class Engine:
         return end.trial.run
 
     def _questions(self, plans: Plans) -> Iterator[Question]:
-        """All replays, as they come if none fails."""
+        """Yield the replays in the order in which they are needed if none of them fails."""
         yields = [replace(one) for one in self._yields]
         for key, plan in plans.plans:
             if not plans.ways:
@@ -206,9 +207,9 @@ Parts = Generator[list[list[Atom]], int | None, list[Atom]]
 
 
 def halves(atoms: Sequence[Atom]) -> Parts[Atom]:
-    """ddmin (Zeller and Hildebrandt, TSE 2002): the result is 1-minimal.
+    """Propose sublists as ddmin does (Zeller and Hildebrandt, TSE 2002). The result is 1-minimal.
 
-    Big parts and big complements come before small ones, and each success restarts with what is left.
+    Large parts and complements come before small ones, and each success restarts with what is left.
     """
     kept = list(atoms)
     if kept and (yield [[]]) is not None:
@@ -231,7 +232,7 @@ def halves(atoms: Sequence[Atom]) -> Parts[Atom]:
 
 
 def singles(atoms: Sequence[Atom]) -> Parts[Atom]:
-    """Without single ones until none can go: of few, most are needed, and halves hardly ever do."""
+    """Remove single elements until none can go. This beats halving when most of a short list is needed."""
     kept, at = list(atoms), 0
     while at < len(kept):
         found = yield [kept[:i] + kept[i + 1 :] for i in range(at, len(kept))]
@@ -243,7 +244,7 @@ def singles(atoms: Sequence[Atom]) -> Parts[Atom]:
 
 
 def smallest(parts: Parts[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
-    """What is left where a function says what fails."""
+    """Drive `halves` or `singles` with a predicate, and return the smallest failing list."""
     answer: int | None = None
     while True:
         try:
@@ -254,7 +255,7 @@ def smallest(parts: Parts[Atom], fails: Callable[[Sequence[Atom]], bool]) -> lis
 
 
 def ddmin(atoms: Sequence[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
-    """The smallest list found for which `fails` holds; `fails(atoms)` is taken to hold."""
+    """Return a 1-minimal sublist for which `fails` holds, assuming that it holds for the whole list."""
     return smallest(halves(atoms), fails)
 
 
@@ -264,7 +265,7 @@ def fewest(
     plan_of: Callable[[Sequence[Atom]], Any],
     follow: Callable[[Any], Lenient] | None = None,
 ) -> Asking:
-    """The smallest failing run met where plans are made of the parts; `run` for none."""
+    """Drive `halves` or `singles` with replays, and return the smallest failing run, or `run`."""
     answer: int | None = None
     while True:
         try:

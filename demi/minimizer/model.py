@@ -1,13 +1,8 @@
-"""The data of a minimization: candidates, failing runs, replays, bounds, the budget, and what is known.
+"""Define the data of a minimization: candidates, failing runs, bounds, the budget and the caches.
 
-A candidate is known by what it asks for and how it is matched, and one replay answers for
-several: a lenient replay skips what it cannot match without leaving a mark, so every candidate between what
-a failed replay used and what it asked for fails too.
-
-Candidates are compared as sets of requested events, each with its place in the run it came from.  For
-those beside the best run, what their replay ended in is kept too, so that the certificate need not make it
-again.  The budget is checked within a replay too, since one candidate may take for ever.
-Not here: replaying (`problem.py`).
+A candidate is identified by the events that it requests and by how they are matched. One replay can
+answer for several candidates: a lenient replay skips unmatched requests without any effect, so every
+candidate between the events that a replay used and those that it requested gives the same result.
 """
 
 from __future__ import annotations
@@ -28,7 +23,7 @@ Candidate = tuple[RequestedEvent, ...]
 
 
 def homes_of(names: Sequence[str], plan: Candidate) -> list[str]:
-    """The node that each event happens at, "" for one that names none."""
+    """Return the node at which each event happens, or "" for an event without a node."""
     homes = []
     for want in plan:
         choice = want.choice
@@ -41,11 +36,14 @@ def homes_of(names: Sequence[str], plan: Candidate) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class ShorterRun:
-    """A run that shows the violation: the plan that was really executed, and what broke.
+    """A run that shows the violation.
 
-    causes: for each event the position of the one that sent or armed it, or -1.
-    chosen: positions of the events that were asked for, where the others come in the ordinary order
-    (`scheduler/strategies/deviate.py`); None where every event was asked for.  moments: these events.
+    Attributes:
+        plan: The events that were really executed.
+        causes: For each event, the position of the event that sent or armed it, or -1.
+        chosen: The positions of the requested events, if all others happen in the default order (see
+            `scheduler/strategies/deviate.py`). None if every event was requested.
+        moments: The requested events at those positions.
     """
 
     plan: Candidate
@@ -56,9 +54,10 @@ class ShorterRun:
 
     @property
     def size(self) -> tuple[int, int]:
-        """(external events, events): candidates are ordered by this.  Passing time is no input.
+        """The number of external events and of all events, by which runs are compared.
 
-        An event out of turn counts as much as an external one.
+        The passing of time does not count as an external event. A deviation from the default order
+        does.
         """
         if self.chosen is not None:
             return len(self.chosen), len(self.plan)
@@ -68,10 +67,13 @@ class ShorterRun:
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """What a search has exhausted: no run of fewer than `events` that begins with the first `anchor`.
+    """The result of an exhaustive search: no failing run that begins with the first `anchor` events of
+    the best run has fewer than `events` events.
 
-    states, steps: how many were visited and taken for that.  ordered: with the inputs in their order.
-    See `passes/forward_search.py` for the space.
+    Attributes:
+        states: How many states the search visited.
+        steps: How many steps it executed.
+        ordered: Whether it kept the inputs in their order. See `passes/forward_search.py`.
     """
 
     events: int
@@ -83,12 +85,16 @@ class Bound:
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """One lenient replay.  run: what it executed, if it failed as the original did.
+    """The result of one lenient replay.
 
-    violation: whatever broke.  absent: positions of the plan that found no match.  refusal: why the
-    target could not run it (too slow, an input it does not know), which says nothing about the bug.
-    same: the other ways of matching by which the plan would have run exactly like this.
-    used: positions of the plan that found a match.
+    Attributes:
+        run: The executed run, if it failed like the original.
+        violation: The violation that occurred, which may be a different one.
+        absent: The positions in the plan that matched no event.
+        refusal: Why the target could not run the plan, for example an unknown input. This says nothing
+            about the bug.
+        same: The other matching modes under which the plan would have run identically.
+        used: The positions in the plan that matched an event.
     """
 
     run: ShorterRun | None
@@ -101,7 +107,7 @@ class Trial:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """One pass: events before and after, lenient replays and wall seconds it took."""
+    """The statistics of one pass: events before and after it, its replays and its wall-clock seconds."""
 
     name: str
     before: int
@@ -112,9 +118,10 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class DecidingRace:
-    """Positions of two events at `node`; with the second before the first, the run ends with `result`.
+    """Two events at one node whose order decides the outcome.
 
-    absent: how many events of the run could then not happen.
+    If the event at position `second` runs before the one at `first`, the run ends with `result`, and
+    `absent` of its events can no longer happen.
     """
 
     node: str
@@ -126,12 +133,17 @@ class DecidingRace:
 
 @dataclass(slots=True)
 class KnownRun:
-    """What passes tell later ones of the same minimization.
+    """Results that passes leave for later passes, so that work is not repeated.
 
-    plain: the plainest schedule shows the bug.  whole: the run whose system has no part to spare.
-    loosely: smaller systems were tried by type, too.
-    graph: the states that searches have met.  begun, searched: what a short and a usual search ended with.
-    far: long searches so far; far_events: the length of the run of the last.
+    Attributes:
+        plain: The default schedule shows the bug.
+        whole: The run for which no part of the system could be removed.
+        loosely: Smaller systems were also tried with messages matched by type.
+        graph: The states that forward searches have visited.
+        begun: The run with which the last short search ended.
+        searched: The run with which the last full search ended.
+        far: The number of long searches so far.
+        far_events: The length of the run at the last long search.
     """
 
     plain: bool = False
@@ -148,13 +160,13 @@ Problem_contra = TypeVar("Problem_contra", contravariant=True)
 
 
 class OracleLevel(Protocol[Problem_contra]):
-    """One more way to ask whether a candidate fails.  name: as it is printed."""
+    """A more expensive test of a candidate, tried when lenient replay finds no violation."""
 
     @property
     def name(self) -> str: ...
 
     def ask(self, problem: Problem_contra, plan: Candidate) -> ShorterRun | None:
-        """A failing run of the plan, or None.  Raises BudgetSpent."""
+        """Return a failing run of the plan, or None. Raises BudgetSpent."""
 
 
 CLOCK_STRIDE = 256  # steps between looks at the clock
@@ -162,18 +174,18 @@ CLOCK_STRIDE = 256  # steps between looks at the clock
 
 @dataclass(frozen=True, slots=True)
 class Budget:
-    """When to stop: number of replays and wall seconds; 0 for no limit."""
+    """The limits of a minimization, in replays and wall-clock seconds. 0 means no limit."""
 
     replays: int = 0
     seconds: float = 0.0
 
 
 class BudgetSpent(Exception):
-    """The budget is used up; the best so far stands."""
+    """The budget is used up, and the best run so far is the result."""
 
 
 class Spending:
-    """What is spent since now.  replays: so many were made."""
+    """Counts the replays and the time of a minimization against its budget."""
 
     def __init__(self, budget: Budget) -> None:
         self.replays = 0
@@ -185,7 +197,7 @@ class Spending:
         return time.monotonic() - self._started
 
     def replay(self) -> None:
-        """One replay will be made.  Raises BudgetSpent."""
+        """Count a replay that is about to start. Raises BudgetSpent if the budget does not allow it."""
         budget = self._budget
         if budget.replays and self.replays >= budget.replays:
             raise BudgetSpent
@@ -198,12 +210,12 @@ class Spending:
             raise BudgetSpent
 
     def clock(self) -> Clock | None:
-        """What ends a replay that outlasts the budget; None where time has no limit."""
+        """Return an observer that aborts a replay when time is up, or None without a time limit."""
         return Clock(self) if self._budget.seconds else None
 
 
 class Clock:
-    """An Observer that looks at the time."""
+    """An observer that checks the time budget during a replay, since one candidate may never end."""
 
     def __init__(self, spending: Spending) -> None:
         self._spending = spending
@@ -218,7 +230,7 @@ class Clock:
             self._spending.check_time()
 
     def after(self, step: Step) -> None:
-        """Nothing."""
+        """Do nothing; the time is checked before steps."""
 
 
 Key = tuple[object, ...]
@@ -227,7 +239,7 @@ ENDS_MAX = 1_000  # replays whose end is kept
 
 
 class CandidateKey:
-    """A plan as a question.  way: the one way of matching of all its events, None where they differ."""
+    """The cache key of a plan. `way` is the matching mode of all its events, or None if they differ."""
 
     __slots__ = ("_causes", "_what", "key", "plan", "way")
 
@@ -240,17 +252,17 @@ class CandidateKey:
         self.key = self._key([w.match for w in plan] if len(ways) > 1 else ways)
 
     def matched(self, way: Match) -> Key:
-        """The key of the same plan, matched in another way."""
+        """Return the key of the same plan under another matching mode."""
         return self._key((way,))
 
     def _key(self, ways: Iterable[Match]) -> Key:
-        """By cause, an answer depends on who sent what as well."""
+        """Build a key. When messages are matched by cause, it includes which event sent each."""
         matches = tuple(ways)
         return (self._what, matches, self._causes if any(one.by_cause for one in matches) else ())
 
 
 def _sources(plan: Sequence[RequestedEvent]) -> Key:
-    """For each event, which of the plan's events sent it (-1: the start), if any did, and the how many-th."""
+    """For each event, return the position of its sender (-1: the start) and its index among the sends."""
     index = {want.place: at for at, want in enumerate(plan)}
     index[-1] = -1
     return tuple([(index.get(w.source[0]), *w.source[1:]) if w.source else () for w in plan])
@@ -258,16 +270,20 @@ def _sources(plan: Sequence[RequestedEvent]) -> Key:
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """One replay, and what each node showed when it was over, in JSON: the nodes themselves go on."""
+    """The result of a replay, with a JSON copy of each node's final state."""
 
     trial: Trial
     states: States
 
 
 class ReplayAnswer(NamedTuple):
-    """A replay of another process.  run: what failed, in whatever way.  fields: of the strategy afterwards.
+    """The result of a replay in a worker process.
 
-    refusal: why the target could not run it.  states: what each node showed at the end.
+    Attributes:
+        run: The run, if it violated any invariant.
+        fields: The attributes of the strategy after the replay.
+        refusal: Why the target could not run the plan.
+        states: The final state of each node.
     """
 
     run: ShorterRun | None
@@ -277,7 +293,7 @@ class ReplayAnswer(NamedTuple):
 
 
 class CandidateCache:
-    """The failing run of each plan that was tried, or None; how the latest that are None ended."""
+    """Remembers the result of every tested plan, and the final states of recent passing ones."""
 
     def __init__(self) -> None:
         self._runs: dict[Key, ShorterRun | None] = {}
@@ -285,7 +301,10 @@ class CandidateCache:
         self._ends: dict[Key, End] = {}
 
     def know(self, asked: CandidateKey, lenient_only: bool) -> bool:
-        """Is the answer known?  lenient_only: nothing but lenient replay would be asked."""
+        """Tell whether the result of a plan is known.
+
+        With `lenient_only`, the result may also be inferred from the replay of a larger plan.
+        """
         if asked.key in self._runs:
             return True
         if lenient_only and asked.way and self._between.answers(asked.plan, asked.way):
@@ -294,11 +313,11 @@ class CandidateCache:
         return False
 
     def answer(self, asked: CandidateKey) -> ShorterRun | None:
-        """What is known of it.  Raises KeyError when nothing is."""
+        """Return the failing run of a plan, or None if it passed. Raises KeyError if it is unknown."""
         return self._runs[asked.key]
 
     def learn(self, asked: CandidateKey, trial: Trial, run: ShorterRun | None) -> None:
-        """A plan was replayed.  run: the failing run, by that replay or by a higher oracle level."""
+        """Store the result of a replay. `run` is the failing run, found by any oracle level."""
         self._runs[asked.key] = run
         if asked.way is None:
             return
@@ -308,7 +327,7 @@ class CandidateCache:
             self._between.add(asked.plan, trial.used, trial.same)
 
     def ended(self, asked: CandidateKey, end: End) -> None:
-        """Keep how the replay of a plan ended, unless the target could not run it."""
+        """Store how the replay of a plan ended, unless the target could not run it."""
         if end.trial.refusal or len(self._ends) >= ENDS_MAX:
             return
         self._ends[asked.key] = end
@@ -317,11 +336,13 @@ class CandidateCache:
                 self._ends[asked.matched(way)] = end
 
     def end(self, asked: CandidateKey) -> End | None:
-        """How the replay of that very plan ended, where that is known."""
+        """Return how the replay of exactly this plan ended, if that is known."""
         return self._ends.get(asked.key)
 
     def forget_ends(self) -> None:
-        """The best run is another now: only plans beside it will be asked for."""
+        """Drop the final states. They are needed only for neighbours of the best run, which has
+        changed.
+        """
         self._ends.clear()
 
 
@@ -329,7 +350,7 @@ KEPT_MAX = 200  # failed replays that are remembered, the newest
 
 
 class SandwichCache:
-    """Failed lenient replays of one subject."""
+    """Infers that a plan passes if it lies between what a passing replay used and what it requested."""
 
     def __init__(self) -> None:
         self._bits: dict[tuple[object, ...], int] = {}
@@ -338,13 +359,13 @@ class SandwichCache:
     def add(
         self, plan: Sequence[RequestedEvent], used: Sequence[int], ways: tuple[Match, ...]
     ) -> None:
-        """A replay of the plan failed to fail; it used these positions.  ways: by which it runs so."""
+        """Record a replay without the violation, the positions that it used and its matching modes."""
         asked = self._bits_of(plan)
         if asked and len(used) < len(plan):
             self._failed.append((asked, self._bits_of([plan[at] for at in used]), ways))
 
     def answers(self, plan: Sequence[RequestedEvent], way: Match) -> bool:
-        """Is it known that a replay of the plan, matched in that way, shows nothing?"""
+        """Tell whether a replay of the plan under this matching mode is known to show no violation."""
         if not self._failed:
             return False
         asked = self._bits_of(plan)
@@ -354,7 +375,7 @@ class SandwichCache:
         )
 
     def _bits_of(self, plan: Sequence[RequestedEvent]) -> int:
-        """The set of its events; 0 when they are not in the order of their places."""
+        """Return the plan's events as a bit set, or 0 if they are not in their original order."""
         bits, last = 0, -1
         for want in plan:
             if want.place <= last:
@@ -366,15 +387,15 @@ class SandwichCache:
 
 
 def rejects(error: Exception) -> bool:
-    """Does an exception in a candidate say that the target cannot run it?
+    """Tell whether an exception means that the target cannot run a candidate.
 
-    Inputs and invariants are written for runs that happen; what they raise in others is no violation and no
-    error of the user's.
+    Inputs and invariants are written for runs that can really happen. An exception that they raise in a
+    shortened run is neither a violation nor the user's mistake.
     """
     return isinstance(error, TargetError | ContractError) or raised_by_user(error)
 
 
 def reason(error: Exception) -> str:
-    """Why the target could not run a candidate, in a line."""
+    """Describe in one line why the target could not run a candidate."""
     name = "" if isinstance(error, DemiError) else f"{type(error).__name__}: "
     return f"{name}{error}"

@@ -1,12 +1,8 @@
-"""The problem: one failing run, one question ("does this subsequence still fail the same way?").
+"""Test whether a candidate still fails like the original run, and keep the best run so far.
 
-The answer is a *run*, not a bit: what a lenient replay really executed, cut at the
-violation, is the next candidate, so events that lost their cause leave for free and every accepted
-candidate is a schedule that happened.
-
-Owns statistics and the best so far (anytime).
-Not here: the budget and what is known of candidates already tried (`model.py`), which subsequences to try
-(`passes/`), the order of passes (`pipelines/`).
+A test returns a run and not just a yes: the events that the lenient replay really executed, up to the
+violation, become the next candidate. Events that lost their cause therefore disappear at no cost, and
+every accepted candidate is a schedule that has happened.
 """
 
 from __future__ import annotations
@@ -57,27 +53,34 @@ Keep = Callable[[ShorterRun], None]
 
 
 class ReplayPool(Protocol):
-    """Who may have made a replay already: the processes of the engine."""
+    """Worker processes that may have replayed a candidate in advance."""
 
     def answer(self, strategy: Lenient) -> ReplayAnswer | None:
-        """The replay of a strategy that has not begun; None: it has to be made here."""
+        """Return the result for a strategy that has not started, or None if the caller must replay it."""
 
     def took(self, seconds: float) -> None:
-        """One was made here."""
+        """Record how long a replay in the main process took."""
 
 
 class Problem:
-    """One minimization.  first: the original.  best: the smallest failing run known.
+    """The state of one minimization, which passes read and use to test candidates.
 
-    home: the subject of the original; subject: that of the best, which may be a smaller one.
-    others: the shortest run met of each other violation, at home.  bound: what a search has exhausted.
-    prove: steps that a final search may take, 0 for the usual.
-    reached: runs made until the best was met; refusals: of all, those that the target could not run,
-    with the last reason.
-    oracle: how a candidate is replayed; levels: asked in turn where that finds none, see `oracles.py`;
-    accepted: by each, how many of those of `test`; keep: gets every better run.
-    known: what passes tell later ones; races: those that the certificate names.  notes: for passes and
-    oracles of other packages, which had no other place in earlier releases.
+    Attributes:
+        first: The original run.
+        best: The smallest failing run so far.
+        home: The system of the original run.
+        subject: The system of the best run, which may have fewer nodes.
+        others: For each other violation met in the original system, its shortest run.
+        bound: What a forward search has ruled out.
+        prove: The step limit of the final search; 0 for the default.
+        reached: The number of replays after which the best run was found.
+        refusals: How many candidates the target could not run. `refusal` is the last reason.
+        levels: Further oracles, tried in order when lenient replay finds no violation (`oracles.py`).
+        accepted: How many candidates each oracle level has accepted.
+        keep: A function that receives every better run.
+        known: Results that passes leave for later passes.
+        races: The races that the certificate names.
+        notes: Free storage for the passes and oracles of plug-ins.
     """
 
     def __init__(
@@ -118,13 +121,13 @@ class Problem:
 
     @property
     def proven(self) -> bool:
-        """Has a search from the beginning found nothing shorter?  True of every order of the events."""
+        """Whether a search from the initial state has shown that no shorter failing run exists."""
         bound = self.bound
         return bound is not None and bound.anchor == 0 and bound.events == len(self.best.plan)
 
     @property
     def replays(self) -> int:
-        """Runs made."""
+        """The number of replays so far."""
         return self._spending.replays
 
     def elapsed(self) -> float:
@@ -132,10 +135,9 @@ class Problem:
         return self._spending.elapsed()
 
     def test(self, plan: Sequence[RequestedEvent]) -> ShorterRun | None:
-        """The failing run of a plan, or None; a smaller one becomes the best.
+        """Return the failing run of a plan, or None. A smaller failing run becomes the best.
 
-        What one replay says of the plan under other ways of matching is remembered too.
-        Raises BudgetSpent.
+        Results are cached. Raises BudgetSpent.
         """
         if len(plan) > CACHED_MAX:
             return self.trial(plan).run
@@ -150,10 +152,7 @@ class Problem:
         return run
 
     def ending(self, plan: Sequence[RequestedEvent]) -> End:
-        """How a replay of a plan ends; not made again if it was made since the best run was met.
-
-        Raises BudgetSpent.
-        """
+        """Return how a replay of the plan ends, from the cache if possible. Raises BudgetSpent."""
         asked = CandidateKey(plan)
         known = self._answers.end(asked)
         if known is not None:
@@ -161,9 +160,9 @@ class Problem:
         return self.ended(self.trial(plan))
 
     def _asked(self, asked: CandidateKey) -> Trial:
-        """Replay a plan; if the certificate may ask for it, keep how that ended.
+        """Replay a plan, and keep its final state if the certificate is likely to need it.
 
-        That asks for the best run less one event; other oracles may answer it in another way.
+        The certificate asks about the best run with one event left out.
         """
         trial = self.trial(asked.plan)
         beside = len(self.best.plan) - 1 <= len(asked.plan) <= WATCHED_MAX
@@ -172,11 +171,11 @@ class Problem:
         return trial
 
     def ended(self, trial: Trial) -> End:
-        """How the last replay ended, with what each node shows now."""
+        """Combine the last replay's result with the current state of each node."""
         return End(trial, shown_by(self.subject.world) if self._states is None else self._states)
 
     def _upper(self, trial: Trial, plan: Candidate) -> ShorterRun | None:
-        """What the higher oracle levels say of a plan in which lenient replay found no violation."""
+        """Ask the higher oracle levels about a plan in which lenient replay found no violation."""
         if trial.refusal or len(plan) > RUNGS_MAX:
             return None
         for level in self.levels:
@@ -187,14 +186,14 @@ class Problem:
         return None
 
     def trial(self, plan: Sequence[RequestedEvent]) -> Trial:
-        """Replay a plan, tried before or not; the world is left as the replay ended.
+        """Replay a plan without using the cache, and leave the world in its final state.
 
         Raises BudgetSpent.
         """
         return self.attempt(self._oracle(self, tuple(plan)))
 
     def attempt(self, strategy: Lenient) -> Trial:
-        """One run by any strategy that follows a plan.  Raises BudgetSpent."""
+        """Execute one run under a strategy that follows a plan. Raises BudgetSpent."""
         self._spending.replay()
         trial = self._replay(strategy)
         if trial.run is not None and trial.run.size < self.best.size:
@@ -204,26 +203,26 @@ class Problem:
         return trial
 
     def better(self, run: ShorterRun) -> None:
-        """The best is this run from here on."""
+        """Make a run the best one."""
         self.best, self.reached = run, self.replays
         self._answers.forget_ends()
         if self.keep is not None:
             self.keep(run)
 
     def moved(self, run: ShorterRun) -> None:
-        """The best is this run of a smaller subject from here on."""
+        """Make a run of a smaller system the best one, and drop what was known about the old system."""
         if run is not self.best:
             self.better(run)
         self.bound = None
         self._answers = CandidateCache()
 
     def unanswered(self, plan: Candidate) -> Lenient | None:
-        """The strategy that `test` would replay a plan with; None where it knows the answer."""
+        """Return the strategy with which `test` would replay a plan, or None if the result is cached."""
         known = len(plan) <= CACHED_MAX and self._answers.know(CandidateKey(plan), not self.levels)
         return None if known else self._oracle(self, tuple(plan))
 
     def again(self) -> Lenient:
-        """How the best run is run again where runs do not repeat exactly."""
+        """Return a strategy that repeats the best run, for systems that are not deterministic."""
         self.stage = "again"
         return self._oracle(self, self.best.plan)
 
@@ -231,7 +230,7 @@ class Problem:
         self.accepted[level] = self.accepted.get(level, 0) + 1
 
     def spend(self, replays: int) -> None:
-        """So many runs were made elsewhere.  Raises BudgetSpent when that was the last of them."""
+        """Count replays that were made in other processes. Raises BudgetSpent."""
         for _ in range(replays):
             self._spending.replay()
 
@@ -283,7 +282,7 @@ class Problem:
         return Trial(None, None, (), self.refusal)
 
     def _runs(self) -> bool:
-        """Can the target still run what it could?"""
+        """Tell whether the target can still execute the best run, after it has refused many candidates."""
         choices = [want.choice for want in self.best.plan]
         self._spending.replay()
         try:
@@ -303,7 +302,7 @@ class Problem:
 def failing_run(
     subject: Subject, strategy: Lenient, seed: int, prefixes: Prefixes, clock: Clock | None
 ) -> ShorterRun | None:
-    """The run of a strategy, if anything failed in it.  Raises what the system raises."""
+    """Execute a strategy, and return its run if any invariant was violated."""
     planner = CandidateRecorder(subject.world)
     found = prefixes.execute(subject, strategy, seed, planner, clock).violation
     if found is None:
@@ -313,13 +312,13 @@ def failing_run(
 
 
 def shown_by(world: World) -> States:
-    """What each node shows now."""
+    """Return the observed state of each node as JSON."""
     view = world.observe()
     return {name: changes(None, view.state(node)) for node, name in enumerate(world.names)}
 
 
 def whole(problem: Problem, plan: Sequence[RequestedEvent]) -> bool:
-    """Does each atomic group have as many members as in the original?"""
+    """Tell whether the plan contains every atomic group of external events either whole or not at all."""
     groups = [w.external.group for w in plan if w.external is not None and w.external.group]
     first = [w.external.group for w in problem.first.plan if w.external is not None]
     return all(groups.count(group) == first.count(group) for group in groups)
@@ -330,11 +329,11 @@ Oracle = Callable[[Problem, Candidate], Lenient]
 
 
 def lenient(problem: Problem, plan: Candidate) -> Lenient:
-    """Ours: by content, then by content less what the target masks."""
+    """Return the default replay strategy, which matches by content and then ignores masked fields."""
     watch = WATCHED if len(plan) <= WATCHED_MAX else ()
     return Lenient(plan, problem.subject.target.mask, watch)
 
 
 def by_content(problem: Problem, plan: Candidate) -> Lenient:
-    """Without the mask, as the published baselines."""
+    """Return a strategy that matches by exact content only, as the published baselines do."""
     return Lenient(plan)

@@ -51,14 +51,18 @@ REPEATED: Mapping[str, Pass] = {"externals": external_ddmin, "internals": remove
 
 @dataclass(frozen=True, slots=True)
 class Pipeline:
-    """once, rounds: passes by name, in order; rounds are repeated until one changes nothing.
+    """The passes of a minimization, by name and in order.
 
-    free: names of `rounds` that delete and may run in any order, so they go by what they gave.
-    last: passes that change the order of what is left, never its size.
-    repeated: passes for what does not repeat exactly, where each candidate costs several runs.
-    plain: replays inputs alone, where a trace that does not repeat exactly may be started from them.
-    oracle: how a candidate is replayed.  certificate: leaves out remaining events alone, at the end.
-    The published pipelines did not do that, and it would make their results smaller.
+    Attributes:
+        once: Passes that run once, at the start.
+        rounds: Passes that are repeated until a round changes nothing.
+        free: The names in `rounds` that may run in any order, and are sorted by their success.
+        last: Passes that polish the result.
+        repeated: The passes for nondeterministic systems, where each candidate costs several runs.
+        plain: Builds a strategy that replays only the inputs, as a start for a nondeterministic trace.
+        oracle: Builds the strategy that replays a candidate.
+        certificate: Leaves out each remaining event alone, at the end. The published baselines have
+            none, since it would make their results smaller than they were.
     """
 
     doc: str
@@ -73,7 +77,7 @@ class Pipeline:
 
 
 def certified(problem: Problem) -> Questioning[Whys]:
-    """Every event is left out alone, and races are reversed."""
+    """Leave out each event alone, find the deciding races, and return what each removal caused."""
     whys = yield from certify(problem)
     problem.races = races(problem, problem.best)
     return whys
@@ -82,7 +86,7 @@ def certified(problem: Problem) -> Questioning[Whys]:
 def by_yield(
     passes: Mapping[str, Pass], free: Collection[str], done: Sequence[Stage]
 ) -> list[tuple[str, Pass]]:
-    """The passes of a round in their order.  free: names that may change places.  done: all so far."""
+    """Order the passes of a round. Those in `free` swap places by their success in `done`."""
     names = [name for name in passes if name in free]
     best = iter(sorted(names, key=lambda name: -rate(name, done)))
     order = [next(best) if name in free else name for name in passes]
@@ -90,14 +94,14 @@ def by_yield(
 
 
 def rate(name: str, done: Sequence[Stage]) -> float:
-    """Events removed per replay by a pass, 0.0 while it has made no replay."""
+    """Return the events that a pass has removed per replay, or 0 before its first replay."""
     mine = [stage for stage in done if stage.name == name]
     replays = sum(stage.replays for stage in mine)
     return sum(stage.before - stage.after for stage in mine) / replays if replays else 0.0
 
 
 def find_pipeline(name: str) -> Pipeline:
-    """A pipeline by name.  Raises UsageError naming the nearest."""
+    """Return the pipeline with this name. Raises UsageError, which suggests the nearest name."""
     found: Pipeline = find(PIPELINES, GROUP, name, "pipeline", "--pipeline")
     return found
 
@@ -114,19 +118,19 @@ FAR_TIMES = 2  # in the rounds of a minimization; the last run has such a search
 
 
 def bounded_search(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """A short forward search, once for each run."""
+    """Run a short forward search, unless this run has had one."""
     if not problem.proven and problem.known.begun is not run:
         run = problem.known.begun = search(problem, run, FEW_STEPS)
     return run
 
 
 def early_search(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """The same for a long run, before many replays; a short one takes few."""
+    """Run the short search early for a long run, where it can save many replays."""
     return bounded_search(problem, run) if len(run.plan) > FAR_EVENTS else run
 
 
 def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Forward search within a fixed effort, once for each run."""
+    """Run a forward search with a fixed step limit, unless this run has had one."""
     if problem.proven or problem.known.searched is run:
         return run
     steps, known = STEPS, problem.known
@@ -138,7 +142,7 @@ def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
 
 
 def proof(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """The same in the final order of events, with the effort that was asked for."""
+    """Search once more in the final order of events, with the step limit that the user asked for."""
     known = problem.bound if problem.proven else None
     if known is None or problem.prove:
         near = len(run.plan) <= FAR_EVENTS and problem.known.far_events != len(run.plan)
