@@ -297,7 +297,7 @@ class Linearizable(_HistoryInvariant):
 
     model: Model
     name: str = "Linearizability"
-    doc: str = "one order of the clients' operations explains their results"
+    doc: str = "one order of the clients' operations explains what they were told"
     read: Read = history_of
 
     def check(self, view: View, memory: Any) -> tuple[Any, Detail | None]:
