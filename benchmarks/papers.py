@@ -32,7 +32,7 @@ BUILDERS = {
 
 def smallest(builder: TargetBuilder, bug: str) -> tuple[str, int, int]:
     """What the bug breaks, and the events and inputs of its minimized run."""
-    (found,) = demi.fuzz(builder, bug=bug, runs=300, seed=1).violations
+    (found,) = demi.fuzz(builder, bug=bug, runs=3000, seed=1).violations
     inputs = [event for event in found.best.events if event.startswith("ext:")]
     return found.violation.fingerprint, len(found.best), len(inputs)
 

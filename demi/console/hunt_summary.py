@@ -300,20 +300,22 @@ def _wider_searches(
 ) -> Iterator[list[object]]:
     """Yield searches that lift a limit of this one: its timers, its steps or its number of runs.
 
-    Where a setting is what is missing, more runs or more steps cannot help and are not suggested.
+    Where a setting is what is missing, more runs cannot help and are not suggested. More steps are
+    suggested only if every run was cut off.
     """
     can, runs = prepared.subject.world.capabilities, prepared.settings.runs
     plan, result = finished.job.plan, finished.result
-    if missing := _missing_options(prepared, finished):
-        yield from ([*base, *same, "--set", option, "-n", runs] for option in missing)
-        return
-    if can.timers != FREE_TIMERS and can.how not in _SHARED_CLOCK and _is_open(prepared, "timers"):
+    missing = _missing_options(prepared, finished)
+    yield from ([*base, *same, "--set", option, "-n", runs] for option in missing)
+    can_be_free = can.timers != FREE_TIMERS and can.how not in _SHARED_CLOCK
+    if not missing and can_be_free and _is_open(prepared, "timers"):
         yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", runs]
     if was_cut_off(result):
         index = base.index("--steps") if "--steps" in base else len(base)
         steps = STEPS_FACTOR * plan.steps
         yield [*base[:index], "--steps", steps, *base[index + 2 :], *same, "-n", runs]
-    yield [*base, *same, "-n", 10 * runs, "--seed", plan.seed + result.runs]
+    if not missing:
+        yield [*base, *same, "-n", 10 * runs, "--seed", plan.seed + result.runs]
 
 
 def _missing_options(prepared: PreparedHunt, finished: HuntFinished) -> list[str]:

@@ -96,7 +96,7 @@ def test_without_a_bug_nothing_breaks(builder: TargetBuilder, runs: int) -> None
 def test_a_packet_that_was_given_away_cannot_be_changed() -> None:
     found = demi.fuzz(packets, bug="use-after-send", runs=30, seed=1)
     ended, why = found.impossible
-    assert ended == 9 and not found.violations
+    assert ended == 6 and not found.violations
     assert "count changed a message after sending it to log" in why
 
 

@@ -48,7 +48,8 @@ def test_the_next_connection_passes_over_workers(way: str, ordinary: str, passed
 
 def test_a_hunt_tries_other_workers_and_an_exploration_says_that_it_does_not() -> None:
     nodes: Any = {"s": f"{SERVER} epoll", "c": None}
-    target = processes_in(HERE, "forked", nodes, None, "ordered", {"items": (3, 3), "steps": 60})
+    options: Any = {"items": (3, 3), "spacing": (30, 30), "steps": 100}  # They do not overlap.
+    target = processes_in(HERE, "forked", nodes, None, "ordered", options)
 
     @target.input("c")
     def ask() -> str:
