@@ -119,7 +119,7 @@ class InputLines:
     """The standard input of a program, as who hears what others print for its node: at port 0."""
 
     local = remote = "", 0  # it has no address, so it is asked what it wants
-    connected = shares = False
+    connected = shares = apart = False
 
     def __init__(self, host: Any) -> None:
         self._host = host
