@@ -156,9 +156,8 @@ NAMES: dict[str, dict[str, str]] = {
         "Stack": "demi.webapp.multiprocess.deployment:Deployment",
         "LOOK": "demi.webapp.multiprocess.deployment:PLACEHOLDER_REQUEST",
         "stacked": "demi.webapp.multiprocess.deployment:deployment_target",
-        "migrated": "demi.webapp.multiprocess.deployment:with_migrations",
-        "around": "demi.webapp.multiprocess.deployment:base_environment",
-        "copied": "demi.webapp.multiprocess.deployment:copy_project",
+        "around": "demi.webapp.multiprocess.project:base_environment",
+        "copied": "demi.webapp.multiprocess.project:copy_project",
         "KnownOrders": "demi.webapp.multiprocess.recorded:RecordedSerialCheck",
     },
     "demi.authoring.surroundings": {

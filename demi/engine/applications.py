@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import importlib.util
+import os
 import re
 import sys
 from collections.abc import Iterator
@@ -111,6 +112,7 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     # Like a web server, search the project first: installed packages may be called `app`, too.
     if located[1] is not None and str(located[1]) not in sys.path[:1]:
         sys.path.insert(0, str(located[1]))
+    _adopt_django_settings(folder, located[0])
     place, recorded = f"{module}:{attribute}", _recorded.get()
 
     def load_as_processes(restart: Restart) -> Target | None:
@@ -128,6 +130,15 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
         restart_on_dial=recorded is None,
     )
     return loaded
+
+
+def _adopt_django_settings(folder: Path, module_file: Path) -> None:
+    """Use the settings that `manage.py` names, if neither the shell nor the module names any."""
+    variable, manage = "DJANGO_SETTINGS_MODULE", folder / "manage.py"
+    if manage.is_file() and variable.encode() not in module_file.read_bytes():
+        named = re.search(rf"{variable}\W+([\w.]+)".encode(), manage.read_bytes())
+        if named:
+            os.environ.setdefault(variable, named[1].decode())
 
 
 def _locate(module: str, folder: Path) -> tuple[Path, Path | None] | None:

@@ -176,8 +176,9 @@ class DatabaseStore:
         """Return what a database contains when a run starts, or None if it does not exist."""
         if path in self._known:
             if path not in self._written:
-                descriptor, copy = tempfile.mkstemp(dir=self._folder)
-                with open(descriptor, "wb") as file:
+                # A random name would draw from the host's stream, and only in the first run.
+                copy = os.path.join(self._folder, f"initial-{[*self._known].index(path)}")
+                with open(copy, "wb") as file:
                     file.write(self._known[path])
                 self._written[path] = InitialDatabase(copy)
             return self._written[path]

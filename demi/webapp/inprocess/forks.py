@@ -47,7 +47,8 @@ class Template:
     """
 
     def __init__(self, world: AsyncioWorld, place: str) -> None:
-        self.world, self.boot = world, world.current
+        # A world's very first start also fills the caches of libraries, which no replay does.
+        self.world, self.boot = world, world.reset(START_SEED)
         self._entries: list[Entry] = []
         self._recorder = Recorder(world, self._entries.append)
         self._recorder.began(self.boot)
