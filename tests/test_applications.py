@@ -396,7 +396,7 @@ def add(item: Item):
 CHANCE = """
 @app.post("/items")
 def add(item: Item):
-    if __import__("os").urandom(1)[0] % 2:
+    if int(__import__("time").time() / 86400) % 2 == 0:
         raise HTTPException(500, "no luck")
 """
 SOCKET = """
