@@ -138,7 +138,7 @@ def note(text):
     done = run_demi([*words, "--ask", question], tmp_path, dict(os.environ), 60)
     _, answer, crashed, ended, *_ = done.stdout.splitlines()
     assert answer == "b''" and ended.startswith("ended     exit 0, ")
-    assert crashed == "crashed   web has ended with SIGABRT: no output"
+    assert crashed == "crashed   web has exited with SIGABRT: no output"
 
 
 @pytest.mark.skipif(shutil.which("gdb") is None, reason="gdb is not installed")
