@@ -1,13 +1,11 @@
-"""What a node sees of the files of this machine: all of them, with what it writes in a layer of its own.
+"""Give each node a private layer above the shared system folders, where mounts are allowed.
 
-Servers leave locks, sockets and numbers of processes in a few folders that belong to
-everybody, so a second run would find what the first one left; an overlay above each of them begins empty, and
-goes with the last process that sees it.
+Servers leave locks, sockets and pid files in a few folders that belong to everybody, so a second run
+would find what the first one has left. An overlay above each of these folders begins empty and ends with
+the last process that sees it. A node's first process makes the mounts, and later ones join them.
 
-All processes of a node see the same: its first one makes the mounts, and the next ones join it.  Where they
-are not allowed (no rights of root, as in most containers) a node sees the folders themselves.
-
-Not here: the folder of a node (`program.py`), starting a program (`launch.py`).
+Mounts need root. Without them, a node sees the folders themselves. The files of applications do not
+depend on this module: `copy_on_write.py` protects them for every user.
 """
 
 from __future__ import annotations

@@ -1,16 +1,11 @@
-"""What intercepted programs may not reach: real sockets, files, processes and threads.
+"""Stop an intercepted Python program from using real sockets, files, processes and threads.
 
-The interpreter reports such calls to audit hooks (PEP 578).  One permanent hook, which is
-asleep unless a program under test is running, sees what a substitute missed, whoever called it, and can stop
-it before it happens.
+The interpreter reports such calls to audit hooks (PEP 578). One permanent hook, which is idle unless a
+program is running, sees whatever the patched functions have missed and stops it before it happens.
 
-Compiled libraries with threads and sockets of their own are reached by no hook and no substitute.  Such a
-library asks for the event loop or makes a connection by a few functions of its compiled module, which its
-Python part looks up there for each call; so these are replaced as soon as the module is imported.  Outside of
-nodes they do what they did.
-
-Not here: clocks, which are not reported (`substitutes.py` finds the modules that bound one too early);
-compiled code that only computes.
+No hook sees what compiled code does. The kernel blocks that (`demi/confinement`), and this module turns
+a blocked connection into an error or a note of the run. Where the kernel cannot help, it refuses the
+compiled clients that it knows.
 """
 
 from __future__ import annotations
@@ -42,27 +37,27 @@ from demi.interpose.python.call_sites import (
 from demi.interpose.python.patching import node_runs
 
 Opened = Callable[[str, str], bool]
-"""(path, mode) -> may the program open it?"""
+"""Given a path and a mode, returns whether the program may open the file."""
 
 
 KINDS = ("socket", "subprocess", "thread", "file")
-_allowed: set[str] = set()  # of this process: the user's decision, on the command line
+_allowed: set[str] = set()  # what the user has passed to --allow-escape
 
 
 def allow(kinds: Iterable[str]) -> None:
-    """Let programs reach real things of these kinds from now on.  Raises UsageError for an unknown one."""
+    """Let programs use real resources of these kinds from now on. Raise UsageError for an unknown kind."""
     given = known_kinds(kinds)
     _allowed.update(given)
     scope.allow_escapes(given)
 
 
 def allowed() -> list[str]:
-    """What `allow` was given, sorted."""
+    """Return the kinds that were passed to `allow`, sorted."""
     return sorted(_allowed)
 
 
 def known_kinds(kinds: Iterable[str]) -> frozenset[str]:
-    """Kinds of escapes.  Raises UsageError for an unknown one."""
+    """Return the given kinds of escapes as a set. Raise UsageError for an unknown one."""
     given = frozenset(kinds)
     for unknown in sorted(given - set(KINDS)):
         raise UsageError(f"no escape {unknown!r}", remedy="known: " + ", ".join(KINDS))
@@ -70,10 +65,15 @@ def known_kinds(kinds: Iterable[str]) -> frozenset[str]:
 
 
 class EscapeGuard:
-    """What a running program may reach.  files: allows a path; without it only reading is allowed.
+    """Decides which real resources a running program may use, and collects those that were refused.
 
-    kinds: real things that are allowed besides.  notices: what is told of those that were used.
-    seen: every escape that was refused, in order, also those that the program caught.
+    Args:
+        files: Decides which files may be opened. By default, files may only be read.
+        kinds: The kinds of real resources that this program may use.
+        notices: Receives a note for each allowed use.
+
+    Attributes:
+        seen: Every refused escape in order, including those whose error the program has caught.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class EscapeGuard:
         self.seen: list[EscapeError] = []
 
     def refuse(self, kind: str, what: str, remedy: str = "") -> str:
-        """Raise EscapeError; or, where the kind is allowed, tell of it and return what is told."""
+        """Raise EscapeError. If the kind is allowed, add a notice instead and return its text."""
         where = call_site(3)
         if kind in self.kinds or kind in _allowed:
             told = f"a real {kind}, allowed: {what} at {where}"
@@ -102,12 +102,12 @@ class EscapeGuard:
         raise error
 
     def note(self, error: EscapeError) -> None:
-        """It ends the run, also where the program catches it."""
+        """Record an escape, so that it ends the run even if the program catches the error."""
         self.seen.append(error)
 
 
 def reading(path: str, mode: str) -> bool:
-    """Allows reading: code, certificates, configuration; and writing to nowhere."""
+    """Allow a program to read any file, and to write only to the null device."""
     return not set(mode) & set("wax+") or path == os.devnull
 
 
@@ -132,7 +132,7 @@ def guarded(guard: EscapeGuard) -> Iterator[EscapeGuard]:
 
 
 def watch() -> None:
-    """Install the hook, once per process: it cannot be taken out again, only put to sleep."""
+    """Install the audit hook, once per process. Python offers no way to remove it again."""
     if not _installed:
         _installed.append(None)
         gc.callbacks.append(_collects)
@@ -145,9 +145,9 @@ def watch() -> None:
 
 
 def hold_connectors() -> None:
-    """From now on, compiled modules that make connections refuse to while a program runs; see `CONNECTORS`.
+    """Make the `CONNECTORS` that are imported from now on refuse to connect while a program runs.
 
-    Those that are loaded already are out of reach: whoever imported them has their classes.
+    Modules that are already loaded cannot be patched, because their importers hold their classes.
     """
     if not _holding:
         _holding.append(None)
@@ -156,7 +156,7 @@ def hold_connectors() -> None:
 
 
 def escaped(error: EscapeError) -> EscapeError:
-    """Note one that no audit sees."""
+    """Record an escape that no audit event reports, and return it for the caller to raise."""
     if _guards:
         _guards[-1].note(error)
     return error
@@ -164,7 +164,7 @@ def escaped(error: EscapeError) -> EscapeError:
 
 @contextlib.contextmanager
 def unguarded() -> Iterator[None]:
-    """Our own code reaching something real while a program runs."""
+    """Let demi's own code use real resources while a program runs."""
     kept = _guards[:]
     _reaching.append(None)
     _guards.clear()
@@ -179,7 +179,7 @@ _watched: list[int] = []  # not empty: the only thread of this process whose doi
 
 
 def watch_this_thread() -> None:
-    """All nodes run in this thread; from now on, what others do is a debugger's."""
+    """Guard only the calling thread from now on. All nodes run in it; other threads belong to a debugger."""
     _watched[:] = [threading.get_ident()]
 
 
@@ -188,7 +188,7 @@ def _of_another() -> bool:
 
 
 def _finder(real: Callable[[str], str | None]) -> Callable[[str], str | None]:
-    """`ctypes.util.find_library`: it asks the machine for a name, with child processes of its own."""
+    """Wrap `ctypes.util.find_library`, which needs real child processes to search the machine."""
 
     def find_library(name: str) -> str | None:
         from demi.interpose.python import filesystem as files
@@ -216,19 +216,19 @@ def _starter(real: Callable[..., Any]) -> Callable[..., Any]:
 
 
 LOADED: list[Callable[[Any], None]] = []
-"""Told of each compiled module that is loaded while a program runs."""
+"""Functions that are called with each compiled module that is loaded while a program runs."""
 CONNECTORS = {
     "psycopg2._psycopg": ("_connect",),
     "confluent_kafka.cimpl": ("Producer", "Consumer", "_AdminClientImpl"),
 }
-"""Compiled modules that open connections in C, where no audit sees it, and what in them does."""
+"""Compiled modules that connect without an audit event, and the names in them that do so."""
 
 
 IN_C = "use a client that is written in Python, or run the program with demi.processes"
 
 
 def _loading(real: Callable[..., None]) -> Callable[..., None]:
-    """`ExtensionFileLoader.exec_module`: a connector is refused by name while a program runs."""
+    """Wrap `ExtensionFileLoader.exec_module` to inspect and patch each compiled module as it is loaded."""
 
     def exec_module(loader: Any, module: Any) -> None:
         # The module and the libraries that it links are mapped by now, but none of its code has run.
@@ -280,19 +280,19 @@ _AUDITED = frozenset({
 
 
 collecting: list[None] = []
-"""Not empty while garbage is collected."""
+"""This list is not empty while the garbage collector runs."""
 
 
 def _collects(phase: str, info: Mapping[str, int]) -> None:
-    """Garbage may be anybody's, and what its finalizers open or remove is not the program's doing."""
+    """Track garbage collections: the files that finalizers open or remove may not belong to the program."""
     collecting[:] = [None] if phase == "start" else []
 
 
 def must_end(frame: FrameType | None) -> bool:
-    """Does a signal come where nobody may leave?
+    """Return whether a signal handler must let the interrupted code finish instead of switching away.
 
-    In a collection of garbage, an error is lost, and a thread that is left there never ends it.  A thread
-    that is left in `unguarded` leaves all programs without their guard.
+    During a garbage collection an exception would be lost, and the collection would never end. Inside
+    `unguarded`, all other programs would be left without their guard.
     """
     if collecting or _reaching:
         return True
@@ -337,12 +337,12 @@ def _in_memory(fd: int) -> bool:
 
 
 def _harmless(guard: EscapeGuard, path: str, mode: str) -> bool:
-    """May a run touch this file?  Python itself keeps what it has compiled in `__pycache__`."""
+    """Return whether a run may open a file. Python itself writes bytecode to `__pycache__`."""
     return "__pycache__" in path or guard.files(path, mode)
 
 
 def _mode(flags: Any) -> str:
-    """`os.open` has flags instead of a mode."""
+    """Return the mode of `open` that corresponds to the flags of `os.open`."""
     writes = isinstance(flags, int) and flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT)
     return "w" if writes else "r"
 
@@ -426,7 +426,7 @@ _FUNCTIONS = ("get_working_loop", "Channel", "Server")  # the first serves all o
 
 
 def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
-    """The real function while no node runs."""
+    """Wrap a function of grpcio so that it is refused while a node runs."""
 
     def checked(*args: Any, **options: Any) -> Any:
         if not node_runs():
@@ -442,7 +442,7 @@ def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _user() -> str:
-    """The line that called grpcio, not one of its own."""
+    """Return the line outside grpcio that has called it."""
     frame: FrameType | None = sys._getframe(2)
     while frame is not None and under(str(frame.f_globals.get("__name__")), ("grpc",)):
         frame = frame.f_back
@@ -476,7 +476,7 @@ _FINDER: Any = _Finder()
 
 
 def refuse_compiled() -> None:
-    """From now on, nodes are refused what would end the process."""
+    """Refuse grpcio to nodes from now on, because its native threads would crash the process."""
     if _FINDER not in sys.meta_path:
         sys.meta_path.insert(0, _FINDER)
         if _GRPC in sys.modules:
