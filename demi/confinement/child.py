@@ -21,6 +21,7 @@ import traceback
 import warnings
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from typing import Any, NoReturn
@@ -129,6 +130,10 @@ def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> 
             if timer[1]:
                 signal.setitimer(signal.ITIMER_REAL, 0)
                 stack.callback(signal.setitimer, signal.ITIMER_REAL, *timer)
+            # A signal must wait until the parent is ready to pass it on.
+            mask = signal.pthread_sigmask(signal.SIG_BLOCK, forwarded)
+            unblock = partial(signal.pthread_sigmask, signal.SIG_SETMASK, mask)
+            stack.callback(unblock)
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", DeprecationWarning)  # about the caller's threads
                 pid = os.fork()
@@ -143,6 +148,7 @@ def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> 
                 log.listen()
             if timer[1]:
                 signal.setitimer(signal.ITIMER_REAL, *timer)
+            unblock()
             return None
         theirs.close()
         answer, received, _, _ = socket.recv_fds(ours, 1, 1)
@@ -157,7 +163,7 @@ def fork_confined(policy: Policy, forwarded: Sequence[int] = ENDING_SIGNALS) -> 
             )
         private = writable if policy.restrict_files else []
         supervisor = Supervisor(pid, Referee(pid, private, policy.endpoints), requests, log)
-        return supervisor.run(received[0] if received else -1, ours.fileno(), forwarded)
+        return supervisor.run(received[0] if received else -1, ours.fileno(), forwarded, unblock)
 
 
 def flush_streams() -> None:

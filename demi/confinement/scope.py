@@ -114,6 +114,7 @@ class _Process:
     has_application: bool = False
     missing: Enforcement | None = None
     can_restart: bool = False
+    blocked: dict[str, None] = field(default_factory=dict)
     restart_cause: BlockedConnection | None = None
     warnings: list[tuple[str, type[Warning], str, int]] = field(default_factory=list)
 
@@ -254,12 +255,12 @@ def request_restart(wish: Restart) -> None:
         _end_child(wish)
 
 
-def describe_restart() -> str:
-    """Return a note on the connection for which the last application was restarted, or ""."""
+def describe_blocked_connections() -> list[str]:
+    """Return notes on what the last application has dialled while it was loaded, or before its restart."""
     cause = _process.restart_cause
     if cause is None:
-        return ""
-    return f"{cause.describe()}; starting again beside demi's own {cause.server_kind} server"
+        return [*_process.blocked]
+    return [f"{cause.describe()}; starting again beside demi's own {cause.server_kind} server"]
 
 
 def can_restart() -> bool:
@@ -273,7 +274,13 @@ def restart_if_database(connection: BlockedConnection) -> None:
         request_restart(Restart(servers=(connection.server_kind,), blocked=connection))
 
 
-add_listener(restart_if_database)
+def _on_blocked(connection: BlockedConnection) -> None:
+    restart_if_database(connection)
+    if _process.has_application:
+        _process.blocked[connection.describe()] = None
+
+
+add_listener(_on_blocked)
 
 
 def missing_protection() -> Enforcement | None:

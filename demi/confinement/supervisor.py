@@ -10,7 +10,7 @@ import signal
 import struct
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
@@ -54,16 +54,24 @@ class Supervisor:
         self._own_signals: dict[int, float] = {}
         self._child_signals: dict[int, float] = {}
 
-    def run(self, listener: int, signal_echo: int, forwarded: Sequence[int]) -> Ended:
+    def run(
+        self,
+        listener: int,
+        signal_echo: int,
+        forwarded: Sequence[int],
+        unblock: Callable[[], object],
+    ) -> Ended:
         """Serve the child until it has ended. If this raises, the child is killed.
 
         Args:
             listener: The descriptor on which its system calls arrive, or -1.
             signal_echo: A pipe to which the child writes the number of each signal that it handles.
             forwarded: The signals to pass on.
+            unblock: Lets those signals arrive; it is called once they are handled here.
         """
         try:
             with self._catching(forwarded):
+                unblock()
                 status = self._serve(listener, signal_echo)
         except BaseException:
             with contextlib.suppress(OSError):

@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from demi.confinement.scope import describe_restart
+from demi.confinement.scope import describe_blocked_connections
 from demi.console.messages import command, notice
 from demi.console.progress import ProgressLine
 from demi.console.writer import HumanWriter, Writer, has_screen
@@ -121,8 +121,8 @@ class CommandSession:
         """Load the target that the user has named."""
         self.target = spec
         loaded = self.project.load(spec)
-        if restart := describe_restart():
-            self.writer.note(notice("note", restart))
+        for blocked in describe_blocked_connections():
+            self.writer.note(notice("note", blocked))
         if loaded.left_out:
             self.writer.note(notice("left out", loaded.left_out))
         return loaded

@@ -143,6 +143,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
             pytest.skip("the tests already run as an ordinary user")
         user = pwd.getpwnam("nobody")
     top = Path(tempfile.mkdtemp(prefix="site-")).resolve()  # `tmp_path` is closed to other users
+    top.chmod(0o755)  # For root, database servers run as their own users.
     made = Site(top, user)
     try:
         with contextlib.suppress(PermissionError):

@@ -105,6 +105,10 @@ def test_an_application_reaches_no_server(client, when, transport, site):
     output = site.demi_until("starting again beside", *command)
 
     assert server.connections == 0
+    if (client, when) == ("asyncpg", "at_import"):
+        # Only a process may call `asyncio.run` during an import, so it was started as one.
+        assert "5 nodes" in output
+        return
     assert f"a connection to {server.address} was blocked, asked from {DIALING_LINE}" in output
     is_database = client in DATABASE_CLIENTS or transport == "unix"  # The socket's name says so.
     assert ("starting again beside" in output) == is_database

@@ -57,7 +57,6 @@ def test_a_full_temporary_disk_is_reported_as_that(site, source, size):
     if source != IN_PROCESS and (missing()[0] or not shutil.which("redis-server")):
         pytest.skip("it needs traced processes and their servers")
     (site.project / "app.py").write_text(source)
-    site.top.chmod(0o755)  # PostgreSQL runs as its own user.
     if source == BESIDE_REDIS:
         site.environment["REDIS_URL"] = "redis://localhost/0"
     mount = f'mount -t tmpfs -o size={size} none "$TMPDIR" && exec "$@" >result.jsonl'
