@@ -149,7 +149,13 @@ class Racer:
 
     def _race_partners(self, own: Pair) -> None:
         in_test = [[partner] for partner in partners_in_test(self._scene)]
-        from_others = list(partners_from_other_tests(self._scene, self._donors))
+        operation = self._scene.observed.request.operation
+        is_first_scene = all(
+            donor.observed.request.operation != operation for donor in self._donors
+        )
+        from_others = list(
+            partners_from_other_tests(self._scene, self._donors if is_first_scene else ())
+        )
         for candidates, attempts in ((in_test, PARTNERS_IN_TEST), (from_others, DONORS_TRIED)):
             fresh = (ways for ways in candidates if self._pair_key(ways[0]) not in self._paired)
             for _, ways in zip(range(attempts), fresh, strict=False):

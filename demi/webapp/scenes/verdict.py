@@ -240,19 +240,24 @@ def _racing_accesses(anomaly: Anomaly, record: RunRecord, failed: Sequence[int])
 
 
 def _stale_write(racing: Sequence[Access], record: RunRecord) -> Access | None:
-    """Return the last racing write that rests on a read which the other request's write had outdated.
+    """Return the first write of the overtaken request that rests on a read which has become outdated.
 
     It names the defect, whichever request happens to be the other one.
     """
-    for write in reversed(racing):
+
+    def is_stale(write: Access) -> bool:
         table, earlier = write.statement.table, record.accesses[: record.accesses.index(write)]
-        has_read = any(a.request == write.request and table in a.statement.reads for a in earlier)
-        is_outdated = any(
-            a.request != write.request and table in a.statement.writes for a in earlier
-        )
-        if write.statement.writes and write.call.frames and has_read and is_outdated:
-            return write
-    return None
+        own = [access.statement for access in earlier if access.request == write.request]
+        other = [access.statement for access in earlier if access.request != write.request]
+        has_read = any(table in statement.reads for statement in own)
+        return has_read and any(table in statement.writes for statement in other)
+
+    stale = [
+        write
+        for write in racing
+        if write.statement.writes and write.call.frames and is_stale(write)
+    ]
+    return next((write for write in stale if write.request == stale[-1].request), None)
 
 
 def _table_accesses(record: RunRecord, request: int) -> list[Access]:
@@ -264,7 +269,12 @@ def _caveats(racing: Sequence[Access], record: RunRecord, key: str) -> Iterator[
     on_sqlite = [
         access for access in record.accesses if access.link.database.address.engine == SQLITE
     ]
-    if any(access.call.asks_row_lock for access in on_sqlite):
+    writes = [access for access in racing if access.statement.writes]
+    if any(
+        lock.call.asks_row_lock
+        and all(lock.ordinal < write.ordinal for write in writes if write.request == lock.request)
+        for lock in on_sqlite
+    ):
         yield (
             "The code asks for FOR UPDATE, which SQLite ignores. On PostgreSQL or MySQL that lock may prevent"
             " this race; run the tests on the engine of production."

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
 import os
 import select
 import sys
@@ -38,6 +39,7 @@ def prepare_workers(scene: PrepareScene, channel: Channel) -> None:
     if blocker := sys.modules.get("pytest_socket"):  # Its job is taken over by the isolation.
         blocker.enable_socket()
     isolate_scene(scene, channel)
+    logging.disable()  # A handler that logs to the database would turn each error into wrong state.
     _revive_thread_pools()
     _shorten_sleeps()
     speed_up_password_hashes(scene.folder)
