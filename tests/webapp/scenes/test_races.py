@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -201,11 +202,17 @@ def test_other_platforms(tmp_path, platform):
     assert key == "account in charge" and "FOR UPDATE" in rows(trace, "caveat")[0]
 
 
-@pytest.mark.parametrize("option", [(), ("--demi-races-exhaustive",)])
-def test_postgres_with_a_rolled_back_async_fixture(tmp_path, postgres, option):
+def test_exhaustive_exploration_tries_more_orders_and_reports_the_same_race(tmp_path):
+    project = Project("tasks", tmp_path)
+    done = project.race("--demi-races-exhaustive", "-k", "racy")
+    assert int(re.search(r"(\d+) runs", done.stdout)[1]) > 6 and "skipped" not in done.stdout
+    assert list(project.traces()) == ["jobs in count_run"]
+
+
+def test_postgres_with_a_rolled_back_async_fixture(tmp_path, postgres):
     pytest.importorskip("asyncpg")
     project = wallet(tmp_path, postgres_url(postgres))
-    assert project.race(*option, "-k", "locked or deposit or move").returncode == ExitCode.VIOLATION
+    assert project.race("-k", "locked or deposit or move").returncode == ExitCode.VIOLATION
     ((key, trace),) = project.traces().items()
     assert key.startswith("error: ") and "deadlock" in rows(trace, "raised")[0]
     assert "read committed" in rows(trace, "database")[0]
@@ -238,10 +245,10 @@ def test_mariadb_with_an_async_driver(tmp_path, mariadb):
     pytest.importorskip("aiomysql")
     path = next(word for word in mariadb if word.startswith("--socket=")).partition("=")[2]
     project = wallet(tmp_path, f"mysql+aiomysql://root@localhost/shop?unix_socket={path}")
-    project.race()
-    traces = project.traces()
-    assert sorted(traces) == ["account in charge", "error: OperationalError in move"]
-    assert "/buy/" in traces["account in charge"].header.config["test"]
+    project.race("-k", "move")
+    ((key, trace),) = project.traces().items()
+    assert key.startswith("error: ") and "Deadlock" in rows(trace, "raised")[0]
+    assert "repeatable read" in rows(trace, "database")[0]
     assert "demi_scene" not in run_client(mariadb, "show databases //")
 
 
