@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct, field
 
 from demi.core.errors import TargetError
+from demi.webapp.outside.stub import StubRule
 
 TARGET_NAME = "pytest-races"
 """The target that the traces of races name."""
@@ -20,6 +21,8 @@ FUNCTION = "CALL"
 """The method of a `Request` that calls a Python function instead of an HTTP handler."""
 FIRST_REFUSAL_STATUS = 400
 DEFAULT_RUNS, DEFAULT_EXHAUSTIVE_RUNS = 24, 400
+IDEMPOTENCY_KEY = "idempotency key"
+"""The field of an outgoing message that a provider would carry out only once."""
 REPLAY_VARIABLE = "DEMI_RACES_REPLAY"
 """Tells a test process the descriptor of its channel to `demi replay`, and which scenes to take."""
 
@@ -192,6 +195,7 @@ class PrepareScene(Struct, tag=True):
     folder: str
     """The folder of the SQLite copies."""
     imported: list[str]
+    stub_rules: list[StubRule]
 
 
 class StartWorker(Struct, tag=True):

@@ -6,8 +6,10 @@ import socket
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 from demi.confinement.scratch import ScratchFolder
+from demi.webapp.outside.rules import load_rules
 from demi.webapp.scenes.databases.base import DatabaseCopy, Row, ServerCopy, statement_name
 from demi.webapp.scenes.databases.mysql import MysqlCopy
 from demi.webapp.scenes.databases.postgres import PostgresCopy
@@ -106,7 +108,9 @@ class Scene:
             if isinstance(copy, SqliteCopy)
         }
         ports = {copy.address.key: port.getsockname()[1] for port, copy in self.listeners.items()}
-        fork.send(PrepareScene(paths, ports, str(copies.folder), offer.imported))
+        fork.send(
+            PrepareScene(paths, ports, str(copies.folder), offer.imported, load_rules(Path.cwd()))
+        )
 
     def ask_fork(self, message: Message, descriptors: Sequence[int] = ()) -> Message:
         with suppress(ConnectionError):

@@ -16,7 +16,7 @@ from demi.webapp.accepted import AcceptedList
 from demi.webapp.results import outgoing_results
 from demi.webapp.scenes.databases.base import statement_name
 from demi.webapp.scenes.execution import RunRecord
-from demi.webapp.scenes.messages import SQLITE, Request, Response
+from demi.webapp.scenes.messages import IDEMPOTENCY_KEY, SQLITE, Request, Response
 from demi.webapp.scenes.racing_request import Access
 from demi.webapp.scenes.scene import Scene, StartState
 from demi.webapp.scenes.world import REQUEST_NODES
@@ -113,10 +113,13 @@ class PairChecker:
                 references[prefix + table] = {
                     column: prefix + target for column, target in columns.items()
                 }
-        sent = defaultdict[str, list[object]](list)
+        sent = defaultdict[str, list[dict[str, object]]](list)
         for response in record.responses.values():
             for destination, messages in response.effects.items():
-                sent[destination] += messages
+                keys = {message.get(IDEMPOTENCY_KEY) for message in sent[destination]} - {None}
+                sent[destination] += [
+                    new for new in messages if new.get(IDEMPOTENCY_KEY) not in keys
+                ]
         state += outgoing_results(sent)
         statements = tuple(
             Statement(access.request, access.statement.text, _source(access.call.frames))

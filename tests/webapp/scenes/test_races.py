@@ -138,7 +138,7 @@ def test_a_function_races_and_the_database_and_files_stay_as_without_demi(tmp_pa
         *("A>db:SELECT jobs#1", "B>db:SELECT jobs#1", "B>db:UPDATE jobs#1", "B>db:COMMIT#1"),
         *("A>db:UPDATE jobs#1", "A>db:COMMIT#1"),
     ]
-    assert {row.split()[1] for row in rows(trace, "race")} == {"tasks.py:15", "tasks.py:16"}
+    assert {row.split()[1] for row in rows(trace, "race")} == {"tasks.py:18", "tasks.py:19"}
     assert "(lock)" in rows(trace, "caveat")[0]
     assert not list((tmp_path / "b/tmp").glob("demi-*"))
 
@@ -148,6 +148,7 @@ def test_a_function_races_and_the_database_and_files_stay_as_without_demi(tmp_pa
     [
         ("test_without_requests", ExitCode.NOTHING),
         ("test_atomic", ExitCode.OK),
+        ("keyed", ExitCode.OK),
         ("test_failing", pytest.ExitCode.TESTS_FAILED),
     ],
 )
@@ -171,6 +172,13 @@ def test_the_last_place_below_a_limit_is_found_replayed_debugged_and_gone_after_
     )
     assert project.demi("again", "1").returncode == ExitCode.OK
     assert project.race().returncode == ExitCode.OK
+
+
+def test_a_payment_that_is_sent_twice(tmp_path):
+    project = Project("tasks", tmp_path)
+    assert project.race("-k", "bare").returncode == ExitCode.VIOLATION
+    (trace,) = project.traces().values()
+    assert "payments.invalid" in trace.violation.detail.text
 
 
 def test_the_printed_entry_accepts_a_race(tmp_path):

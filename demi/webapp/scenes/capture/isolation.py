@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import random
+import re
 import socket
 import sys
 import time
@@ -19,7 +21,7 @@ from demi.webapp.scenes.messages import Channel, PrepareScene, SceneError
 
 LOOPBACK = "127.0.0.1"
 _LOOKUPS = ("socket.getaddrinfo", "socket.gethostbyname")
-_LOCAL_NAMES = (None, "localhost", LOOPBACK, LOOPBACK.encode())
+_NEEDS_NO_LOOKUP = re.compile(r"localhost|[\d.]*")
 _NEW_PROGRAMS = ("subprocess.Popen", "os.system", "os.exec", "os.posix_spawn")
 _COMPILED_DRIVERS = ("psycopg", "psycopg2", "MySQLdb", "mariadb")
 """Drivers whose connections Python does not see, but whose `connect` demi can check."""
@@ -51,7 +53,7 @@ def isolate_scene(scene: PrepareScene, channel: Channel) -> None:
             address = arguments[1]
             if address is not None and tuple(address[:2]) not in endpoints:
                 raise ConnectionRefusedError(f"demi keeps racing requests from reaching {address}")
-        elif event in _LOOKUPS and arguments[0] not in _LOCAL_NAMES:
+        elif event in _LOOKUPS and not _NEEDS_NO_LOOKUP.fullmatch(os.fsdecode(arguments[0] or "")):
             raise socket.gaierror(socket.EAI_NONAME, f"demi does not look up {arguments[0]}")
         elif event in _NEW_PROGRAMS and not (enforced.connections and enforced.files):
             raise PermissionError("demi cannot confine a subprocess on this system")
@@ -87,18 +89,6 @@ def _check_compiled_drivers(ports: Collection[int]) -> None:
                 setattr(owner, "connect", checked(real))  # noqa: B010 - the owners have no common type
 
 
-def isolate_request(seed: str) -> Callable[[], dict[str, list[Any]]]:
-    """Prepare a new worker. Return a function that reads what it has sent to the outside."""
+def isolate_request(seed: str) -> None:
+    """Give the temporary files of a new worker names of their own."""
     _files.random.seed(seed)
-    # Django's test settings collect mail in a list instead of sending it.
-    outbox = getattr(sys.modules.get("django.core.mail"), "outbox", [])
-    already_sent = len(outbox)
-
-    def read_effects() -> dict[str, list[Any]]:
-        mail = [
-            {"to": sorted(map(str, sent.recipients())), "subject": str(sent.subject)}
-            for sent in outbox[already_sent:]
-        ]
-        return {"mail": mail} if mail else {}
-
-    return read_effects

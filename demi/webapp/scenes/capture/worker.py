@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NoReturn
 
+from demi.webapp.scenes.capture.effects import WorkerStub
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.isolation import isolate_request, isolate_scene
 from demi.webapp.scenes.capture.password_hashes import speed_up_password_hashes
@@ -53,11 +54,12 @@ def run_worker(
     try:
         for set_up in TRACKER.worker_setups:
             set_up(gate)
-        read_effects = isolate_request(start.seed)
+        isolate_request(start.seed)
+        stub = WorkerStub(scene.stub_rules, start.seed)
 
         def respond() -> None:
             status, body = _answer(gate, send, start.request)
-            gate.send(Response(status, body, *gate.describe_error(), read_effects()))
+            gate.send(Response(status, body, *gate.describe_error(), stub.effects()))
 
         # A new thread has no running event loop, no Flask context and no Django connection.
         threading.Thread(target=respond).start()

@@ -28,5 +28,10 @@ def test_effects(demi_race):
     demi_race(partial(tasks.count_and_report, int(os.environ["REPORT_PORT"])))
 
 
+@pytest.mark.parametrize("headers", [{}, {"Idempotency-Key": "job-1"}], ids=["bare", "keyed"])
+def test_charge(demi_race, headers):
+    demi_race(partial(tasks.charge_once, headers))
+
+
 def test_without_requests():
     tasks.count_run()
