@@ -94,6 +94,7 @@ class ServiceHunt:
         self._checks_serial = len(own) < len(checked) or not own
         self._own = InvariantSearch(target, self._config, self._system, own)
         self._own_traces: list[Trace] = []
+        self._unsteady: set[frozenset[str]] = set()
 
     def __call__(self, span: RunSpan) -> Block:
         """Make the runs of a span, as `demi.fuzzer.run.fill_block` does for other targets."""
@@ -189,7 +190,10 @@ class ServiceHunt:
         """
         steps_before, stats = self._system.steps, RunStats(runs=1, runs_with_choice=1)
         responses, suspects = Counter[str](), dict[tuple[str, Severity], Suspect]()
+        operations = frozenset(request["operation"] for request in scenario.at_once)
         for run, suspect in self._interleavings(scenario):
+            if self._checks_serial and self._checker.is_unsteady(scenario):
+                self._unsteady.add(operations)
             results = [result for result in run.at_once if result is not None]
             responses.update(f"{result.status} {result.operation}" for result in results)
             if suspect is not None:
@@ -201,7 +205,7 @@ class ServiceHunt:
                     return False
                 stats.inconclusive_reasons = {REFUSED: 1}
                 break  # nothing was done, and no other order changes that
-        if self._checks_serial and self._checker.is_unsteady(scenario):
+        if operations in self._unsteady:  # with other values, its runs may agree by luck
             stats.inconclusive_reasons = {NONDETERMINISTIC_RESPONSES: 1}
         stats.response_counts = dict(responses)
         stats.possible = stats.happened = {(INPUT, "ask"): responses.total()}
