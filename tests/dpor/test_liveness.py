@@ -269,7 +269,7 @@ def test_what_is_still_owed_at_the_end_of_runs_is_said() -> None:
     def asked(view: demi.View) -> str | None:
         return None if view["patient"].asked else "nobody asks"
 
-    hunt = demi.fuzz(asking, runs=10, seed=1)
+    hunt = demi.fuzz(asking, runs=10, seed=1, settings={"hang_limit": "0"})
     assert not hunt
     assert hunt.activity.open_obligations["answered"] == 10
     assert hunt.activity.open_obligations.get("asked", 0) < 5

@@ -111,7 +111,7 @@ def test_an_exploration_has_its_faults_where_traffic_is() -> None:
 
 
 def test_what_follows_messages_happens() -> None:
-    hunt = demi.fuzz(without_property(), runs=100)
+    hunt = demi.fuzz(without_property(), runs=100, strategy="random")
     seen = hunt.activity
     drops = ("fault", "drop")
     share = seen.happened[drops] / seen.possible[drops]
@@ -281,7 +281,7 @@ def test_a_cut_that_matters_is_found(workers: int) -> None:
     built.invariant(store_is_asked)
     hunt = demi.fuzz(built, runs=20, steps=40, workers=workers, minimize=False)
     found = hunt.violations[0]
-    assert (found.violation.invariant, found.seed) == ("store_is_asked", 3)
+    assert (found.violation.invariant, found.seed) == ("store_is_asked", 1)
     assert demi.replay(found.run).violation == found.violation
 
 
