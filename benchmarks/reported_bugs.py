@@ -90,8 +90,7 @@ def search(name: str, libraries: Path, seed: int, seconds: float) -> str:
     last = messages[-1] if messages else {}
     if found is None:
         return f"{last.get('verdict', last)} after {last.get('runs', 0)} runs, {used:.0f} CPU s"
-    grade = "POSSIBLE" if found.get("condition") else "VIOLATED"
-    return f"{grade} {found['fingerprint']} in run {last.get('runs')}, {used:.0f} CPU s"
+    return f"found {found['fingerprint']} in run {last.get('runs')}, {used:.0f} CPU s"
 
 
 def main() -> None:
