@@ -44,6 +44,7 @@ def test_runs_are_the_same_bytes_under_any_hash_seed_and_say_which_it_was(demi: 
         assert again.code == 1, again.text
 
 
+@pytest.mark.slow
 def test_a_recorded_seed_goes_before_that_of_the_code(demi: Demi) -> None:
     demi.write("pinned.py", PINNED)
     assert demi(*HUNT, "--no-minimize").code == 1

@@ -214,6 +214,7 @@ def with_full_disk(demi: Demi, room: int, *words: object) -> subprocess.Complete
     )  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_full_disk_costs_no_violation(demi: Demi) -> None:
     done = with_full_disk(demi, 20_000, *HUNT, "--seed", 1, "-j", 1)
     assert done.returncode == 1, done.stdout
