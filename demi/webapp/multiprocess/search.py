@@ -201,7 +201,7 @@ class ServiceHunt:
                 if suspect.hangs:  # every further order would cost a restart
                     break
             elif all(result.status >= BAD_STATUS for result in results):
-                if not last:
+                if not last and not self._checker.is_unsteady(scenario):
                     return False
                 stats.inconclusive_reasons = {REFUSED: 1}
                 break  # nothing was done, and no other order changes that
