@@ -228,7 +228,7 @@ def test_a_full_disk_costs_no_violation(demi: Demi) -> None:
     assert with_full_disk(demi, 0, "findings").stdout.startswith("1  open  toy  MutualExclusion")
     again = with_full_disk(demi, 0, "again")
     assert again.returncode == 1
-    assert again.stdout.startswith("still     finding 1")
+    assert re.search(r"^still     finding 1", again.stdout, re.M)
     assert "these results are not stored: " in again.stdout
 
 

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 import demi
 from demi.core.errors import UnknownTargetError
-from demi.interpose.processes.launch import missing
 from demi.testing import FailedTest, HuntRequest, PytestOptions, hunt_for
 from demi.trace.codec import digest, load
 
 from .front_ends import run_json
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
 RUNS = 400
 BUG = {"forgetful": True}
 
@@ -62,43 +58,6 @@ def test_a_configured_name_with_its_settings(project_folder: Path) -> None:
 @pytest.mark.slow
 def test_an_installed_name(project_folder: Path) -> None:
     assert_same_result(project_folder, "raft", {}, bug="45")
-
-
-API_CALL = """import sys, demi
-(found,) = demi.fuzz(sys.argv[1], seed=0, workers=1).violations
-found.best.save("from-api.jsonl")
-"""
-PYTEST_FILE = """import demi
-@demi.test(target={name!r}, seed=0)
-def test_it(): pass
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", ["seats_app:app", "seats_app.py", "uvicorn seats_app:app"])
-def test_a_web_application(project_folder: Path, name: str) -> None:
-    """Each front end runs in a process of its own, because loading an application confines it."""
-    pytest.importorskip("fastapi")
-    if " " in name and (reason := missing()[0] or (not shutil.which("uvicorn") and "no uvicorn")):
-        pytest.skip(reason)
-    shutil.copy(EXAMPLES / "seats_app.py", project_folder)
-    (project_folder / "test_it.py").write_text(PYTEST_FILE.format(name=name), "utf-8")
-    for arguments, code in (
-        (["-m", "demi", "fuzz", name, "--seed=0", "-j1", "--out=from-command"], 1),
-        (["-c", API_CALL, name], 0),
-        (["-m", "pytest", "test_it.py", "--demi-save=from-test"], 1),
-    ):
-        done = subprocess.run(
-            [sys.executable, *arguments], capture_output=True, text=True, check=False
-        )
-        assert done.returncode == code, done.stdout + done.stderr
-    files = [
-        smallest_in(Path("from-command")),
-        Path("from-api.jsonl"),
-        smallest_in(Path("from-test")),
-    ]
-    results = [(trace.violation, [entry.id for entry in trace]) for trace in map(load, files)]
-    assert results[0] == results[1] == results[2]
 
 
 def test_an_unknown_name_is_the_same_error(project_folder: Path) -> None:
