@@ -254,13 +254,14 @@ def bound_deeper(roots: Iterable[str]) -> None:
 
 def _deep_bindings(module: Any, real: set[int]) -> Iterator[str]:
     for key, value in sorted(vars(module).items()):
-        if isinstance(value, FunctionType) and value.__module__ == module.__name__:
+        # `isinstance` would wake a lazy proxy.
+        if issubclass(type(value), FunctionType) and value.__module__ == module.__name__:
             if any(
                 id(default) in real or bound_early(default)
                 for default in (*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values())
             ):
                 yield f"a default of {key}"
-        elif isinstance(value, type) and value.__module__ == module.__name__:
+        elif issubclass(type(value), type) and value.__module__ == module.__name__:
             for name, part in sorted(vars(value).items()):
                 plain = part.__func__ if isinstance(part, staticmethod) else part
                 if id(plain) in real or bound_early(plain):
