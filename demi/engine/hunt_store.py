@@ -245,8 +245,9 @@ class HuntStore:
         from demi.store.database import unfinished
 
         # The checkpoint of an earlier release lacks the settings that were added since.
-        newer = self._prepared.loaded.target.since
-        config = {name: value for name, value in self._purpose.config.items() if name not in newer}
+        target, given = self._prepared.loaded.target, self._purpose.config
+        newer = {name for name in target.since if given.get(name) == target.defaults.get(name)}
+        config = {name: value for name, value in given.items() if name not in newer}
         earlier = replace(self._purpose, config=config)
 
         def read(store: Store) -> Unfinished | None:

@@ -21,7 +21,7 @@ GRADED_RULES = 2
 
 Under version 1, which traces without the setting have, any difference from all orders is a failure.
 """
-SINCE = {RULES: 1}
+SINCE = {RULES: 1, SETUP: ""}
 """The values of the settings that older traces lack."""
 
 
