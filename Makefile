@@ -26,11 +26,12 @@ AXE := axe-core@4.14.1
 DEMO := $(if $(wildcard .venv/.stamp),.venv,.venvs/demo)
 VENVS := $(PYSYNCOBJ_VERSIONS:%=.venvs/pysyncobj-%/.stamp)
 
-.PHONY: help demo test unprivileged kept docs documents slow browser pythons check bench mutants install venvs clean
+.PHONY: help demo test costly unprivileged kept docs documents slow browser pythons check bench mutants install venvs clean
 
 help:
 	@echo 'make demo      a guided tour: find, replay and shrink a bug'
 	@echo 'make test      the tests, without the slow ones'
+	@echo 'make costly    the tests of tests/costly.txt, which make test leaves out'
 	@echo 'make unprivileged  the database and process tests, as a user without root'
 	@echo 'make kept      what users of a release have written and stored, on a wheel'
 	@echo 'make docs      the documentation as a site, to be read in a browser'
@@ -51,10 +52,15 @@ demo: $(DEMO)/.stamp
 # Those of `make kept` would be done twice.  TIMES=FILE: write there what each test costs.
 test: .venv/.tests
 	$(COMPILED)
-	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept $(TIMES:%=--cpu-times=%)
+	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept -m 'not (slow or browser or costly)' $(TIMES:%=--cpu-times=%)
+
+# The tests that take most of the time, mostly whole commands and searches. CI runs them, too.
+costly: .venv/.tests
+	$(COMPILED)
+	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept -m 'costly and not (slow or browser)' $(TIMES:%=--cpu-times=%)
 
 # demi must not need root. Under root, the tests run in a copy of the checkout, as the user nobody.
-UNPRIVILEGED_TESTS := tests/servers tests/interpose/processes tests/targets/test_sql.py
+UNPRIVILEGED_TESTS := tests/servers tests/confinement tests/interpose/processes tests/targets/test_sql.py
 unprivileged: .venv/.stamp
 	.ci/as-ordinary-user -m pytest $(PARALLEL) $(UNPRIVILEGED_TESTS)
 
@@ -84,7 +90,7 @@ slow: .venv/.tests
 	$(BIN)/python -m pytest $(PARALLEL) -m 'hypothesis and not slow' --hypothesis-profile search
 
 browser: .venv/.stamp .venv/axe/.stamp
-	$(BIN)/python -m pytest -m browser tests/export tests/web
+	$(BIN)/python -m pytest -m browser tests/export tests/dashboard
 
 pythons:
 	@for version in $(PYTHONS); do \

@@ -53,8 +53,13 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(CpuTimes(path))
 
 
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip the tests of the process runtime, with the reason, where processes cannot be traced."""
+    """Mark the costly tests, and skip those of the process runtime where processes cannot be traced."""
+    costly = set(Path(__file__).with_name("costly.txt").read_text("utf-8").splitlines())
+    for item in items:
+        if item.nodeid in costly:
+            item.add_marker(pytest.mark.costly)
     folder = Path(__file__).parent / "interpose" / "processes"
     traced = [item for item in items if item.path.is_relative_to(folder)]
     if traced and (reason := missing()[0]):

@@ -127,7 +127,7 @@ def test_a_target_may_be_a_file_as_on_the_command_line(hunt: demi.Hunt) -> None:
 def test_times_are_written_as_on_the_command_line() -> None:
     assert demi.fuzz(commit, runs=10**9, max_time="0.2s", settings={"patient": True}).timed_out
     assert demi.explore(commit, inputs=1, max_time="2m", minimize=False)
-    with pytest.raises(demi.UsageError, match=r"max-time may not be 'soon' \(it is a time such as"):
+    with pytest.raises(demi.UsageError, match=r"max-time may not be 'soon' \(it must be a time such as"):
         demi.fuzz(commit, max_time="soon")
 
 
