@@ -107,7 +107,7 @@ MUTANTS = (
         "codec: what is left of a payload that says nothing is dropped",
         "trace/codec.py", "return _encode(entry) + b\"\\n\"",
         "return _encode(msgspec.structs.replace(entry, group=\"\")) + b\"\\n\"",
-        "tests/test_trace_codec.py",
+        "tests/trace/test_trace_codec.py",
     ),
     Mutant(
         "model: strict fifo lets a message overtake",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from imports.samples import JEPSEN, OTLP
+from importers.samples import JEPSEN, OTLP
 
 from .conftest import ROOT, Demi
 

@@ -15,13 +15,13 @@ sys.path.append(str(EXAMPLES))
 
 from two_phase_commit import commit  # noqa: E402 - an example is no package
 
-MINIMAL = [  # p2 has voted, and aborts before the coordinator has all votes
+MINIMAL = [  # p1 has voted, and aborts before the coordinator has all votes
     "ext:transfer(c)#1",
-    "c>p2:prepare#1",
-    "p2!timeout#1",
     "c>p1:prepare#1",
-    "p2>c:yes#1",
+    "p1!timeout#1",
+    "c>p2:prepare#1",
     "p1>c:yes#1",
+    "p2>c:yes#1",
 ]
 
 
@@ -127,7 +127,9 @@ def test_a_target_may_be_a_file_as_on_the_command_line(hunt: demi.Hunt) -> None:
 def test_times_are_written_as_on_the_command_line() -> None:
     assert demi.fuzz(commit, runs=10**9, max_time="0.2s", settings={"patient": True}).timed_out
     assert demi.explore(commit, inputs=1, max_time="2m", minimize=False)
-    with pytest.raises(demi.UsageError, match=r"max-time may not be 'soon' \(it must be a time such as"):
+    with pytest.raises(
+        demi.UsageError, match=r"max-time may not be 'soon' \(it must be a time such as"
+    ):
         demi.fuzz(commit, max_time="soon")
 
 

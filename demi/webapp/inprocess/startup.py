@@ -93,7 +93,7 @@ def build_services(
     vars(api)["__signature__"] = Signature(named)
     own: TargetOptions = {
         "steps": STEPS_MAX, "strategy": "random", **options, "settings": settings,
-        "since": {**SINCE, "setup": "", **options.get("since", {})},
+        "since": {**SINCE, **options.get("since", {})},
         "weights": {**LATE, **options.get("weights", {})},
     }  # fmt: skip
     slow_start: dict[str, Any] = {"step_seconds": IMPORT_SECONDS} if look.is_large else {}

@@ -13,7 +13,7 @@ from demi.trace.codec import load
 from demi.trace.foreign import kind_of
 from demi.trace.reader import TraceFile as Opened
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 FILES = {
     "a history of Jepsen (EDN)": ("{:type :invoke, :f :read, :process 0}\n", "check-history"),
     "a history (JSON Lines)": ('{"process": 0, "type": "invoke", "f": "read"}\n', "check-history"),

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 pytest.importorskip("aiohttp")
-sys.path.append(str(Path(__file__).parent.parent / "examples"))
+sys.path.append(str(Path(__file__).parents[2] / "examples"))
 from checkout import target
 
 import demi
