@@ -150,7 +150,7 @@ def test_a_broken_target_is_a_row_of_the_table(demi: Demi) -> None:
 
 def test_one_target_is_described_without_running_it(demi: Demi) -> None:
     code = "import toy\ntoy.Client.on_message = lambda *arguments: open('ran', 'w')\nTARGET = TOY\n"
-    done = demi("--json", "targets", demi.write("noisy.py", HEAD + code))
+    done = demi("--json", "targets", "--no-check", demi.write("noisy.py", HEAD + code))
     described = done.last("target")
     assert (done.code, described["invariants"]) == (0, ["MutualExclusion"])
     assert set(described["bugs"]) == {"forgetful", "fragile"} and "clients" in described["settings"]
@@ -168,7 +168,7 @@ def test_the_check_finds_what_does_not_repeat(demi: Demi, case: str) -> None:
         "toy.Client = Bad\nTARGET = TOY\n"
     )
     demi.write("shaky.py", HEAD + code)
-    done = demi("check", "shaky.py", PYTHONHASHSEED="1")
+    done = demi("targets", "shaky.py", PYTHONHASHSEED="1")
     assert done.code == 4, done.text
     assert done.next
 

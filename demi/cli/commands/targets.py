@@ -1,4 +1,4 @@
-"""`demi targets [NAME]`: list the targets, or describe one. Neither runs a schedule."""
+"""`demi targets [NAME]`: list the targets, or describe one and check that it is deterministic."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from demi.cli.commands.check import check
 from demi.console.messages import command, summary
 from demi.console.session import CommandSession
 from demi.console.writer import WIDTH, Line, Message
@@ -27,10 +28,15 @@ def targets(
         str | None,
         typer.Argument(help="A name, module:ATTRIBUTE or file.py.", autocompletion=target_names),
     ] = None,
+    with_check: Annotated[
+        bool,
+        typer.Option("--check/--no-check", help="Check that the named target is deterministic."),
+    ] = True,
 ) -> int:
     """List the installed and configured targets, or show the settings, bugs and invariants of one.
 
-    No schedule is run. `demi check` tests whether a target is deterministic.
+    The list runs nothing. After describing one target, demi runs a schedule twice, and exits with 4 if the
+    runs differ. `--no-check` skips that, which helps with systems that start slowly.
 
     \b
     Examples:
@@ -44,6 +50,8 @@ def targets(
     loaded = session.load(name)
     with make_subject(loaded.target, session.config(loaded, "", [])) as subject:
         session.writer.emit(_describe(loaded, subject))
+    if with_check:
+        return check(context, name, hash_seeds=2)
     commands = [command("fuzz", name), command("check", name)]
     session.writer.emit(summary("listed", ExitCode.OK, (), commands, targets=1))
     return int(ExitCode.OK)
