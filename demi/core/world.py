@@ -87,18 +87,19 @@ class Step(msgspec.Struct, eq=False):
     """The exception that the handler raised."""
     log: Sequence[str] = ()
     """The lines that the node logged."""
-    boot_logs: Sequence[Sequence[str]] = ()
-    """In the step that starts all nodes: the lines of `log`, by node."""
     involved: Sequence[int] = ()
     """The indexes of other nodes that the step read or changed."""
     wide: bool = False
     """The step read or changed other nodes in a way that the fields above do not show."""
     stopped: bool = False
     """The node was preempted and has more to do."""
-    preempted: Events = ()
-    """Those of `armed` that resume a thread which the step has preempted."""
     hurried: bool = False
     """The node ran until it was quiescent, because its preemptions were used up."""
+    # Plug-ins may pass the fields by position, so new ones go at the end.
+    boot_logs: Sequence[Sequence[str]] = ()
+    """In the step that starts all nodes: the lines of `log`, by node."""
+    preempted: Events = ()
+    """Those of `armed` that resume a thread which the step has preempted."""
 
 
 class World(Protocol):

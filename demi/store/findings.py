@@ -315,7 +315,8 @@ def _members(rows: Sequence[sqlite3.Row]) -> Mapping[int, tuple[int, ...]]:
 
 def finding(store: Store, number: int) -> Finding:
     """Return the finding with this number. Raise UsageError if there is none."""
-    rows = store.rows("SELECT * FROM findings WHERE ? IN (id, same_as)", number)
+    query = "SELECT * FROM findings WHERE ? IN (id, same_as)"
+    rows = store.rows(query, number) if number < 2**63 else []  # SQLite has no larger integers
     for row in rows:
         if row["id"] == number and row["same_as"] is not None:
             raise UsageError(

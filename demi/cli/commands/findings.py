@@ -29,7 +29,7 @@ NO_FINDINGS = "there are no findings"
 
 Numbers = Annotated[
     list[int] | None,
-    typer.Argument(help="The numbers of findings.", metavar="[N]...", min=1, max=10**18),
+    typer.Argument(help="The numbers of findings.", metavar="[N]...", min=1),
 ]
 
 

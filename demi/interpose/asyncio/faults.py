@@ -33,7 +33,7 @@ class HostFaults(ConnectionFaults):
         self._world.stop(node, "process")
 
 
-class FaultInjection(ServiceLifecycle):
+class FaultyHosts(ServiceLifecycle):
     """The part of `AsyncioWorld` that carries out faults and inputs."""
 
     def pass_time(self, node: int, seconds: float) -> None:

@@ -81,7 +81,7 @@ def _decode_http(data: bytes) -> bytes:
     return marshal.dumps(to_json(http1.read(data)))
 
 
-class ServiceObservation(Lifecycle):
+class Reading(Lifecycle):
     """The part of `AsyncioWorld` that only reads its state."""
 
     names: Sequence[str]

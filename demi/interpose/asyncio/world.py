@@ -16,14 +16,14 @@ from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.world import LOOP, Capabilities, RunDiagnostics, Step, node_names
 from demi.interpose.asyncio import substitutes
-from demi.interpose.asyncio.faults import RESERVED, FaultInjection, HostFaults
+from demi.interpose.asyncio.faults import RESERVED, FaultyHosts, HostFaults
 from demi.interpose.asyncio.host import CALL, Host, HostClock, Input, Service
 from demi.interpose.asyncio.inspection import AsyncioInside
 from demi.interpose.asyncio.isolation import Absent, HostGuard, KeptModule, Logs, Modules
 from demi.interpose.asyncio.lifecycle import Watchdog
 from demi.interpose.asyncio.loop import make_loop
 from demi.interpose.asyncio.modeled import Modeled
-from demi.interpose.asyncio.observation import ServiceObservation, ServicesView, decode_message
+from demi.interpose.asyncio.observation import Reading, ServicesView, decode_message
 from demi.interpose.asyncio.ports import ServicePorts
 from demi.interpose.asyncio.timers import TIMER, Timers, Turns
 from demi.interpose.framing.base import MakeDecoder
@@ -38,6 +38,7 @@ from demi.interpose.python import process_setup
 from demi.interpose.python.output import release_streams, route_streams
 from demi.interpose.python.process_setup import import_late
 from demi.interpose.python.sandbox import watch
+from demi.interpose.released_methods import ReleasedDiagnostics
 from demi.machine.disk import Disk, forget_descriptors
 from demi.machine.lanes import DELIVER, MODEL, LaneNet
 from demi.machine.rules import NEWEST, Rules
@@ -55,7 +56,7 @@ RUN_SECONDS = 300.0  # of wall time
 _FIRST_TIMER: Event = (TIMER, -1, -1, -1)
 
 
-class AsyncioWorld(FaultInjection, ServiceObservation, AsyncioInside):
+class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
     """A world of asyncio services, given by host name.
 
     Args:

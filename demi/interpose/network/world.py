@@ -30,6 +30,7 @@ from demi.interpose.network.model import Armed, TimerPolicy, may_fire
 from demi.interpose.network.nodes import NodePorts
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.payload import to_json
+from demi.interpose.released_methods import ReleasedDiagnostics
 from demi.machine.lanes import LaneNet
 from demi.machine.rules import NEWEST, Rules
 
@@ -37,7 +38,7 @@ DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
 _ORDERED = TimerPolicy("ordered")
 
 
-class ConnectedWorld(Lifecycle):
+class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     """What `ThreadsWorld` and `ProcessWorld` share, over what they keep.
 
     kernel: has the hosts, each with its past.  links: what is in flight; net: the connections.  paused:

@@ -213,6 +213,8 @@ class ProcessWorld(ProcessLifecycle):
         core: AbstractContextManager[object] = self.kernel.core
         return core
 
+    together = batch  # its name in released versions
+
     def enabled(self) -> Sequence[Event]:
         events, paused = self.events, self.paused
         if paused:
