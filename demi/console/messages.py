@@ -240,7 +240,8 @@ def advisory_without_trace(violation: Violation, seed: int, masker: Masker) -> M
 def _grade_data(violation: Violation) -> dict[str, object]:
     detail = violation.detail
     rows = [list(row) for row in detail.rows]
-    return {"severity": violation.severity.value, "advice": detail.advice, "rows": rows}
+    severity = violation.severity.value
+    return {"severity": severity, "group": violation.group, "advice": detail.advice, "rows": rows}
 
 
 def _violation_lines(violation: Violation, where: str, condition: str) -> list[Line]:

@@ -66,6 +66,8 @@ class Detail:
             possible.
         advice: Text that is shown verbatim below the finding, such as a configuration entry to
             paste.
+        group: Identifies the cause where that is more exact than `key`, such as the racing lines. A
+            search reports one violation for each group.
     """
 
     nodes: tuple[str, ...]
@@ -78,6 +80,7 @@ class Detail:
     rank: int = field(default=0, compare=False)
     condition: str = field(default="", compare=False)
     advice: str = field(default="", compare=False)
+    group: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +95,11 @@ class Violation:
     def fingerprint(self) -> str:
         """The identity of the bug, such as `ElectionSafety` or `crash/KeyError@on_message:5f21`."""
         return f"{self.invariant}/{self.detail.key}" if self.detail.key else self.invariant
+
+    @property
+    def group(self) -> str:
+        """The identity of the cause, which is the fingerprint unless the invariant knows better."""
+        return f"{self.invariant}/{self.detail.group}" if self.detail.group else self.fingerprint
 
     @property
     def severity(self) -> Severity:
@@ -167,6 +175,7 @@ def violation_to_json(violation: Violation) -> dict[str, Any]:
         "rank": detail.rank,
         "condition": detail.condition,
         "advice": detail.advice,
+        "group": detail.group,
     }
     return {
         "invariant": violation.invariant,
@@ -188,7 +197,7 @@ def violation_from_json(data: Mapping[str, Any]) -> Violation:
         tuple(map(str, data.get("read", ()))),
         tuple((str(word), str(asked), str(told)) for word, asked, told in data.get("rows", ())),
         Severity(data.get("severity", Severity.FAILURE)), int(data.get("rank", 0)),
-        str(data.get("condition", "")), str(data.get("advice", "")),
+        str(data.get("condition", "")), str(data.get("advice", "")), str(data.get("group", "")),
     )  # fmt: skip
     return Violation(str(data["invariant"]), detail, int(data["step"]))
 

@@ -32,8 +32,8 @@ class FoundRun:
 
     @property
     def kind(self) -> tuple[str, Severity]:
-        """The fingerprint and severity, by which advisories are grouped."""
-        return self.violation.fingerprint, self.violation.severity
+        """The group and severity, by which advisories are grouped."""
+        return self.violation.group, self.violation.severity
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,7 +315,7 @@ class BlockTally:
             return found
         first: dict[str, FoundRun] = {}
         for one in found:
-            first.setdefault(one.violation.fingerprint, one)
+            first.setdefault(one.violation.group, one)
         return list(first.values())
 
 

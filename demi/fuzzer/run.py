@@ -391,7 +391,8 @@ def add_violation(block: Block, plan: FuzzPlan, found: FoundRun, *, wanted: bool
         return
     if plan.each or not wanted:
         block.others.append((found.number, name))
-    if wanted and not (plan.each and any(f.violation.fingerprint == name for f in block.found)):
+    group = found.violation.group
+    if wanted and not (plan.each and any(f.violation.group == group for f in block.found)):
         block.found.append(found)
 
 

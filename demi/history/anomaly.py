@@ -136,7 +136,7 @@ class Anomaly:
 
     @property
     def key(self) -> str:
-        """The fingerprint, which is equal for the same race under other operations and values."""
+        """Identifies the race, and is equal under other operations and values."""
         worst = self.differences[0]
         title = _TITLES[worst.grade]
         if worst.grade in (Grade.NOTE, Grade.ERROR):
@@ -148,6 +148,18 @@ class Anomaly:
         }
         where = name_sources(sources) if sources else " + ".join(self.operations)
         return f"{title}: {worst.part} in {where}" if worst.request is None else f"{title}: {where}"
+
+    @property
+    def operations_key(self) -> str:
+        """The kind of difference and the concurrent operations.
+
+        Released versions use this as the fingerprint of a failure, so stored findings and the `--expect`
+        options of users contain it.
+        """
+        grades = {entry.grade for entry in self.differences if entry.request is not None}
+        kind = "error" if Grade.ERROR in grades else "answers" if grades else "wrong state"
+        names = sorted({request["operation"] for request in self.scenario.at_once})
+        return f"{kind}: {' + '.join(names)}"
 
     @property
     def text(self) -> str:

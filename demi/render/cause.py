@@ -95,7 +95,7 @@ def racing_statements(violation: Violation) -> list[Site]:
 
 def race_pattern(violation: Violation) -> Pattern | None:
     """Return the pattern of a violation's racing statements, if it explains that violation."""
-    statements, key = racing_statements(violation), violation.detail.key
+    statements, key = racing_statements(violation), violation.detail.group or violation.detail.key
     if any(len(site.sql) >= TEXT_MAX for site in statements):
         return None  # the part that was cut off may hold a lock or a condition
     pattern = recognize_race([(site.what, site.sql) for site in statements])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from demi.core.invariant import Detail, Severity
@@ -92,7 +93,12 @@ class WebChecker:
                 f"The numbers in {place} were not compared: they differ between equal sequential runs."
             )
         self._checker.ignored.clear()
-        return None if anomaly is None else to_detail(anomaly, self._accepted)
+        if anomaly is None:
+            return None
+        detail = to_detail(anomaly, self._accepted)
+        if anomaly.grade is Grade.NOTE:
+            return detail
+        return replace(detail, key=anomaly.operations_key, group=anomaly.key)
 
     def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
         """Return a sequential run, which is made only once."""

@@ -163,7 +163,7 @@ def test_a_failure_ends_with_its_summary_too(demi: Demi) -> None:
 
 ELSEWHERE = {
     "debug": "cli/test_debug.py", "why": "debugger/test_futures.py",
-    "serve": "web/test_web_browser.py", "import": "cli/test_import.py",
+    "serve": "dashboard/test_web_browser.py", "import": "cli/test_import.py",
     "again": "cli/test_findings.py", "findings": "cli/test_findings.py",
     "bisect": "cli/test_bisect.py", "cluster": "test_cluster.py", "learn": "cli/test_import.py",
     "shell": "debugger/test_shell.py", "mcp": "cli/test_mcp.py",

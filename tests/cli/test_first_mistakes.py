@@ -68,7 +68,7 @@ MISTAKES = {
     "clock": (DRAWN.replace("EVENT", 'demi.skew("a")'), "actors have no fault 'skew'", "t.py:12"),
     "import": ("import nothing_here", "No module named 'nothing_here'", "t.py:1"),
     "raises": ("import demi\nVALUE = {}['x']", "cannot import the target: KeyError: 'x'", "t.py:2"),
-    "empty": ("import demi", "there is no target in t.py", "demi.actors(...)"),
+    "empty": ("import demi", "there is no target in t.py", "demi.actors, services"),
     "list": (
         HEAD + 'targets = [demi.actors("one", {"a": N}), demi.actors("two", {"a": N})]',
         "targets in t.py holds several targets",

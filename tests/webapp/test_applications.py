@@ -290,7 +290,7 @@ def test_a_planted_race_is_found_and_repeats(source, key, last, tmp_path, monkey
         found = first_violation(subject, plan, 150)
         assert found is not None
         number, violation = found
-        assert violation.detail.key == key
+        assert violation.detail.group == key
         rows = violation.detail.rows
         sequential = rows[[label for label, _, _ in rows].index("sequential") :]
         assert any(last in " ".join(row) for row in sequential if row[0] != "race")
@@ -462,7 +462,7 @@ def test_a_target_grows_around_an_application(right, key, tmp_path, monkeypatch)
             {one.label or str(one.kind) for one in generate(plan.profile, (), seed).externals()}
             for seed in range(20)
         ]
-    assert (found[1].detail.key if found else "") == key
+    assert (found[1].detail.group if found else "") == key
     assert all("read" in one for one in labels[::2])  # judged by serial runs
     assert not any("read" in one for one in labels[1::2])  # which have no crashes
     assert any("look" in one for one in labels[1::2])

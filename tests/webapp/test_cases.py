@@ -62,9 +62,7 @@ def needs(server):
 
 
 def check(done, grade):
-    titles = [
-        line["fingerprint"].removeprefix("Serial/").partition(":")[0] for line in findings(done)
-    ]
+    titles = [line["group"].removeprefix("Serial/").partition(":")[0] for line in findings(done)]
     assert (done.code, titles[0] if titles else CLEAN) == (
         int(grade not in (NOTE, CLEAN)),
         grade,

@@ -76,7 +76,7 @@ def test_a_payment_that_is_charged_twice_is_found_without_configuration(project,
     done = project.fuzz("-n", 40)
     place = "outgoing mail" if client == "smtplib" else "outgoing POST api.payments.example"
     assert done.code == 1, done.text
-    assert findings(done)[0]["fingerprint"].startswith(f"Serial/wrong state: {place} in pay:")
+    assert findings(done)[0]["group"].startswith(f"Serial/wrong state: {place} in pay:")
 
 
 @pytest.mark.slow
@@ -104,7 +104,7 @@ def test_as_processes_calls_and_sqlite_files_are_compared(project):
     project.use_source(source)
     done = project.fuzz()
     assert done.code == 1, done.text
-    assert "outgoing POST api.payments.example" in findings(done)[0]["fingerprint"]
+    assert "outgoing POST api.payments.example" in findings(done)[0]["group"]
 
 
 @pytest.mark.slow
