@@ -131,7 +131,7 @@ def lines(data: Data) -> Iterator[bytes]:
     yield msgspec.json.encode(data | {"steps": len(steps), "columns": columns})
     for step in steps:
         told = {name: value for name, value in step.items() if value and name not in PLACED}
-        yield msgspec.json.encode(told)
+        yield msgspec.json.encode({**told, "said": step.get("said", "")})
 
 
 def _fields(fold: Fold, node: str, since: int = 0) -> Data:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import random
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,24 @@ def test_a_service_draws_the_same_in_the_first_run(
     (tmp_path / "draws_a.py").write_text(DRAWS)
     (tmp_path / "late_service.py").write_text(SERVICE)
     world = AsyncioWorld({"a": Service(importlib.import_module("late_service").main)})
+    try:
+        world.reset(1)
+        first = world.observe().state(0)
+        world.reset(1)
+        assert world.observe().state(0) == first != 0
+    finally:
+        world.close()
+
+
+def test_a_library_that_another_one_imports_late_draws_nothing_from_the_host(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "draws_c.py").write_text(DRAWS + "random.Random()\nimport os\nos.urandom(8)\n")
+
+    async def main(host):
+        importlib.import_module("draws_c")  # which demi cannot import in advance
+        host.state = random.random()
+
+    world = AsyncioWorld({"a": Service(main)})
     try:
         world.reset(1)
         first = world.observe().state(0)

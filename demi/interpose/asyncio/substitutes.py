@@ -20,12 +20,13 @@ import sys
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from types import FunctionType
+from types import FrameType, FunctionType
 from typing import Any
 
 from demi.interpose.asyncio import host_threads, names, sockets
 from demi.interpose.asyncio.anyio_threads import patch_anyio
 from demi.interpose.asyncio.host import HOST, Host, Stuck, refusal
+from demi.interpose.asyncio.isolation import KeptModule
 from demi.interpose.asyncio.thread_loop import ThreadLoop
 from demi.interpose.python import filesystem as files
 from demi.interpose.python import tls
@@ -33,6 +34,7 @@ from demi.interpose.python.call_sites import EscapeError, under
 from demi.interpose.python.clock import time_functions
 from demi.interpose.python.patching import PatchTable, bound_early, install, register_clock, remove
 from demi.interpose.python.process_setup import CPUS
+from demi.interpose.random_stream import Stream
 
 
 def _dispatch(
@@ -137,8 +139,37 @@ def _without_host(function: Callable[..., Any]) -> Callable[..., Any]:
     return lambda host, *args: function(*args)
 
 
+_IMPORT_STREAM = Stream(0)
+_ACTIVE_IMPORTS: dict[str, object] = vars(sys.modules["importlib._bootstrap"])["_module_locks"]
+
+
+def _stream_of(host: Host) -> Stream:
+    """Return the host's random stream, or another one while it imports a shared library.
+
+    Such a library is executed in the first run only, which must not differ from the later ones. httpx,
+    for example, imports trio on its first request if that is installed, and trio seeds a generator.
+    """
+    frame: FrameType | None = sys._getframe(1) if _ACTIVE_IMPORTS else None
+    while frame is not None:
+        names = frame.f_globals
+        if frame.f_code.co_name == "<module>" and names.get("__name__") in _ACTIVE_IMPORTS:
+            # The modules of isolated packages are executed again in every run.
+            return (
+                host.random if isinstance(names.get("__loader__"), KeptModule) else _IMPORT_STREAM
+            )
+        if names.get("__name__") == "demi.interpose.asyncio.world":
+            break  # whatever is being imported further out contains the whole search
+        frame = frame.f_back
+    return host.random
+
+
+def _urandom(host: Host, size: int) -> bytes:
+    stream = _stream_of(host)
+    return host.entropy(size) if stream is host.random else stream.randbytes(size)
+
+
 def _draw(name: str) -> Callable[..., Any]:
-    return lambda host, *args, **kwargs: getattr(host.random, name)(*args, **kwargs)
+    return lambda host, *args, **kwargs: getattr(_stream_of(host), name)(*args, **kwargs)
 
 
 class HeldRandom(random.Random):
@@ -146,7 +177,9 @@ class HeldRandom(random.Random):
 
     def seed(self, a: Any = None, version: int = 2) -> None:
         host = HOST.get()
-        super().seed(host.random.getrandbits(64) if a is None and host is not None else a, version)
+        if a is None and host is not None:
+            a = _stream_of(host).getrandbits(64)
+        super().seed(a, version)
 
 
 def _wall() -> float | None:
@@ -175,7 +208,7 @@ def _table() -> list[tuple[Any, str, Any]]:
     add(time, "sleep", Host.sleep)
     for name in _RANDOM_FUNCTIONS:
         add(random, name, _draw(name))
-    add(os, "urandom", Host.entropy)
+    add(os, "urandom", _urandom)
     add(os, "getpid", lambda host: 1000 + 100 * host.index + host.incarnation)
     add(os, "_exit", _exit)
     add(os, "cpu_count", lambda host: CPUS)

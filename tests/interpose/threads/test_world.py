@@ -669,7 +669,7 @@ def test_the_example_is_found_shrunk_and_replayed(locks: str, finds: str, tmp_pa
     )
     assert code == 1, said
     assert f"VIOLATED {finds}" in said
-    assert "(2 externals)" in said
+    assert "(2 inputs or faults)" in said
     (trace,) = (tmp_path / "traces").glob("*.min.jsonl")
     code, said = demi("replay", str(trace), "--target", example)
     assert code == 1, said
@@ -684,7 +684,7 @@ def test_an_import_that_never_ends_is_named(
     monkeypatch.setattr(process_setup, "IMPORT_SECONDS", 0.3)
     (tmp_path / "endless.py").write_text("def main(): pass\nwhile True:\n    pass\n")
     alarm = signal.getsignal(signal.SIGALRM)
-    with pytest.raises(TargetError, match="the import of a program has not ended") as caught:
+    with pytest.raises(TargetError, match="the import of a program did not finish") as caught:
         ThreadsWorld({"a": Program(f"{tmp_path / 'endless.py'}:main")})
     assert caught.value.where.startswith("endless.<module>:")
     assert signal.getsignal(signal.SIGALRM) is alarm
