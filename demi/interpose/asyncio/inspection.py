@@ -45,6 +45,7 @@ register(_leave_host)
 
 
 CANCELLATIONS_MAX = 100  # in one step
+_CONNECTING = ("connect_tcp", "try_connect")
 _cancelled: list[Suspension] = []
 
 
@@ -52,9 +53,15 @@ _cancelled: list[Suspension] = []
 def _cancel_and_locate(task: asyncio.Task[Any], msg: Any = None) -> bool:
     """Replace `Task.cancel` during a recorded step: afterwards the task has left its `await`."""
     host, is_running = HOST.get(), getattr(task.get_coro(), "cr_running", False)
-    if host is not None and not (task.done() or is_running) and len(_cancelled) < CANCELLATIONS_MAX:
+    is_suspended = not (task.done() or is_running or _is_connecting(task))
+    if host is not None and is_suspended and len(_cancelled) < CANCELLATIONS_MAX:
         _cancelled.append(_locate_task(CANCELLED, host.index, task))
     return asyncio.Task.cancel(task, msg)
+
+
+def _is_connecting(task: asyncio.Task[Any]) -> bool:
+    """Tell whether anyio is opening a connection: it races attempts, and always cancels the rest."""
+    return any(frame.f_code.co_name in _CONNECTING for frame in _awaited_frames(task.get_coro()))
 
 
 def _locate_task(kind: str, node: int, task: asyncio.Task[Any]) -> Suspension:

@@ -13,9 +13,10 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from demi.core.errors import TargetError
+from demi.core.errors import TargetError, UnknownTargetError
 from demi.core.target import Config, Target
 from demi.interpose.processes.program import split_command
+from demi.servers.installed import installed
 from demi.webapp.config import SETUP, WITH, WORKER, lines_of_setting
 from demi.webapp.multiprocess.deployment import Deployment, deployment_target, stack_of
 from demi.webapp.multiprocess.environment import detect_environment
@@ -29,6 +30,14 @@ def served_by(command: str, folder: Path) -> Target:
     words = split_command(command)
     if not words:
         raise TargetError("a command without a program", remedy='as in "gunicorn shop:app"')
+    folders = [Path(python).parent for python in (own_python(folder), sys.executable) if python]
+    if words[0].isalpha() and not (
+        installed(words[0]) or any((path / words[0]).exists() for path in folders)
+    ):
+        raise UnknownTargetError(
+            f"unknown target {command!r}: no program {words[0]!r} is installed",
+            remedy="install it, or name it by its path",
+        )
     name = folder.resolve().name or "application"
     return deployment_target(name, deployments(words, folder), folder, {WITH: ""})
 
