@@ -69,8 +69,8 @@ TargetName = Annotated[
 Strategy = Annotated[
     str | None,
     typer.Option(
-        help="How events are chosen: mixed, swarm, random, srcdstfifo, pct, pos, deviate, switch"
-        " or fifo [the target's]."
+        help="How events are chosen: mixed, phases, swarm, alternating, random, srcdstfifo, pct,"
+        " pos, deviate, switch or fifo [the target's]."
     ),
 ]
 

@@ -35,7 +35,7 @@ SLOW_FIRST, SLOW_AGAIN = 4, 8  # where one takes seconds; there, only places aro
 JUMP = 0.15  # a smaller change decides little, and 72 futures would not show it
 SHORT = 40  # steps of a trace in which every step is asked
 MORE = (30, 100)  # steps that a future may be longer than the trace, at least and at most
-MIXED = {"mixed", "swarm", "random", "srcdstfifo", "pct", "pos", "fifo"}
+MIXED = {"mixed", "alternating", "phases", "swarm", "random", "srcdstfifo", "pct", "pos", "fifo"}
 _FAULTS = {*SERVICES, *PROCESSES} - {"interrupt"}
 
 

@@ -54,6 +54,7 @@ def run(
     """Run a target once, then save and show the trace.
 
     The exit code is 1 when an invariant is violated. Settings of the target can follow it as options.
+    To repeat one run of a search, pass its seed and its strategy.
 
     \b
     Examples:
@@ -65,6 +66,7 @@ def run(
     from demi.engine.findings import trace_path
     from demi.fuzzer.diagnostics import Inconclusive, unanswered_in
     from demi.fuzzer.record import record_run
+    from demi.scheduler.strategies.mixed import Alternating, Mixed
     from demi.trace.codec import save
 
     session: CommandSession = context.obj
@@ -78,10 +80,13 @@ def run(
     }
     wanted = ViolationFilter("", tuple(invariant or ()), tuple(ignore or ()))
     job = prepare_from_options(context, target, given, bug, set_ or (), wanted)
+    plan = job.plan
+    if plan.strategy == Mixed.name and not job.settings.strategy:
+        plan = replace(plan, strategy=Alternating.name)
     seen: list[Inconclusive | None] = []
     prefix = job.plan.profile.prefix
     trace = record_run(
-        job.subject, job.plan, 0, lambda world: seen.append(unanswered_in(world, prefix))
+        job.subject, plan, 0, lambda world: seen.append(unanswered_in(world, prefix))
     )
     (unanswered,) = seen
     job.subject.world.close()

@@ -23,6 +23,7 @@ STRATEGIES = {
     "swarm": "demi.scheduler.strategies.swarm:make_swarm",
     "phases": "demi.scheduler.strategies.phases:make_phases",
     "mixed": "demi.scheduler.strategies.mixed:Mixed",
+    "alternating": "demi.scheduler.strategies.mixed:Alternating",
 }
 
 """Name -> a function (profile, depth of the bug for PCT and deviate) -> Strategy."""

@@ -19,6 +19,7 @@ OWN = "own"
 """Stands for the strategy that the target's profile names, or for `random` if that is this one."""
 ROTATION = ("phases", "pct", "swarm", "phases", "pct", "phases", OWN)
 """The strategy of each seed. The length is odd, because some worlds treat even seeds differently."""
+ROTATIONS = {"mixed": ROTATION, "alternating": ("swarm", OWN)}
 
 
 class Mixed:
@@ -31,7 +32,7 @@ class Mixed:
         self._profile, self._depth = profile, depth
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
-        name = strategy_of_seed(self._profile, seed)
+        name = strategy_of_seed(self._profile, self.name, seed)
         self._current: Strategy = make_strategy(name, self._profile, self._depth)
         return self._current.begin(world, seed, boot)
 
@@ -42,20 +43,29 @@ class Mixed:
         return self._current.draw(kind, bound)
 
 
-def strategy_of_seed(profile: Profile, seed: int) -> str:
-    """Return the name of the strategy that `mixed` uses for a seed."""
-    name = ROTATION[seed % len(ROTATION)]
+class Alternating(Mixed):
+    """Uses `swarm` for even seeds and the target's own strategy for odd ones.
+
+    `demi run` uses it in place of `mixed`, so that a script's seed keeps its run when the rotation is tuned.
+    """
+
+    name = "alternating"
+
+
+def strategy_of_seed(profile: Profile, strategy: str, seed: int) -> str:
+    """Return the name of the strategy that chooses the events of a seed's run."""
+    rotation = ROTATIONS.get(strategy, (strategy,))
+    name = rotation[seed % len(rotation)]
     if name != OWN:
         return name
-    return "random" if profile.strategy == Mixed.name else profile.strategy
+    return "random" if profile.strategy in ROTATIONS else profile.strategy
 
 
 def weights_in(
     profile: Profile, strategy: str, seed: int, classes: Iterable[str]
 ) -> dict[str, float]:
     """Return the weights that classes of events have throughout one run, except those that are 1."""
-    if strategy == Mixed.name:
-        strategy = strategy_of_seed(profile, seed)
+    strategy = strategy_of_seed(profile, strategy, seed)
     if strategy == FifoOrder.name:
         return {}
     is_swarm = strategy == Swarm.name
