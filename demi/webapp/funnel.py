@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from demi.core.errors import TargetError
 from demi.fuzzer.diagnostics import RunStats
-from demi.history.serial import OTHERS, PLAIN, HttpResult, SerialRun
+from demi.history.serial import OTHERS, PLAIN, HttpResult
 from demi.webapp.ordering import Ordering
 from demi.webapp.probing import Outcome, Probe, Prober
 from demi.webapp.requests.catalog import Catalog
@@ -32,7 +32,7 @@ class LoginError(TargetError):
     """The credentials that the user gave are not accepted."""
 
 
-def describe_start(ordering: Ordering, serial: SerialRun, runs_max: int = EARLY_RUNS) -> list[str]:
+def describe_start(ordering: Ordering, runs_max: int = EARLY_RUNS) -> list[str]:
     """Log in, probe the first operations, and return the notes that precede a search.
 
     Raises TargetError if the login fails, or if it is already certain that nothing can be tested.
@@ -46,7 +46,7 @@ def describe_start(ordering: Ordering, serial: SerialRun, runs_max: int = EARLY_
     notes = [f"{counts}; {login}" if login else counts]
     if catalog.writers and all(writer in prober.probes for writer in catalog.writers):
         _check_something_succeeds(prober, login)
-        notes += _describe_chance(prober, serial) if prober.runs < runs_max else []
+        notes += _describe_chance(prober) if prober.runs < runs_max else []
     return notes
 
 
@@ -108,12 +108,13 @@ def _login_remedy(catalog: Catalog, login: str) -> str:
     return f"{login}{'; ' * bool(login)}give a user with --login NAME:PASSWORD, or {header}"
 
 
-def _describe_chance(prober: Prober, serial: SerialRun) -> list[str]:
+def _describe_chance(prober: Prober) -> list[str]:
     """Name the operations whose status differs between equal sequential runs."""
     varying = {}
     for writer in (writer for writer in prober.catalog.writers if prober.probes[writer].can_run):
         scenario = build_single(prober.catalog, writer, prober.probes[writer].variant)
-        runs = [serial(scenario, (0,), variant) for variant in (PLAIN, *OTHERS, max(OTHERS) + 1)]
+        variants = PLAIN, *OTHERS, max(OTHERS) + 1
+        runs = [prober.backend.serial(scenario, (0,), variant) for variant in variants]
         statuses = {
             tuple(result.status if result else 0 for result in (*run.first, *run.at_once))
             for run in runs

@@ -7,14 +7,15 @@ probing counts against its budget. Probes are sequential runs, so they work with
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cached_property
 
-from demi.history.serial import HttpResult, Scenario, ServiceRun
+from demi.history.serial import HttpResult, Scenario
 from demi.importers.swagger import URLENCODED
 from demi.webapp.accesses import Access
+from demi.webapp.backend import Backend, Observation
 from demi.webapp.requests.catalog import Catalog, RequestStyle
 from demi.webapp.requests.feedback import correct_style
 from demi.webapp.requests.login import LoginMethod, Scheme, asks_for_login, has_failed
@@ -31,38 +32,6 @@ WITNESSES_MAX = 3
 REPEATS_MAX = 12
 """Requests within which a quota is looked for."""
 _SESSION_TABLE = re.compile(r"(django|flask)_sessions?$|redis session")
-
-
-@dataclass(frozen=True, slots=True)
-class Observation:
-    """A sequential run, and what the application did for the request that is under test."""
-
-    run: ServiceRun
-    accesses: tuple[Access, ...] = ()
-    exception: str = ""
-    """The exception that the request raised, with its file and line."""
-    is_refused: bool = False
-    """The request did something that demi does not allow in a run, such as starting a process."""
-
-    @classmethod
-    def of_unanswered(
-        cls, scenario: Scenario, exception: str, is_refused: bool = False
-    ) -> Observation:
-        """Return the observation of a run that ended early."""
-        results = tuple(
-            HttpResult(request["operation"], 0) for request in (*scenario.first, *scenario.at_once)
-        )
-        count = len(scenario.first)
-        return cls(ServiceRun(results[:count], results[count:], ()), (), exception, is_refused)
-
-    @property
-    def response(self) -> HttpResult:
-        """The response to the request that is under test."""
-        return self.run.at_once[0] or HttpResult("", 0)
-
-
-Observe = Callable[[Scenario], Observation]
-"""Runs a scenario, which has at most one concurrent request, from the initial state."""
 
 
 class Outcome(StrEnum):
@@ -99,8 +68,8 @@ class LoginResult:
 class Prober:
     """Probes the operations of a catalog, and stores in it the login and the styles that work."""
 
-    def __init__(self, catalog: Catalog, observe: Observe) -> None:
-        self.catalog, self._observe = catalog, observe
+    def __init__(self, catalog: Catalog, backend: Backend) -> None:
+        self.catalog, self.backend = catalog, backend
         self.probes: dict[ApiOperation, Probe] = {}
         self.runs = 0
         self.sees_database = False
@@ -112,7 +81,7 @@ class Prober:
 
     def _run(self, scenario: Scenario) -> Observation:
         self.runs += 1
-        observation = self._observe(scenario)
+        observation = self.backend.observe(scenario)
         self.sees_database |= bool(observation.accesses)
         return observation
 

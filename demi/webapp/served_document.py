@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-from demi.history.serial import HttpResult
 from demi.importers.api_document import normalize_document
 from demi.importers.openapi import base_of
+from demi.webapp.backend import Backend
 from demi.webapp.requests.producers import path_shape
 
 USUAL_PATHS = (
@@ -31,10 +31,10 @@ USUAL_PATHS = (
 """Where frameworks offer their document."""
 _DOCUMENT_ROUTE = re.compile(r"/(openapi|swagger|apispec\w*|api-docs|schema|__api__)(\.json)?/?$")
 
-Get = Callable[[str], HttpResult]
 
-
-def complete_document(inferred: Mapping[str, Any] | None, get: Get) -> Mapping[str, Any] | None:
+def complete_document(
+    inferred: Mapping[str, Any] | None, backend: Backend
+) -> Mapping[str, Any] | None:
     """Return the document of an application's routes, improved by one that the application serves.
 
     Without readable routes, the usual paths are tried. None means that there is no document at all.
@@ -46,19 +46,19 @@ def complete_document(inferred: Mapping[str, Any] | None, get: Get) -> Mapping[s
         if _DOCUMENT_ROUTE.search(path) and "{" not in path and "get" in item
     ]
     for path in candidates if routes else USUAL_PATHS:
-        response = get(path)
+        response = backend.get(path)
         if response.status == 200 and isinstance(response.body, dict) and "paths" in response.body:
             return _merge(
-                inferred or {}, without_wrong_base(normalize_document(response.body), get)
+                inferred or {}, without_wrong_base(normalize_document(response.body), backend)
             )
     return inferred if routes else None
 
 
-def without_wrong_base(document: Mapping[str, Any], get: Get) -> Mapping[str, Any]:
+def without_wrong_base(document: Mapping[str, Any], backend: Backend) -> Mapping[str, Any]:
     """Drop a document's base path if it belongs to a proxy, so that the paths work only without it."""
     base = base_of(document, usual=True)
     plain = next((path for path in document["paths"] if "{" not in path), None)
-    if base and plain and get(base + plain).status == 404 != get(plain).status:
+    if base and plain and backend.get(base + plain).status == 404 != backend.get(plain).status:
         return {**document, "servers": ()}
     return document
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+from types import SimpleNamespace
 from urllib.parse import parse_qs
 
 import pytest
@@ -12,9 +13,10 @@ from demi.core.errors import UsageError
 from demi.history.serial import HttpResult, ServiceRun
 from demi.importers.http_session import HttpSession
 from demi.webapp.accesses import sql_accesses
+from demi.webapp.backend import Observation
 from demi.webapp.funnel import LoginError, describe_start
 from demi.webapp.ordering import Ordering
-from demi.webapp.probing import Observation, Outcome, Prober
+from demi.webapp.probing import Outcome, Prober
 from demi.webapp.requests.catalog import Catalog
 from demi.webapp.requests.login import parse_headers
 from tests.webapp.test_api_documents import TEXT, fields, with_body
@@ -36,7 +38,7 @@ def prober_of(document, server, **options):
         accesses = tuple(access for sql in statements for access in sql_accesses(sql, True))
         return Observation(ServiceRun(tuple(results[:count]), tuple(results[count:]), ()), accesses)
 
-    return Prober(Catalog(document, **options), observe)
+    return Prober(Catalog(document, **options), SimpleNamespace(observe=observe))
 
 
 def outcome_of(prober, name):
@@ -148,7 +150,7 @@ def test_a_user_logs_in_follows_links_and_fills_in_forms():
 def test_a_form_that_is_shown_again_is_a_failed_login():
     prober = prober_of(PAGES, site, users=[("ann", "wrong")])
     with pytest.raises(LoginError):
-        describe_start(Ordering(prober), None)
+        describe_start(Ordering(prober))
 
 
 def test_a_request_is_corrected_from_the_error_messages():

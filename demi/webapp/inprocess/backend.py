@@ -12,25 +12,28 @@ from demi.history.serial import (
     CLOCK_SHIFT_SECONDS,
     PLAIN,
     HttpResult,
+    Order,
     Scenario,
     ServiceRun,
     program_key,
 )
 from demi.webapp.accesses import sql_accesses
+from demi.webapp.backend import Observation
 from demi.webapp.config import AT_ONCE, CLIENTS, FIRST
 from demi.webapp.exceptions import collect_exceptions
 from demi.webapp.inprocess.clients import sequential_outcome
 from demi.webapp.inprocess.discovery import run_until_quiescent
 from demi.webapp.inprocess.effects import select_variant
 from demi.webapp.inprocess.preemption_points import CallSite
-from demi.webapp.probing import Observation
 from demi.webapp.results import positions_of
 
 
 class InProcessBackend:
-    """Makes serial runs, in a world of its own that each process makes when it first needs it.
+    """The `Backend` of an application in demi's process. It builds a world when it first needs one.
 
-    calls: program -> the calls of its longest concurrent request, after which threads may be preempted.
+    Attributes:
+        calls: For each scenario, the calls of its longest concurrent request, after which a thread can be
+            preempted.
     """
 
     def __init__(self, make: Callable[[Callable[[], float]], Any]) -> None:
@@ -41,8 +44,9 @@ class InProcessBackend:
         self._statements_before = 0
         self._exceptions: list[str] = []
 
-    def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        return self._run(program, order, how)
+    def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        """Run a scenario sequentially in a newly started application."""
+        return self._run(scenario, order, variant)
 
     def observe(self, scenario: Scenario) -> Observation:
         """Run a scenario, and tell what the application did for its concurrent request."""
@@ -72,16 +76,16 @@ class InProcessBackend:
         run_until_quiescent(self._world)
         return self._world
 
-    def _run(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
-        seed = max(how, 0)
+    def _run(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        seed = max(variant, 0)
         self._later = seed * CLOCK_SHIFT_SECONDS
         world = self._world = self._begin(seed)
-        asked = [(FIRST, one.get("at", at), dict(one)) for at, one in enumerate(program.first)]
-        positions = positions_of(program.at_once)
-        asked += [(AT_ONCE, positions[at], dict(program.at_once[at])) for at in order]
-        select_variant(world.hosts[1], how)
+        asked = [(FIRST, one.get("at", at), dict(one)) for at, one in enumerate(scenario.first)]
+        positions = positions_of(scenario.at_once)
+        asked += [(AT_ONCE, positions[at], dict(scenario.at_once[at])) for at in order]
+        select_variant(world.hosts[1], variant)
         calls: list[list[CallSite]] = []
-        if how == BACK_TO_BACK:
+        if variant == BACK_TO_BACK:
             self._input("hurry", {"requests": [list(one) for one in asked]})
         else:
             for part, at, request in asked:
@@ -91,10 +95,10 @@ class InProcessBackend:
                 self._exceptions.clear()
                 self._input("ask", {"part": part, "at": at, "request": request})
                 world.loop.threads.call_sites = None
-        longest = max(calls[len(program.first) :], key=len, default=[])
-        self.calls.setdefault(program_key(program), longest)
-        self._input("read", {"requests": [dict(one) for one in program.then]})
-        return sequential_outcome(world.hosts[0], program)
+        longest = max(calls[len(scenario.first) :], key=len, default=[])
+        self.calls.setdefault(program_key(scenario), longest)
+        self._input("read", {"requests": [dict(one) for one in scenario.then]})
+        return sequential_outcome(world.hosts[0], scenario)
 
     def forget_world(self) -> None:
         """Leave, in a new worker process, the parent's world and its database files to the parent."""

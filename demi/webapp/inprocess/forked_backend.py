@@ -6,11 +6,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from demi.history.serial import Scenario, ServiceRun, program_key
+from demi.history.serial import Order, Scenario, ServiceRun, program_key
 from demi.interpose.random_stream import Stream, stream_seed
+from demi.webapp.backend import Observation
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.forks import Result, Template
-from demi.webapp.probing import Observation
 
 CACHED_RUNS_MAX = 64
 _Question = tuple[Scenario, tuple[int, ...], int]
@@ -54,10 +54,10 @@ class ForkedBackend(InProcessBackend):
         self._template = self._unused = None
         return False
 
-    def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
+    def serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
         template = self.template()
         ask = self._answer if template.parent is None else template.ask_parent
-        run, self.calls[program_key(program)] = ask((program, order, how))
+        run, self.calls[program_key(scenario)] = ask((scenario, order, variant))
         result: ServiceRun = run
         return result
 
@@ -70,8 +70,8 @@ class ForkedBackend(InProcessBackend):
 
     def _answer(self, question: _Question) -> tuple[ServiceRun, Any]:
         """Make a sequential run. It is cached here, because a fork's own cache ends with the fork."""
-        program, order, how = question
-        key = program_key(program), order, how
+        scenario, order, variant = question
+        key = program_key(scenario), order, variant
         if key not in self._cache:
             if len(self._cache) >= CACHED_RUNS_MAX:
                 del self._cache[next(iter(self._cache))]

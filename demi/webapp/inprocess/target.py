@@ -118,7 +118,7 @@ class ApplicationBuilder(TargetBuilder):
     def _serial(self, config: Config) -> Serial:
         key = self._key(config)
         if key not in self._judges:
-            self._judges[key] = serial_invariant(self._backend(config), config[RULES])
+            self._judges[key] = serial_invariant(self._backend(config).serial, config[RULES])
         return self._judges[key]
 
     def _key(self, config: Config) -> str:
@@ -132,7 +132,7 @@ class ApplicationBuilder(TargetBuilder):
         judge.serial(program, tuple(range(len(plan.at_once))), PLAIN)
         if not self._worlds:
             self._close()
-        calls: list[CallSite] = judge.run.calls[program_key(program)]
+        calls: list[CallSite] = self._backend(config).calls[program_key(program)]
         return calls
 
     def _backend(self, config: Config) -> InProcessBackend:
@@ -153,11 +153,11 @@ class ApplicationBuilder(TargetBuilder):
         key = self._key(config)
         if key not in self._orderings:
             backend, inferred = self._backend(config), self._look.document
-            document = inferred if config["api"] else complete_document(inferred, backend.get)
+            document = inferred if config["api"] else complete_document(inferred, backend)
             if not self._worlds:
                 backend.close()
             self._orderings[key] = Ordering(
-                Prober(read_catalog(config, document or inferred), backend.observe)
+                Prober(read_catalog(config, document or inferred), backend)
             )
         return self._orderings[key]
 
@@ -251,7 +251,7 @@ class ApplicationBuilder(TargetBuilder):
             )
             if isinstance(backend, ForkedBackend):
                 backend.template()
-            first, *notes = describe_start(self._ordering(config), backend, runs_max)
+            first, *notes = describe_start(self._ordering(config), runs_max)
         except (StartError, EscapeError) as error:
             request_restart(Restart(f"inside demi {error.what}"))
             raise

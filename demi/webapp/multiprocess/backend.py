@@ -38,13 +38,14 @@ from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.switch import Switch
 from demi.servers.databases import database_kind
 from demi.servers.rows.base import DONE, KEPT, StoredRows, is_error_line, shown
-from demi.webapp.accesses import redis_accesses, sql_accesses
+from demi.webapp.backend import Observation
 from demi.webapp.config import CLIENTS
 from demi.webapp.exceptions import exception_in_output
 from demi.webapp.multiprocess.deployment import SETUP_NODE, Deployment
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
 from demi.webapp.multiprocess.recorded import client_result, looks_into, state_results
+from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_write
 from demi.webapp.results import positions_of
 
 MAX_EVENTS_PER_RESPONSE = (
@@ -69,16 +70,6 @@ class Heard(NamedTuple):
     output: list[str]
 
 
-def _is_write(message: Mapping[str, Any]) -> bool:
-    sql, words = str(message.get("sql", "")), message.get("data")
-    accesses = (
-        redis_accesses([*map(str, words)]) if isinstance(words, list) else sql_accesses(sql, True)
-    )
-    return bool(message["to_server"]) and (
-        sql.upper().startswith("COMMIT") or any(entry.writes for entry in accesses)
-    )
-
-
 class _Login(NamedTuple):
     """The state after a login, which is saved because hashing a password costs more than a run."""
 
@@ -88,7 +79,7 @@ class _Login(NamedTuple):
 
 
 class ProcessBackend:
-    """A running deployment.
+    """A running deployment, as a `Backend` that also makes concurrent runs.
 
     Args:
         deployment: The application and its servers.
@@ -182,6 +173,19 @@ class ProcessBackend:
     def restarts_for_each_run(self) -> bool:
         """Without a database server the state may be in memory, so only a new start undoes a run."""
         return not self.deployment.databases
+
+    def describe_start_problems(self) -> Iterator[str]:
+        """Yield what the user must know about a system that has just started."""
+        output = self.service_output()
+        if MIGRATION_FAILED in output:
+            before = output[: output.index(MIGRATION_FAILED)]
+            reason = exception_in_output(before) or " / ".join(before[-3:])
+            yield f"the migration failed, so tables may be missing: {reason}"
+        if self.restarts_for_each_run:
+            yield (
+                "its state is not all in database servers, so it is restarted for each run; requests"
+                " overlap only where one waits for a server or a timer"
+            )
 
     def close(self) -> None:
         self.subject.world.close()
@@ -351,6 +355,19 @@ class ProcessBackend:
         """Run a scenario sequentially; this is a `SerialRun`."""
         return self._retry_if_rate_limited(lambda: self._serial(scenario, order, variant))
 
+    def observe(self, scenario: Scenario) -> Observation:
+        """Run a scenario sequentially. If the application ends or hangs, it is restarted."""
+        try:
+            with self.listening() as heard:
+                run = self.serial(scenario, tuple(range(len(scenario.at_once))), PLAIN)
+        except NoAnswerError as error:
+            exception = exception_in_output(self.service_output()[-50:]) or error.what
+            self.restart()
+            return Observation.of_unanswered(scenario, exception)
+        return Observation(
+            run, tuple(accesses_in_traffic(heard.messages)), exception_in_output(heard.output)
+        )
+
     def at_once(self, scenario: Scenario, strategy: Strategy) -> ServiceRun:
         """Run a scenario with its concurrent requests scheduled by a strategy.
 
@@ -373,11 +390,11 @@ class ProcessBackend:
             is_over = pending.is_answered and (
                 self.world.now >= deadline or not self.world.enabled()
             )
-            return is_over or sum(map(_is_write, heard.messages)) >= writes
+            return is_over or sum(map(is_write, heard.messages)) >= writes
 
         self._until(is_time)
         self._heard = None
-        if sum(map(_is_write, heard.messages)) < writes:
+        if sum(map(is_write, heard.messages)) < writes:
             return False
         for kind in (Kind.CRASH, Kind.RESTART):
             self.world.offer([External(kind, (node,))])

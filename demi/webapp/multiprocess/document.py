@@ -26,9 +26,9 @@ def find_document(backend: ProcessBackend, deployment: Deployment) -> Mapping[st
     if deployment.document:
         return {
             **framework_facts(inferred or {}),
-            **without_wrong_base(deployment.document, backend.get),
+            **without_wrong_base(deployment.document, backend),
         }
-    found = complete_document(inferred, backend.get)
+    found = complete_document(inferred, backend)
     if found is None and deployment.place:
         lines = backend.run_command(ROUTES, deployment.routes()) or ()
         printed = [json.loads(line) for line in lines if line.startswith('{"paths": {"')]

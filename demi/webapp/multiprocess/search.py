@@ -10,7 +10,6 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 from demi.core.errors import DemiError
@@ -34,7 +33,6 @@ from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.confirmation import MAX_SWITCH_DEPTH, Confirmer, Suspect
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.document import find_document
-from demi.webapp.multiprocess.observation import describe_start_problems, observe
 from demi.webapp.multiprocess.own_invariants import InvariantSearch
 from demi.webapp.multiprocess.recorded import RecordedSerialCheck
 from demi.webapp.ordering import Ordering
@@ -145,10 +143,10 @@ class ServiceHunt:
                 {**self._config, "api": ""}, find_document(system, self._deployment)
             )
             system.keep()
-            self._ordering = Ordering(Prober(catalog, partial(observe, system)))
-            system.world.notices.add(*describe_start_problems(system))
+            self._ordering = Ordering(Prober(catalog, system))
+            system.world.notices.add(*system.describe_start_problems())
             self._funnel = FunnelRecorder(self._ordering)
-            system.world.notices.add(*describe_start(self._ordering, system.serial, 0))
+            system.world.notices.add(*describe_start(self._ordering, runs_max=0))
         return self._ordering
 
     def again(self, scenario: Scenario) -> tuple[Violation | None, ServiceRun | None, int]:

@@ -1,0 +1,49 @@
+"""Read from the messages between an application and its databases what it reads and writes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from demi.webapp.accesses import Access, redis_accesses, sql_accesses
+
+UNNAMED_TABLE = "(prepared)"
+"""Stands for the table of a statement that was prepared in an earlier request."""
+_ROW_COUNT = re.compile(r"(?:INSERT \d+|UPDATE|DELETE|MERGE) (\d+)")
+
+
+def is_write(message: Mapping[str, Any]) -> bool:
+    """Tell whether a message asks a database to change or commit something."""
+    sql, words = str(message.get("sql", "")), message.get("data")
+    accesses = (
+        redis_accesses([*map(str, words)]) if isinstance(words, list) else sql_accesses(sql, True)
+    )
+    return bool(message["to_server"]) and (
+        sql.upper().startswith("COMMIT") or any(entry.writes for entry in accesses)
+    )
+
+
+def accesses_in_traffic(messages: Sequence[Any]) -> Iterator[Access]:
+    """Yield the accesses in the traffic of the databases. PostgreSQL's replies count the changed rows."""
+    pending: list[Access] = []
+    for message in messages:
+        fields = message if isinstance(message, dict) else {"data": message}
+        if isinstance(fields.get("sql"), str):
+            yield from pending
+            pending = sql_accesses(fields["sql"], changed_rows=True)
+        elif count := _ROW_COUNT.fullmatch(str(fields.get("done"))):
+            pending = (
+                pending
+                if any(access.writes for access in pending)
+                else [*pending, Access(UNNAMED_TABLE, True)]
+            )
+            yield from (
+                replace(access, changed_rows=access.writes and count[1] != "0")
+                for access in pending
+            )
+            pending = []
+        elif isinstance(fields.get("data"), list) and fields.get("to_server"):
+            yield from redis_accesses([str(word) for word in fields["data"]])
+    yield from pending
