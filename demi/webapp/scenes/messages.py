@@ -19,7 +19,7 @@ TARGET_NAME = "pytest-races"
 SQLITE, POSTGRES, MYSQL, REDIS = "SQLite", "PostgreSQL", "MySQL", "Redis"
 FUNCTION = "CALL"
 """The method of a `Request` that calls a Python function instead of an HTTP handler."""
-FIRST_REFUSAL_STATUS = 400
+FIRST_REFUSAL_STATUS, FIRST_ERROR_STATUS = 400, 500
 DEFAULT_RUNS, DEFAULT_EXHAUSTIVE_RUNS = 24, 400
 IDEMPOTENCY_KEY = "idempotency key"
 """The field of an outgoing message that a provider would carry out only once."""
@@ -33,6 +33,13 @@ class SceneError(TargetError):
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
         self.reason = reason
+
+
+class StaleWorkerError(SceneError):
+    """A worker that has served a request before no longer behaves like a new one."""
+
+    def __init__(self) -> None:
+        super().__init__("a reused worker has kept state from an earlier request")
 
 
 class Address(Struct, frozen=True):
@@ -199,10 +206,16 @@ class PrepareScene(Struct, tag=True):
 
 
 class StartWorker(Struct, tag=True):
-    """Fork a worker. It comes with the worker's channel and, for `break_at`, a debugger's terminal."""
+    """Start a request.
+
+    Sent to the scene's fork, it comes with the channel of a new worker and, for `break_at`, a debugger's
+    terminal. Sent to a worker that has responded, it makes that worker serve another request.
+    """
 
     request: Request
     seed: str
+    keeps_worker: bool = False
+    """After its response, the worker waits for another request instead of being killed."""
     break_at: int = 0
     """The number of the `DatabaseCall` before which a debugger opens, or 0."""
     debugger_commands: list[str] | None = None
@@ -260,6 +273,8 @@ class Response(Struct, tag=True):
     error_frames: list[str] = []
     effects: dict[str, list[Any]] = field(default_factory=dict)
     """What the request sent to the outside, by kind."""
+    is_worker_idle: bool = False
+    """The worker has closed its SQLite connections, and waits for another request."""
 
 
 class WorkerFailure(Struct, tag=True):

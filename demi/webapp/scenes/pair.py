@@ -78,7 +78,7 @@ class Pair:
         config: PairConfig,
         accepted: AcceptedList,
     ) -> None:
-        self.scene, self.start = scene, start
+        self.scene, self.start, self.partner = scene, start, partner
         self.requests = scene.observed.request, partner.request_in(scene)
         self.is_symmetric = self.requests[0] == self.requests[1]
         self.config = msgspec.structs.replace(

@@ -6,7 +6,9 @@ import re
 from contextlib import closing
 from pathlib import Path
 
+from demi.core.errors import DemiError
 from demi.core.invariant import Severity, Violation
+from demi.history.serial import OTHERS
 from demi.trace.codec import encode
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.scenes.execution import Execution, RunRecord
@@ -18,6 +20,7 @@ from demi.webapp.scenes.messages import (
     SceneError,
     SceneReport,
     Skip,
+    StaleWorkerError,
 )
 from demi.webapp.scenes.pair import Pair, PairConfig, start_state
 from demi.webapp.scenes.partners import (
@@ -27,7 +30,7 @@ from demi.webapp.scenes.partners import (
     partners_from_other_tests,
     partners_in_test,
 )
-from demi.webapp.scenes.racing_request import Access
+from demi.webapp.scenes.racing_request import Access, statement_texts
 from demi.webapp.scenes.scene import Scene
 from demi.webapp.scenes.search import PairSearch
 
@@ -57,13 +60,30 @@ class Racer:
 
     def race(self, scene: Scene, report: SceneReport) -> None:
         """Race a scene. `report` is filled as the work goes, so that it survives a `SceneError`."""
-        self._scene, self._report, self._runs_left = scene, report, self._options.runs
+        self._scene, self._report = scene, report
+        pairs_before = report.pairs
+        try:
+            with scene.workers.reusing(True):
+                self._race_scene()
+        except DemiError:
+            if not scene.workers.has_reused:
+                raise
+            # The application may keep state in its process, so each run needs new workers.
+            report.pairs = pairs_before
+            self._race_scene()
+
+    def _race_scene(self) -> None:
+        scene, report, self._runs_left = self._scene, self._report, self._options.runs
         own = self._pair(
             Partner(Donor(scene.observed)), PairConfig(manage_py=self._options.manage_py)
         )
         twice = own.sequential((0, 1))
         self._check_repeats(twice)
         report.raced.add(scene.observed.request.operation)
+        if scene.workers.may_reuse and _outline(own.sequential((0, 1), OTHERS[0])) != _outline(
+            twice
+        ):
+            raise StaleWorkerError
         if warmed := self._race_itself(own, twice):
             self._race_at_limit(warmed)
             self._race_partners(warmed)
@@ -216,7 +236,11 @@ class Racer:
         return {table for violation in violations for table in pair.checker.tables_of(violation)}
 
     def _report_race(self, search: PairSearch, pair: Pair, violation: Violation) -> None:
-        trace = search.minimal_trace(violation.fingerprint)
+        is_proven = not self._scene.workers.may_reuse
+        with self._scene.workers.reusing(False):
+            if not is_proven:
+                search = self._repeat_on_new_workers(search, pair, violation)
+            trace = search.minimal_trace(violation.fingerprint)
         if trace is None:
             self._skip("an anomaly appeared once and did not repeat")
             return
@@ -224,6 +248,23 @@ class Racer:
         self._report.races.append(
             Race(violation.fingerprint, violation.severity, pair.config.test, encode(trace))
         )
+
+    def _repeat_on_new_workers(
+        self, search: PairSearch, pair: Pair, violation: Violation
+    ) -> PairSearch:
+        """Return a search that has found the same violation, with sequential runs of its own."""
+        fresh = PairSearch(self._pair(pair.partner, pair.config))
+        fresh.run(search.found[violation.fingerprint][1])
+        repeated = fresh.found.get(violation.fingerprint)
+        if repeated is None or repeated[0].severity is not violation.severity:
+            raise StaleWorkerError
+        return fresh
+
+
+def _outline(record: RunRecord) -> tuple[list[int], list[str]]:
+    """Return the statuses and the statements of a run, which must not depend on the age of its workers."""
+    statuses = [response.status for response in record.responses.values()]
+    return statuses, statement_texts(record.accesses)
 
 
 def _succeeds(record: RunRecord, request: int) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
@@ -10,16 +11,13 @@ from time import monotonic
 from demi.webapp.scenes.databases.base import Link, ProxyLink, readable
 from demi.webapp.scenes.databases.sqlite import SqliteCopy, SqliteLink
 from demi.webapp.scenes.messages import (
-    Channel,
     DatabaseCall,
     Response,
     SceneError,
     SqliteOutcome,
     SqliteStatement,
     StartWorker,
-    StopWorker,
     WorkerFailure,
-    WorkerStarted,
 )
 from demi.webapp.scenes.scene import Scene
 from demi.webapp.scenes.statements import Statement, parse_sql
@@ -27,6 +25,7 @@ from demi.webapp.scenes.statements import Statement, parse_sql
 PATIENCE_SECONDS = 30.0
 """How long a request may be silent before its scene is given up. It never decides an order."""
 LOCK_POLL_SECONDS = 0.004
+WORKERS_PER_SCENE = 2
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -43,6 +42,11 @@ class Access:
     """The tables that its transaction had written or locked before."""
 
 
+def statement_texts(accesses: Iterable[Access]) -> list[str]:
+    """Return the statements without their values, by which two runs can be compared."""
+    return [access.statement.text for access in accesses]
+
+
 class RacingRequest:
     """A request in its worker. At rest it has a `pending` statement or a `response`."""
 
@@ -51,13 +55,10 @@ class RacingRequest:
     ) -> None:
         self._scene, self.index = scene, index
         self._is_debugged = bool(terminal)
-        self._channel, theirs = Channel.pair()
-        try:
-            started = scene.ask_fork(start, [theirs.fileno(), *terminal])
-        finally:
-            theirs.close()
-        assert isinstance(started, WorkerStarted)
-        self._pid = started.pid
+        self._slot = index % WORKERS_PER_SCENE
+        self._worker = scene.workers.start(self._slot, start, terminal)
+        self._channel = self._worker.channel
+        self._has_stopped = False
         self._proxies: list[ProxyLink] = []
         self._sqlite = {
             copy.address.key: SqliteLink(copy, self._channel)
@@ -150,11 +151,13 @@ class RacingRequest:
                 raise SceneError("the process of a request has died")
 
     def stop(self) -> None:
-        """End the process. When this returns, the databases have released its locks."""
-        if self._pid:
-            pid, self._pid = self._pid, 0
-            with suppress(SceneError):
-                self._scene.ask_fork(StopWorker(pid))
-            self._channel.close()
-            while self._proxies:
-                self._proxies.pop().close()
+        """Give up the worker. When this returns, the databases have released the request's locks."""
+        if self._has_stopped:
+            return
+        self._has_stopped = True
+        if self.response is not None and self.response.is_worker_idle:
+            self._scene.workers.keep(self._slot, self._worker)
+        else:
+            self._scene.workers.stop(self._worker)
+        while self._proxies:
+            self._proxies.pop().close()

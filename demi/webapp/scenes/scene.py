@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,13 +19,11 @@ from demi.webapp.scenes.messages import (
     REDIS,
     SQLITE,
     Channel,
-    Message,
     PrepareScene,
-    SceneError,
     SceneOffer,
     Snapshot,
-    WorkerFailure,
 )
+from demi.webapp.scenes.workers import Workers
 
 Tables = dict[str, list[Row]]
 
@@ -86,7 +83,7 @@ class Scene:
     def __init__(self, offer: SceneOffer, fork: Channel, copies: Copies) -> None:
         self.observed, self.neighbours = offer.observed, offer.neighbours
         self.runs = 0
-        self._fork = fork
+        self.workers = Workers(fork)
         self.databases: dict[str, DatabaseCopy] = {}
         """The copies, by the name of their node."""
         snapshots = {}
@@ -112,14 +109,6 @@ class Scene:
             PrepareScene(paths, ports, str(copies.folder), offer.imported, load_rules(Path.cwd()))
         )
 
-    def ask_fork(self, message: Message, descriptors: Sequence[int] = ()) -> Message:
-        with suppress(ConnectionError):
-            self._fork.send(message, descriptors)
-        answer = self._fork.receive()
-        if answer is None or isinstance(answer, WorkerFailure):
-            raise SceneError(answer.reason if answer else "the fork of the test process has ended")
-        return answer
-
     def restore(self, snapshots: Mapping[str, Snapshot]) -> None:
         for name, copy in self.databases.items():
             copy.restore(snapshots[name])
@@ -141,6 +130,6 @@ class Scene:
         return self._start_state(snapshots)
 
     def close(self) -> None:
-        self._fork.hang_up()
+        self.workers.close()
         for listener in self.listeners:
             listener.close()

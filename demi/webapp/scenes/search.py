@@ -11,7 +11,9 @@ from demi.core.events import Event, Program
 from demi.core.invariant import Violation
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.trace.model import Trace
+from demi.webapp.scenes.messages import StaleWorkerError
 from demi.webapp.scenes.pair import Pair
+from demi.webapp.scenes.racing_request import Access, statement_texts
 from demi.webapp.scenes.schedules import Preemption, Preemptions, preemption_points, preemptions_of
 from demi.webapp.scenes.statements import ANY_TABLE
 from demi.webapp.scenes.world import SceneWorld
@@ -55,10 +57,23 @@ class PairSearch:
         )
 
     def run(self, schedule: Schedule) -> None:
+        """Run a schedule, and enter its violation in `found`."""
         with self._subject(self._contested) as subject:
             violation = execute(subject, Preemptions(*schedule), 0).violation
+            assert isinstance(subject.world, SceneWorld)
+            self._check_start(schedule, subject.world.execution.accesses)
         if violation is not None:
             self.found.setdefault(violation.fingerprint, (violation, schedule))
+
+    def _check_start(self, schedule: Schedule, accesses: Sequence[Access]) -> None:
+        """Make sure that reused workers began as they did in the run from which the schedule was made."""
+        first, preemptions = schedule
+        if self._pair.scene.workers.may_reuse and preemptions:
+            before_stop = preemptions[0][1]
+            expected = self._sequential[first].accesses_of(first)
+            own = [access for access in accesses if access.request == first]
+            if statement_texts(own[:before_stop]) != statement_texts(expected[:before_stop]):
+                raise StaleWorkerError
 
     def explore(self, max_runs: int) -> bool:
         """Try every order of conflicting statements. Return whether the budget sufficed."""

@@ -160,7 +160,7 @@ class PairChecker:
             (DATABASE, ", ".join(filter(None, (copy.product, copy.isolation))), "")
             for copy in copies
         ]
-        rows += [(CAVEAT, caveat, "") for caveat in _caveats(racing, record, key)]
+        rows += [(CAVEAT, caveat, "") for caveat in _caveats(racing, record)]
         return replace(detail, key=key, rows=tuple(rows))
 
     def _describe_lock_error(self, anomaly: Anomaly) -> Detail:
@@ -267,7 +267,7 @@ def _table_accesses(record: RunRecord, request: int) -> list[Access]:
     return [access for access in record.accesses_of(request) if access.statement.table]
 
 
-def _caveats(racing: Sequence[Access], record: RunRecord, key: str) -> Iterator[str]:
+def _caveats(racing: Sequence[Access], record: RunRecord) -> Iterator[str]:
     """Yield the ways in which production may differ from the tests that matter for this finding."""
     on_sqlite = [
         access for access in record.accesses if access.link.database.address.engine == SQLITE
@@ -282,7 +282,7 @@ def _caveats(racing: Sequence[Access], record: RunRecord, key: str) -> Iterator[
             "The code asks for FOR UPDATE, which SQLite ignores. On PostgreSQL or MySQL that lock may prevent"
             " this race; run the tests on the engine of production."
         )
-    if key.endswith(DATABASE_LOCKED):
+    if any(DATABASE_LOCKED in response.error for response in record.responses.values()):
         yield (
             "SQLite fails a transaction that has read and then writes while another one writes; BEGIN"
             " IMMEDIATE avoids that. Other engines let both go on, and may show races that this error hides."

@@ -21,7 +21,6 @@ from demi.core.invariant import Severity
 from demi.trace.codec import load
 
 PROJECTS = Path(__file__).parent / "projects"
-pytestmark = pytest.mark.slow
 
 
 class Project:
@@ -152,6 +151,7 @@ def test_a_function_races_and_the_database_and_files_stay_as_without_demi(tmp_pa
         ("test_failing", pytest.ExitCode.TESTS_FAILED),
     ],
 )
+@pytest.mark.slow
 def test_only_a_session_that_raced_something_passes(tmp_path, test, code):
     project = Project("tasks", tmp_path)
     assert project.race("-k", test).returncode == code
@@ -174,6 +174,15 @@ def test_the_last_place_below_a_limit_is_found_replayed_debugged_and_gone_after_
     assert project.race().returncode == ExitCode.OK
 
 
+def test_what_a_worker_remembers_neither_hides_a_race_nor_makes_one(tmp_path):
+    project = Project("tasks", tmp_path)
+    done = project.race("--demi-strict", "-k", "remembering or rate_limit")
+    assert "2 of 2" in done.stdout and "skipped" not in done.stdout
+    assert len(list(project.folder.glob("traces/*"))) == 1
+    assert list(project.traces()) == ["jobs in count_run"]
+
+
+@pytest.mark.slow
 def test_a_payment_that_is_sent_twice(tmp_path):
     project = Project("tasks", tmp_path)
     assert project.race("-k", "bare").returncode == ExitCode.VIOLATION
@@ -181,6 +190,7 @@ def test_a_payment_that_is_sent_twice(tmp_path):
     assert "payments.invalid" in trace.violation.detail.text
 
 
+@pytest.mark.slow
 def test_the_printed_entry_accepts_a_race(tmp_path):
     project = Project("tasks", tmp_path)
     project.race("-k", "racy")
@@ -192,6 +202,7 @@ def test_the_printed_entry_accepts_a_race(tmp_path):
     assert project.race("-k", "racy").returncode == pytest.ExitCode.USAGE_ERROR
 
 
+@pytest.mark.slow
 def test_xdist_reports_a_race_once(tmp_path):
     project = Project("tasks", tmp_path)
     project.edit("tasks.py", '"tasks.db"', '":memory:"')
@@ -201,6 +212,7 @@ def test_xdist_reports_a_race_once(tmp_path):
 
 
 @pytest.mark.parametrize("platform", ["docker", "macos"])
+@pytest.mark.slow
 def test_other_platforms(tmp_path, platform):
     project = wallet(tmp_path)
     if platform == "macos":
@@ -210,6 +222,16 @@ def test_other_platforms(tmp_path, platform):
     assert key == "account in charge" and "FOR UPDATE" in rows(trace, "caveat")[0]
 
 
+def test_httpx_with_a_rolled_back_fixture_under_pytest_asyncio(tmp_path):
+    pytest.importorskip("pytest_asyncio")
+    project = Project("wallet", tmp_path, "-p pytest_asyncio.plugin -o asyncio_mode=auto")
+    project.edit("check_wallet.py", "pytestmark = pytest.mark.anyio", "")
+    done = project.race("-k", "deposit or locked")
+    assert done.returncode == ExitCode.VIOLATION and "2 of 2" in done.stdout
+    assert list(project.traces()) == ["account in charge"]
+
+
+@pytest.mark.slow
 def test_exhaustive_exploration_tries_more_orders_and_reports_the_same_race(tmp_path):
     project = Project("tasks", tmp_path)
     done = project.race("--demi-races-exhaustive", "-k", "racy")
@@ -217,6 +239,7 @@ def test_exhaustive_exploration_tries_more_orders_and_reports_the_same_race(tmp_
     assert list(project.traces()) == ["jobs in count_run"]
 
 
+@pytest.mark.slow
 def test_postgres_with_a_rolled_back_async_fixture(tmp_path, postgres):
     pytest.importorskip("asyncpg")
     project = wallet(tmp_path, postgres_url(postgres))
@@ -230,6 +253,7 @@ def test_postgres_with_a_rolled_back_async_fixture(tmp_path, postgres):
     assert run_client(postgres, "select count(*) from account;") == "0"
 
 
+@pytest.mark.slow
 def test_copies_are_removed_after_everything_is_killed(tmp_path, postgres):
     project = wallet(tmp_path, postgres_url(postgres))
     command = [sys.executable, "-m", "pytest", "--demi-races"]
@@ -249,6 +273,7 @@ def test_copies_are_removed_after_everything_is_killed(tmp_path, postgres):
     assert all(process.status() == psutil.STATUS_ZOMBIE for process in alive)
 
 
+@pytest.mark.slow
 def test_mariadb_with_an_async_driver(tmp_path, mariadb):
     pytest.importorskip("aiomysql")
     path = next(word for word in mariadb if word.startswith("--socket=")).partition("=")[2]
@@ -260,6 +285,7 @@ def test_mariadb_with_an_async_driver(tmp_path, mariadb):
     assert "demi_scene" not in run_client(mariadb, "show databases //")
 
 
+@pytest.mark.slow
 def test_redis(tmp_path):
     with scratch_server("redis") as client:
         project = Project("counter", tmp_path, REDIS_SOCKET=client[-1])
@@ -281,6 +307,7 @@ def test_django_warms_up_and_races_other_users_and_other_tests(tmp_path):
     assert len(list(project.folder.glob("media/*"))) == 1
 
 
+@pytest.mark.slow
 def test_manage_py_on_postgres(tmp_path, postgres):
     pytest.importorskip("psycopg")
     host = postgres_folder(postgres)

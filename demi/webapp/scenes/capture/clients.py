@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
+from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import TRACKER
@@ -27,6 +28,7 @@ class ClientHooks:
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
         self._routes = RouteNames()
+        TRACKER.worker_setups.append(_note_flask_errors)
 
     def by_module(self) -> dict[str, Callable[[Any], None]]:
         return {
@@ -57,8 +59,8 @@ class ClientHooks:
                     handler._force_user = model._base_manager.filter(
                         pk=again.forced_user[1]
                     ).first()
-                elif request.forced_user:
-                    handler._force_user = None
+                elif hasattr(handler, "_force_user"):
+                    handler._force_user = None if request.forced_user else user
                 response = real(handler, _environ_of(again, environ))
                 body = b"" if response.streaming else response.content
                 return _answer(response.status_code, response.items(), body)
@@ -221,13 +223,23 @@ def _environ_of(request: Request, original: dict[str, Any]) -> dict[str, Any]:
     }
 
 
+def _note_flask_errors(gate: Gate) -> None:
+    """Learn the exception behind a status 500, which Flask does not pass on to its caller."""
+    if (flask := sys.modules.get("flask")) is None:
+        return
+    # Extensions replace the public methods on each application, so only this one sees every exception.
+    real = flask.Flask._find_error_handler
+
+    def find_error_handler(app: Any, error: Exception, *rest: Any) -> Any:
+        gate.handled_error = getattr(error, "original_exception", None) or error
+        return real(app, error, *rest)
+
+    flask.Flask._find_error_handler = find_error_handler
+
+
 def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
-    gate, started = TRACKER.gate, []
+    started = []
     written: list[bytes] = []
-    if gate is not None and (flask := sys.modules.get("flask")):
-        flask.got_request_exception.connect(
-            lambda _, exception, **__: setattr(gate, "error", exception), weak=False
-        )
 
     def start_response(status: str, headers: Any, error: Any = None) -> Any:
         started.append((int(status[:3]), headers))

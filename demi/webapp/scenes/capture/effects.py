@@ -14,12 +14,17 @@ from demi.webapp.scenes.messages import IDEMPOTENCY_KEY
 class WorkerStub(Stub):
     """Each worker has its own stub, so the scheduler must recognize a repeated idempotency key."""
 
-    def __init__(self, rules: Sequence[StubRule], seed: str) -> None:
-        super().__init__(rules, seed)
+    def __init__(self, rules: Sequence[StubRule]) -> None:
+        super().__init__(rules)
         # Django's test settings collect mail in a list instead of sending it.
         self._outbox = getattr(sys.modules.get("django.core.mail"), "outbox", [])
-        self._already_sent = len(self._outbox)
+        self._already_sent = 0
         install(self)
+
+    def begin_request(self, seed: str) -> None:
+        """Forget the effects of the test and of earlier requests."""
+        self.begin_again({}, seed)
+        self._already_sent = len(self._outbox)
 
     def respond(
         self, method: str, url: str, headers: Mapping[str, str], body: bytes, label: str = ""

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from types import FrameType
 from typing import NoReturn, TypeVar
 
+from msgspec.structs import replace
+
 from demi.webapp.scenes.capture.call_sites import (
     current_stack,
     describe_frames,
@@ -17,12 +19,14 @@ from demi.webapp.scenes.capture.call_sites import (
     telling_frames,
 )
 from demi.webapp.scenes.messages import (
+    FIRST_ERROR_STATUS,
     Address,
     Channel,
     DatabaseCall,
     Message,
     PrepareScene,
     Proceed,
+    Response,
     SqliteOutcome,
     SqliteStatement,
     StartWorker,
@@ -36,23 +40,38 @@ class Gate:
     """What the hooks of one worker share."""
 
     def __init__(
-        self,
-        channel: Channel,
-        scene: PrepareScene,
-        start: StartWorker,
-        root: str,
-        terminal: list[int],
+        self, channel: Channel, scene: PrepareScene, root: str, terminal: list[int]
     ) -> None:
-        self._channel, self._scene, self._start = channel, scene, start
+        self._channel, self._scene = channel, scene
         self._root, self._terminal = root, terminal
         self._sending, self._executing = threading.RLock(), threading.RLock()
+        self.inherited: list[object] = []
+        """Connections of the test. They are kept, because their finalizers would talk to its database."""
+
+    def begin_request(self, start: StartWorker) -> None:
+        """Forget what is known about the last request."""
+        self._start = start
         self._calls = 0
         self.asks_row_lock = self.has_slept = False
         self.process_lock = ""
         """An in-process lock that cannot be seen on the stack."""
         self.error: BaseException | None = None
-        self.inherited: list[object] = []
-        """Connections of the test. They are kept, because their finalizers would talk to its database."""
+        """The exception that the application did not handle."""
+        self.handled_error: BaseException | None = None
+        """The last exception that an error handler of the application turned into a response."""
+
+    def respond(self, response: Response, close_connections: Callable[[], None]) -> Message | None:
+        """Send the response. If the worker is to be kept, return the scheduler's next message."""
+        # A thread that outlives its request may be waiting for the scheduler, and would take that message.
+        if not self._start.keeps_worker or not self._executing.acquire(blocking=False):
+            self.send(response)
+            return None
+        try:
+            close_connections()
+            self.send(replace(response, is_worker_idle=True))
+            return self._channel.receive()
+        finally:
+            self._executing.release()
 
     def send(self, message: Message) -> None:
         with self._sending:
@@ -111,9 +130,9 @@ class Gate:
                 finally:
                     self.send(SqliteOutcome(is_busy, connection.in_transaction))
 
-    def describe_error(self) -> tuple[str, list[str]]:
+    def describe_error(self, status: int) -> tuple[str, list[str]]:
         """Return the exception of the request, and the frames of the application that it passed."""
-        error = self.error
+        error = self.error or (self.handled_error if status >= FIRST_ERROR_STATUS else None)
         while isinstance(error, BaseExceptionGroup):
             error = error.exceptions[0]
         if error is None:

@@ -90,5 +90,6 @@ def _check_compiled_drivers(ports: Collection[int]) -> None:
 
 
 def isolate_request(seed: str) -> None:
-    """Give the temporary files of a new worker names of their own."""
+    """Discard the files that earlier requests wrote, and give temporary files names of their own."""
+    _files.disk = Disk(time.time)
     _files.random.seed(seed)

@@ -37,6 +37,7 @@ def hook_connections(module: Any) -> None:
 
     def send_packed_command(connection: Any, command: Any, *arguments: Any, **options: Any) -> Any:
         if type(connection) in kinds and TRACKER.gate is not None:
+            connections.add(connection)
             TRACKER.gate.announce_call()
         elif type(connection) in kinds and not TRACKER.is_paused:
             connections.add(connection)
@@ -47,11 +48,12 @@ def hook_connections(module: Any) -> None:
                 TRACKER.note(RedisSource(connection), parse_redis(words))
         return real_send(connection, command, *arguments, **options)
 
-    def set_up_worker(gate: Gate) -> None:
+    def drop_sockets(gate: Gate) -> None:
         for connection in connections:
             gate.inherited.append(dict(vars(connection)))
             connection._sock = connection._reader = connection._writer = None
 
+    def set_up_worker(gate: Gate) -> None:
         def copy_of(connection: Any) -> tuple[str, int]:
             port = gate.port_of(RedisSource(connection).address)
             connection.username = connection.password = connection.credential_provider = None
@@ -70,3 +72,4 @@ def hook_connections(module: Any) -> None:
 
     base.send_packed_command = send_packed_command
     TRACKER.worker_setups.append(set_up_worker)
+    TRACKER.request_setups.append(drop_sockets)

@@ -11,6 +11,7 @@ import getpass
 import os
 import sys
 import weakref
+from collections.abc import Container
 from typing import Any
 
 from demi.webapp.scenes.capture.gate import Gate
@@ -146,23 +147,10 @@ def _replace_pool(engine: Any, gate: Gate) -> None:
 
 
 def _set_up_worker(gate: Gate) -> None:
+    """Make the sessions and connections of the test behave like those that a request opens for itself."""
     connections = [connection for connection in _connections if not connection.closed]
-    for connection in connections:  # Without a driver connection, it reconnects at its next use.
-        gate.inherited.append(dict(vars(connection)))
-        connection._dbapi_connection = connection._transaction = connection._nested_transaction = (
-            None
-        )
-        connection._trans_context_manager = None
     sessions = list(_sessions)
-    for session in sessions:
-        gate.inherited.append(dict(vars(session)))
-        pending = list(session.new)
-        session._transaction = session._nested_transaction = session._trans_context_manager = None
-        for instance in pending:
-            if instance in session:
-                session.expunge(instance)
-        session.expire_all()
-        vars(session).pop("commit", None)  # Some fixtures replace it by `flush`.
+    objects_of_test = {id(instance): instance for session in sessions for instance in session}
     if orm := sys.modules.get("sqlalchemy.orm.session"):
         real = orm.SessionTransaction._connection_for_bind
 
@@ -175,15 +163,41 @@ def _set_up_worker(gate: Gate) -> None:
 
         orm.SessionTransaction._connection_for_bind = connection_for_bind
 
+    def reset_all(gate: Gate) -> None:
+        for connection in connections:
+            _detach_connection(connection, gate)
+        for session in list(_sessions):
+            _reset_session(session, objects_of_test, gate)
+
     def commit_shared() -> None:
         """Commit what was left open on the test's own session, as the overridden dependency would have."""
         for shared in (*sessions, *connections):
             if shared.in_transaction():
                 shared.commit()
 
+    TRACKER.request_setups.append(reset_all)
     if any(engine.dialect.is_async for engine in _sources):
         TRACKER.request_endings.append(
             lambda: sys.modules["sqlalchemy.util"].greenlet_spawn(commit_shared)
         )
     else:
         TRACKER.request_endings.append(commit_shared)
+
+
+def _detach_connection(connection: Any, gate: Gate) -> None:
+    """Take away the driver's connection without using it, so that the next statement opens a new one."""
+    gate.inherited.append(dict(vars(connection)))
+    connection._dbapi_connection = connection._trans_context_manager = None
+    connection._transaction = connection._nested_transaction = None
+
+
+def _reset_session(session: Any, kept_objects: Container[int], gate: Gate) -> None:
+    """Forget the transaction of a session without ending it, and all that the session has loaded."""
+    gate.inherited.append(dict(vars(session)))
+    unwanted = [*session.new, *(each for each in session if id(each) not in kept_objects)]
+    session._transaction = session._nested_transaction = session._trans_context_manager = None
+    for instance in unwanted:
+        if instance in session:
+            session.expunge(instance)
+    session.expire_all()
+    vars(session).pop("commit", None)  # Some fixtures replace it by `flush`.

@@ -231,6 +231,15 @@ def _observed_connection(base: Any) -> Any:
     return Connection
 
 
+def close_own_connections() -> None:
+    """Close the connections that this worker has opened, which frees their locks as its end would."""
+    for connection in list(_connections):
+        connection._demi.replacement = None
+        if connection._demi.pid == os.getpid():
+            _connections.discard(connection)
+            sqlite3.Connection.close(connection)
+
+
 def keep_inherited_connections() -> list[Any]:
     """Return all connections. A fork keeps them, since closing one could roll back the test's journal."""
     return list(_connections)

@@ -40,7 +40,9 @@ class Tracker:
         self.is_paused = False
         """demi itself is using a database, or this is a scene's fork."""
         self.worker_setups: list[Callable[[Gate], None]] = []
-        """What each hook does in a new worker to drop the connections of the test."""
+        """What each hook does once in a new worker to redirect connections to the copies."""
+        self.request_setups: list[Callable[[Gate], None]] = []
+        """What each hook does before a request to drop the connections of the test or of the last request."""
         self.request_endings: list[Callable[[], Any]] = []
         """What hooks do in a worker after a successful request. The result may be awaitable."""
         self.on_first_use: Callable[[Source], None] = lambda source: None

@@ -1,4 +1,4 @@
-"""Run one request in a process of its own, like one worker of a server."""
+"""Serve racing requests in a process of their own, like one worker of a server."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from demi.webapp.scenes.capture.effects import WorkerStub
 from demi.webapp.scenes.capture.gate import Gate
 from demi.webapp.scenes.capture.isolation import isolate_request, isolate_scene
 from demi.webapp.scenes.capture.password_hashes import speed_up_password_hashes
+from demi.webapp.scenes.capture.sqlite_hooks import close_own_connections
 from demi.webapp.scenes.capture.tracking import TRACKER
 from demi.webapp.scenes.messages import (
     FIRST_REFUSAL_STATUS,
@@ -49,20 +50,33 @@ def prepare_workers(scene: PrepareScene, channel: Channel) -> None:
 def run_worker(
     scene: PrepareScene, start: StartWorker, descriptors: list[int], send: Sender, root: str
 ) -> NoReturn:
+    """Serve the request of `start` and those that follow it, until the scheduler hangs up."""
     channel = Channel(descriptors[0])
-    gate = TRACKER.gate = Gate(channel, scene, start, root, descriptors[1:])
+    gate = TRACKER.gate = Gate(channel, scene, root, descriptors[1:])
+
+    def start_request(start: StartWorker) -> None:
+        gate.begin_request(start)
+        for set_up in TRACKER.request_setups:
+            set_up(gate)
+        isolate_request(start.seed)
+        stub.begin_request(start.seed)
+        # A new thread has no running event loop, no Flask context and no Django connection.
+        threading.Thread(target=serve, args=(start.request,)).start()
+
+    def serve(request: Request) -> None:
+        try:
+            status, body = _answer(gate, send, request)
+            response = Response(status, body, *gate.describe_error(status), stub.effects())
+            if isinstance(following := gate.respond(response, close_own_connections), StartWorker):
+                start_request(following)
+        except Exception as error:
+            gate.fail(f"its worker failed with {error!r}")
+
     try:
         for set_up in TRACKER.worker_setups:
             set_up(gate)
-        isolate_request(start.seed)
-        stub = WorkerStub(scene.stub_rules, start.seed)
-
-        def respond() -> None:
-            status, body = _answer(gate, send, start.request)
-            gate.send(Response(status, body, *gate.describe_error(), stub.effects()))
-
-        # A new thread has no running event loop, no Flask context and no Django connection.
-        threading.Thread(target=respond).start()
+        stub = WorkerStub(scene.stub_rules)
+        start_request(start)
         hang_up = select.poll()
         hang_up.register(channel.fileno(), select.POLLHUP)
         hang_up.poll()

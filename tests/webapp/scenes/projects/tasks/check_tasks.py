@@ -35,3 +35,11 @@ def test_charge(demi_race, headers):
 
 def test_without_requests():
     tasks.count_run()
+
+
+def test_remembering(demi_race):
+    demi_race(tasks.count_once_per_worker)
+
+
+def test_rate_limit(demi_race):
+    demi_race(tasks.count_with_rate_limit)

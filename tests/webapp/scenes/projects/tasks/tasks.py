@@ -40,3 +40,22 @@ def count_and_report(port):
     with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
         pass
     count_atomically()
+
+
+calls_in_process = []
+
+
+def count_once_per_worker():
+    """A worker that is reused skips the race."""
+    if os.getpid() not in calls_in_process:
+        calls_in_process.append(os.getpid())
+        count_run()
+
+
+def count_with_rate_limit():
+    """A worker that is reused fails from its third call on, which is no race."""
+    calls_in_process.append(os.getpid())
+    if calls_in_process.count(os.getpid()) > 2:
+        raise RuntimeError("too many calls")
+    database.execute("select runs from jobs").fetchall()
+    count_atomically()
