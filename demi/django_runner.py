@@ -49,7 +49,7 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
 
     def run_tests(self, *arguments: Any, **options: Any) -> Any:
         given = self._demi_arguments
-        race_options = RaceOptions.chosen(
+        race_options = RaceOptions.from_arguments(
             os.getcwd(),
             given.get("demi_races_runs"),
             bool(given.get("demi_races_exhaustive")),

@@ -23,7 +23,7 @@ class RacePlugin:
         if arguments.demi_races_runs is not None and arguments.demi_races_runs < 1:
             raise pytest.UsageError("--demi-races-runs must be at least 1")
         self._config = config
-        options = RaceOptions.chosen(
+        options = RaceOptions.from_arguments(
             str(config.invocation_params.dir),
             arguments.demi_races_runs,
             arguments.demi_races_exhaustive,

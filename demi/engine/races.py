@@ -28,6 +28,8 @@ COMMAND = "pytest"
 
 @dataclass(frozen=True, slots=True)
 class KeptRace:
+    """A race, with its trace file and its finding if it was saved and stored."""
+
     race: Race
     violation: Violation
     path: Path | None = None
@@ -36,6 +38,8 @@ class KeptRace:
 
 @dataclass(frozen=True, slots=True)
 class RaceResult:
+    """What a test session has found, and the exit code that follows from it."""
+
     races: list[KeptRace]
     """The worst first."""
     warnings: list[str]

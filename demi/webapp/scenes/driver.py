@@ -6,7 +6,7 @@ from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
 from demi.webapp.scenes.messages import FIRST_REFUSAL_STATUS
-from demi.webapp.scenes.replay import pair_of
+from demi.webapp.scenes.replay import load_pair
 from demi.webapp.scenes.search import PairSearch
 
 
@@ -18,7 +18,8 @@ class SceneDriver(DefaultDriver):
     def recheck(
         self, subject: Subject, trace: Trace, attempts: int, keep_going: KeepGoing = always
     ) -> RecheckResult:
-        pair = pair_of(subject.config)
+        """Try every single preemption of the recorded pair, and return the failure that still appears."""
+        pair = load_pair(subject.config)
         for order in ((0, 1),) if pair.is_symmetric else ((0, 1), (1, 0)):
             status = pair.sequential(order).responses[order[0]].status
             if status >= FIRST_REFUSAL_STATUS:

@@ -33,9 +33,11 @@ class RunRecord:
     """For each database, the rows of the tables that may have changed."""
 
     def accesses_of(self, request: int) -> list[Access]:
+        """Return the statements of one request."""
         return [access for access in self.accesses if access.request == request]
 
     def writes_of(self, request: int) -> set[str]:
+        """Return the tables that one request has written."""
         return {table for access in self.accesses_of(request) for table in access.statement.writes}
 
 
@@ -66,6 +68,7 @@ class Execution:
         scene.restore(start.snapshots)
 
     def start(self, index: int, breakpoint: Breakpoint | None = None) -> None:
+        """Start a request, and let it run to its first statement on a focus table."""
         message = StartWorker(self._requests[index], f"{self._variant}/{index}")
         terminal: tuple[int, ...] = ()
         if breakpoint is not None and breakpoint.request == index:
@@ -75,6 +78,7 @@ class Execution:
         self._advance(worker)
 
     def can_proceed(self, index: int) -> bool:
+        """Tell whether a request has a statement that is not waiting for a lock."""
         worker = self.workers[index]
         return worker.pending is not None and (worker.can_resume or not worker.is_blocked)
 
@@ -100,6 +104,7 @@ class Execution:
             raise SceneError(f"its requests send more than {MAX_STATEMENTS:,} statements")
 
     def _advance(self, worker: RacingRequest) -> None:
+        """Let a request run until its next event, its end, or a lock that the other request holds."""
         while True:
             worker.run_until_rest()
             others = [other for other in self.workers.values() if other is not worker]
@@ -136,6 +141,7 @@ class Execution:
         return response
 
     def record(self) -> RunRecord:
+        """End the run, and read the tables that it may have changed."""
         responses = {
             index: worker.response or Response(0) for index, worker in self.workers.items()
         }
@@ -146,5 +152,6 @@ class Execution:
         return RunRecord(responses, self.accesses, tables)
 
     def close(self) -> None:
+        """Stop all requests."""
         for worker in self.workers.values():
             worker.stop()

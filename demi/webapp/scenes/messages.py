@@ -106,6 +106,7 @@ class Observation(Struct):
 
     @property
     def is_successful_write(self) -> bool:
+        """Whether the request sent a writing statement and was not refused."""
         return bool(self.writes) and 0 < self.status < FIRST_REFUSAL_STATUS
 
 
@@ -121,7 +122,7 @@ class RaceOptions(Struct):
     """The script that runs the tests, if that is not pytest."""
 
     @classmethod
-    def chosen(
+    def from_arguments(
         cls, root: str, runs: int | None, exhaustive: bool, hosts: list[str] | None
     ) -> RaceOptions:
         """Make options of command-line arguments, which are None where they were not given."""
@@ -228,6 +229,8 @@ class StopWorker(Struct, tag=True):
 
 
 class WorkerStarted(Struct, tag=True):
+    """The fork's answer to `StartWorker`."""
+
     pid: int
 
 
@@ -255,10 +258,14 @@ class SqliteStatement(Struct, tag=True):
 
 
 class Proceed(Struct, tag=True):
+    """Lets an SQLite statement run. Unless `may_wait`, a locked database fails the statement."""
+
     may_wait: bool = True
 
 
 class SqliteOutcome(Struct, tag=True):
+    """Tells whether an SQLite statement found the database locked, and left a transaction open."""
+
     is_busy: bool
     in_transaction: bool
 
@@ -278,6 +285,8 @@ class Response(Struct, tag=True):
 
 
 class WorkerFailure(Struct, tag=True):
+    """A worker or fork cannot go on, for a reason that is not a result of the request."""
+
     reason: str
 
 
@@ -314,6 +323,7 @@ class Channel:
 
     @classmethod
     def pair(cls) -> tuple[Channel, Channel]:
+        """Return the two ends of a new channel."""
         first, second = _socket.socketpair()
         return cls(first.detach()), cls(second.detach())
 
@@ -321,6 +331,7 @@ class Channel:
         return self._socket.fileno()
 
     def send(self, message: Message, descriptors: Sequence[int] = ()) -> None:
+        """Send a message, together with copies of some file descriptors."""
         body = msgspec.msgpack.encode(message)
         data = len(body).to_bytes(_LENGTH_BYTES) + body
         if descriptors:

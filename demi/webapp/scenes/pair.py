@@ -44,14 +44,16 @@ class PairConfig(msgspec.Struct):
     """The script that runs the test, if that is not pytest."""
 
     def as_settings(self) -> dict[str, Any]:
+        """Return the fields as the settings of a target."""
         return dict(sorted(msgspec.structs.asdict(self).items()))
 
 
-def profile_of(config: Config) -> Profile:
+def make_profile(config: Config) -> Profile:
+    """Return the profile of a pair, which takes no generated inputs."""
     return Profile(steps=MAX_STATEMENTS, again=lambda inputs, seed: Program())
 
 
-def start_state(scene: Scene, warm_tables: Sequence[str], repeats: int) -> StartState:
+def build_start_state(scene: Scene, warm_tables: Sequence[str], repeats: int) -> StartState:
     """Return the state from which a pair starts."""
     start = scene.start
     if warm_tables:
@@ -98,11 +100,12 @@ class Pair:
             TARGET_DOC,
             self.make_world,
             lambda _: self.invariants,
-            profile_of,
+            make_profile,
             PairConfig().as_settings(),
         )
 
     def make_world(self, config: Config) -> SceneWorld:
+        """Return a world whose events are the statements on the configured tables."""
         return SceneWorld(self.scene, self.start, self.requests, set(config["tables"]) or None)
 
     def sequential(self, order: tuple[int, ...], variant: int = 0) -> RunRecord:

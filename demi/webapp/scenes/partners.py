@@ -38,6 +38,7 @@ class Partner:
     credentials: int = 0
 
     def request_in(self, scene: Scene) -> Request:
+        """Return the request with the keys, tokens and credentials that are valid in a scene."""
         request = _translate(self.donor, scene.start.rows)
         for other in (scene.observed, *scene.neighbours):
             if other.number == self.credentials:
@@ -49,7 +50,8 @@ class Partner:
         return request
 
 
-def donor_of(scene: Scene) -> Donor:
+def make_donor(scene: Scene) -> Donor:
+    """Find the database cells that hold the keys and tokens of a scene's request."""
     request = scene.observed.request
     text = " ".join(
         [request.path, request.query, str(request.headers), request.body.decode("latin-1")]
@@ -67,6 +69,7 @@ def donor_of(scene: Scene) -> Donor:
 
 
 def _translate(donor: Donor, rows: Mapping[str, Tables]) -> Request:
+    """Replace each key and token of a donor's request by what its cell holds in these rows."""
     replacements = {}
     for word, (database, table, index, column) in donor.cells.items():
         present = rows.get(database, {}).get(table, [])
@@ -107,7 +110,7 @@ def _overlap(own: Observation, other: Observation) -> int:
     return 4 * len(both_change) + 2 * len(both_write) + each_reads
 
 
-def partners_in_test(scene: Scene) -> Iterator[Partner]:
+def find_partners_in_test(scene: Scene) -> Iterator[Partner]:
     """Yield later requests of the same test, and then the scene's own request as another user."""
     own = scene.observed
     later = [
@@ -129,7 +132,7 @@ def partners_in_test(scene: Scene) -> Iterator[Partner]:
             yield Partner(Donor(own), other.number)
 
 
-def partners_from_other_tests(scene: Scene, donors: Sequence[Donor]) -> Iterator[list[Partner]]:
+def find_partners_in_other_tests(scene: Scene, donors: Sequence[Donor]) -> Iterator[list[Partner]]:
     """Yield, for each promising donor, the ways to send it: as its own user, or as the scene's."""
     own = scene.observed
     if own.request.method == FUNCTION:

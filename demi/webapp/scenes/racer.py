@@ -22,13 +22,13 @@ from demi.webapp.scenes.messages import (
     Skip,
     StaleWorkerError,
 )
-from demi.webapp.scenes.pair import Pair, PairConfig, start_state
+from demi.webapp.scenes.pair import Pair, PairConfig, build_start_state
 from demi.webapp.scenes.partners import (
     Donor,
     Partner,
-    donor_of,
-    partners_from_other_tests,
-    partners_in_test,
+    find_partners_in_other_tests,
+    find_partners_in_test,
+    make_donor,
 )
 from demi.webapp.scenes.racing_request import Access, statement_texts
 from demi.webapp.scenes.scene import Scene
@@ -78,7 +78,7 @@ class Racer:
             Partner(Donor(scene.observed)), PairConfig(manage_py=self._options.manage_py)
         )
         twice = own.sequential((0, 1))
-        self._check_repeats(twice)
+        self._check_copy(twice)
         report.raced.add(scene.observed.request.operation)
         if scene.workers.may_reuse and _outline(own.sequential((0, 1), OTHERS[0])) != _outline(
             twice
@@ -87,10 +87,14 @@ class Racer:
         if warmed := self._race_itself(own, twice):
             self._race_at_limit(warmed)
             self._race_partners(warmed)
-            self._donors.append(donor_of(scene))
+            self._donors.append(make_donor(scene))
 
     def _pair(self, partner: Partner, config: PairConfig, like: Pair | None = None) -> Pair:
-        start = like.start if like else start_state(self._scene, config.warm_tables, config.repeats)
+        start = (
+            like.start
+            if like
+            else build_start_state(self._scene, config.warm_tables, config.repeats)
+        )
         return Pair(self._scene, start, partner, config, self._accepted)
 
     def _skip(self, reason: str) -> None:
@@ -98,7 +102,8 @@ class Racer:
             Skip(reason, self._scene.observed.request.operation, is_partial=True)
         )
 
-    def _check_repeats(self, record: RunRecord) -> None:
+    def _check_copy(self, record: RunRecord) -> None:
+        """Raise SceneError unless the request does on the copy what it did in its test."""
         response, expected = record.responses[0], self._scene.observed.status
         if response.status != expected:
             cause = f" ({response.error})" if response.error else ""
@@ -168,13 +173,14 @@ class Racer:
             self._search(self._pair(Partner(Donor(self._scene.observed)), config))
 
     def _race_partners(self, own: Pair) -> None:
-        in_test = [[partner] for partner in partners_in_test(self._scene)]
+        """Race the request against requests of its own test, and then against those of earlier tests."""
+        in_test = [[partner] for partner in find_partners_in_test(self._scene)]
         operation = self._scene.observed.request.operation
         is_first_scene = all(
             donor.observed.request.operation != operation for donor in self._donors
         )
         from_others = list(
-            partners_from_other_tests(self._scene, self._donors if is_first_scene else ())
+            find_partners_in_other_tests(self._scene, self._donors if is_first_scene else ())
         )
         for candidates, attempts in ((in_test, PARTNERS_IN_TEST), (from_others, DONORS_TRIED)):
             fresh = (ways for ways in candidates if self._pair_key(ways[0]) not in self._paired)
@@ -185,6 +191,7 @@ class Racer:
                         break
 
     def _pair_key(self, partner: Partner) -> frozenset[str]:
+        """Return what identifies a pair across scenes, so that it is raced only once."""
         own, other = self._scene.observed, partner.donor.observed
         scope = (
             own.test
@@ -236,6 +243,7 @@ class Racer:
         return {table for violation in violations for table in pair.checker.tables_of(violation)}
 
     def _report_race(self, search: PairSearch, pair: Pair, violation: Violation) -> None:
+        """Record a violation on new workers, and add its trace to the report."""
         is_proven = not self._scene.workers.may_reuse
         with self._scene.workers.reusing(False):
             if not is_proven:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
 
-from demi.webapp.scenes.databases.base import Link, ProxyLink, readable
+from demi.webapp.scenes.databases.base import Link, ProxyLink, wait_readable
 from demi.webapp.scenes.databases.sqlite import SqliteCopy, SqliteLink
 from demi.webapp.scenes.messages import (
     DatabaseCall,
@@ -75,6 +75,7 @@ class RacingRequest:
 
     @property
     def links(self) -> list[Link]:
+        """Its open connections to the copies."""
         return [*self._sqlite.values(), *self._proxies]
 
     def run_until_rest(self) -> None:
@@ -116,7 +117,7 @@ class RacingRequest:
     def _relay(self, timeout: float) -> bool:
         """Handle one source that has data. The worker's channel comes first: it announces each statement."""
         ends = {end: link for link in self._proxies for end in (link.server, link.client)}
-        ready = readable([self._channel, *ends, *self._scene.listeners], timeout)
+        ready = wait_readable([self._channel, *ends, *self._scene.listeners], timeout)
         if not ready:
             return False
         if ready[0] is self._channel:

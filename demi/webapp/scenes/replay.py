@@ -30,10 +30,10 @@ from demi.webapp.scenes.pair import (
     TARGET_DOC,
     Pair,
     PairConfig,
-    profile_of,
-    start_state,
+    build_start_state,
+    make_profile,
 )
-from demi.webapp.scenes.partners import Donor, Partner, donor_of
+from demi.webapp.scenes.partners import Donor, Partner, make_donor
 from demi.webapp.scenes.scene import Copies, Scene
 from demi.webapp.scenes.world import SceneWorld
 
@@ -81,7 +81,7 @@ class PausedTest:
                         config.partner_test,
                         config.partner_request,
                     ):
-                        start = start_state(scene, config.warm_tables, config.repeats)
+                        start = build_start_state(scene, config.warm_tables, config.repeats)
                         return Pair(
                             scene,
                             start,
@@ -90,12 +90,13 @@ class PausedTest:
                             AcceptedList.load(Path.cwd()),
                         )
                 return None
-            donors.append(donor_of(scene))
+            donors.append(make_donor(scene))
             scene.close()
             self._channel.send(SceneReport())
         return None
 
     def last_output_line(self) -> str:
+        """Return the line of the test runner's output that most likely says what went wrong."""
         self._output.seek(0)
         lines = self._output.read().decode("utf-8", "replace").strip().splitlines()
         return next(
@@ -157,7 +158,7 @@ def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
 _paused: dict[tuple[int, bytes], tuple[PausedTest, Pair]] = {}
 
 
-def pair_of(settings: Config) -> Pair:
+def load_pair(settings: Config) -> Pair:
     """Return the pair that the settings of a trace name. Its test is run once for all its worlds."""
     config = msgspec.convert({**settings, "tables": []}, PairConfig)
     if not config.test:
@@ -201,13 +202,13 @@ def _run_tests(config: PairConfig) -> tuple[PausedTest, Pair]:
 
 
 def _make_world(settings: Config) -> SceneWorld:
-    return pair_of(settings).make_world(settings)
+    return load_pair(settings).make_world(settings)
 
 
 def _invariants(settings: Config) -> Sequence[Invariant]:
-    return pair_of(settings).invariants
+    return load_pair(settings).invariants
 
 
 TARGET = Target(
-    TARGET_NAME, TARGET_DOC, _make_world, _invariants, profile_of, PairConfig().as_settings()
+    TARGET_NAME, TARGET_DOC, _make_world, _invariants, make_profile, PairConfig().as_settings()
 )

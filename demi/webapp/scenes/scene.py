@@ -37,7 +37,8 @@ class Copies:
         self._copies: dict[str, tuple[DatabaseCopy, list[str]]] = {}
         self._made = 0
 
-    def copy_of(self, snapshot: Snapshot) -> DatabaseCopy:
+    def ensure_copy(self, snapshot: Snapshot) -> DatabaseCopy:
+        """Return a copy with the schema of a snapshot, making a new one if necessary."""
         address = snapshot.address
         copy, schema = self._copies.get(address.key, (None, None))
         if isinstance(copy, ServerCopy) and (copy.address, schema) == (address, snapshot.schema):
@@ -61,9 +62,10 @@ class Copies:
             is_outdated = copy.address.engine in engines and schemas.get(copy.address) != schema
             if is_outdated or not isinstance(copy, ServerCopy):
                 self._copies.pop(key)[0].close()
-        return [self.copy_of(snapshot) for snapshot in snapshots]
+        return [self.ensure_copy(snapshot) for snapshot in snapshots]
 
     def close(self) -> None:
+        """Remove all copies."""
         while self._copies:
             self._copies.popitem()[1][0].close()
         self._scratch.close()
@@ -110,6 +112,7 @@ class Scene:
         )
 
     def restore(self, snapshots: Mapping[str, Snapshot]) -> None:
+        """Put each copy into the state of its snapshot."""
         for name, copy in self.databases.items():
             copy.restore(snapshots[name])
 
@@ -130,6 +133,7 @@ class Scene:
         return self._start_state(snapshots)
 
     def close(self) -> None:
+        """End the fork and its workers. The copies stay for the next scene."""
         self.workers.close()
         for listener in self.listeners:
             listener.close()

@@ -51,7 +51,7 @@ class Preemptions:
         return 0
 
 
-def preemptions_of(world: SceneWorld, events: Sequence[Event]) -> list[Preemption]:
+def find_preemptions(world: SceneWorld, events: Sequence[Event]) -> list[Preemption]:
     """Run a schedule, and return the places at which it leaves a request that could have gone on."""
     world.reset(0)
     found, current = [], events[0][2]
@@ -78,7 +78,7 @@ def _conflict(own: Statement, other: Statement) -> bool:
     return own.conflicts_with(other) and not are_blind_inserts
 
 
-def preemption_points(own: Sequence[Access], other: Sequence[Access]) -> list[int]:
+def rank_preemption_points(own: Sequence[Access], other: Sequence[Access]) -> list[int]:
     """Return the ordinals before which stopping a request can matter, the most promising first.
 
     A stop matters only between two statements that both conflict with the other request. The likeliest

@@ -14,7 +14,12 @@ from demi.trace.model import Trace
 from demi.webapp.scenes.messages import StaleWorkerError
 from demi.webapp.scenes.pair import Pair
 from demi.webapp.scenes.racing_request import Access, statement_texts
-from demi.webapp.scenes.schedules import Preemption, Preemptions, preemption_points, preemptions_of
+from demi.webapp.scenes.schedules import (
+    Preemption,
+    Preemptions,
+    find_preemptions,
+    rank_preemption_points,
+)
 from demi.webapp.scenes.statements import ANY_TABLE
 from demi.webapp.scenes.world import SceneWorld
 
@@ -24,6 +29,8 @@ Schedule = tuple[int, tuple[Preemption, ...]]
 
 
 class PairSearch:
+    """Runs schedules of one pair. `found` holds the first schedule that showed each fingerprint."""
+
     def __init__(self, pair: Pair) -> None:
         self._pair = pair
         orders = [(0, 1)] if pair.is_symmetric else [(0, 1), (1, 0)]
@@ -47,7 +54,7 @@ class PairSearch:
                 for access in each.accesses
                 if self._pair.is_symmetric or access.request != first
             ]
-            points = preemption_points(record.accesses_of(first), others)
+            points = rank_preemption_points(record.accesses_of(first), others)
             by_request.append([(first, ((first, ordinal),)) for ordinal in points])
         return [schedule for group in zip_longest(*by_request) for schedule in group if schedule]
 
@@ -94,7 +101,7 @@ class PairSearch:
                     events: Sequence[Event] = [
                         choice for choice in choices if isinstance(choice, tuple)
                     ]
-                    schedule = events[0][2], tuple(preemptions_of(subject.world, events))
+                    schedule = events[0][2], tuple(find_preemptions(subject.world, events))
                     self.found[violation.fingerprint] = violation, schedule
         return result.complete
 

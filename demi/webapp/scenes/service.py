@@ -45,6 +45,7 @@ class SchedulerProcess:
         theirs.close()
 
     def close(self) -> None:
+        """End the process, and wait until it has removed its copies."""
         self.channel.hang_up()
         self._process.wait()
 

@@ -76,6 +76,7 @@ class RaceSession:
         setattr(unittest.TestCase, "_callTestMethod", call_test_method)  # noqa: B010
 
     def finish(self) -> SceneReport:
+        """Stop the scheduler, and return the report of all scenes."""
         self.recorder.end_test(has_passed=False)
         if self._scheduler is not None:
             self._scheduler.close()

@@ -58,12 +58,14 @@ class Statement:
 
     @property
     def label(self) -> str:
+        """The verb and the table, without the characters that event ids reserve."""
         return "".join(
             c for c in f"{self.verb} {self.table}".strip() if c.isprintable() and c != "#"
         )
 
     @property
     def tables(self) -> frozenset[str]:
+        """All tables that it reads, writes or locks."""
         return self.reads | self.locks
 
     @property

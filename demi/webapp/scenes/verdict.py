@@ -33,6 +33,8 @@ Sequential = Callable[[tuple[int, ...], int], RunRecord]
 
 
 class PairChecker:
+    """Compares the concurrent runs of one pair with the runs that `sequential` makes."""
+
     def __init__(
         self,
         scene: Scene,
@@ -66,6 +68,7 @@ class PairChecker:
         )
 
     def check(self, record: RunRecord) -> Detail | None:
+        """Return how a run differs from every sequential order, or None if one order explains it."""
         seen = self._service_run(record)
         anomaly = self._quick.check(self._scenario, seen)
         if anomaly is not None and anomaly.grade > Grade.ERROR:
@@ -77,6 +80,7 @@ class PairChecker:
         return self._tables.get(violation.detail.key, [])
 
     def inconclusive_reason(self) -> str:
+        """Return why the runs of this pair could not be checked, or ""."""
         if any(checker.is_unsteady(self._scenario) for checker in (self._quick, self._thorough)):
             return "equal sequential runs are answered differently, so there is nothing to compare with"
         return ""
@@ -90,6 +94,7 @@ class PairChecker:
         return self._service_run(self._sequential(order, variant))
 
     def _service_run(self, record: RunRecord) -> ServiceRun:
+        """Convert a run to the form that the common checker compares."""
         results: list[HttpResult | None] = [None] * len(self._requests)
         finished = [
             *dict.fromkeys(
@@ -130,6 +135,7 @@ class PairChecker:
         )
 
     def _describe(self, anomaly: Anomaly, record: RunRecord) -> Detail:
+        """Turn an anomaly into a finding that names its cause, its statements and its database."""
         failed = {index: response for index, response in record.responses.items() if response.error}
         racing = _racing_accesses(anomaly, record, [*failed])
         key = anomaly.key

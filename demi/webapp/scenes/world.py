@@ -28,7 +28,17 @@ _SQLITE_WRITE_LOCK = "the write lock of SQLite"
 
 
 class SceneWorld(View):
-    """Statements on tables outside `focus` are folded into the step before them; None folds nothing."""
+    """Two racing requests as a `World`, and as the `View` that invariants see of it.
+
+    The methods without a docstring, and their names, are those of the protocol in `core/world.py`.
+
+    Args:
+        scene: The scene in which the requests run.
+        start: The content of the databases at the start of each run.
+        requests: The requests `A` and `B`.
+        focus: The tables whose statements are events, or None for all. A statement on another table
+            is folded into the step before it.
+    """
 
     capabilities = Capabilities(
         how="in forks of a test", given="the order of work between statements"
@@ -53,6 +63,7 @@ class SceneWorld(View):
 
     @property
     def execution(self) -> Execution:
+        """The run in progress."""
         assert self._execution is not None, "reset comes first"
         return self._execution
 
@@ -65,6 +76,7 @@ class SceneWorld(View):
         return Step((int(Kind.START), -1, 0, 0), sent=self._new_events())
 
     def _new_events(self) -> list[Event]:
+        """Enable an event for each request that has come to a statement, and return these events."""
         sent = []
         for index, worker in self.execution.workers.items():
             access = worker.pending
@@ -81,6 +93,7 @@ class SceneWorld(View):
         return sent
 
     def access_of(self, event: Event) -> Access:
+        """Return the statement that an event delivers."""
         return self._events[event][0]
 
     def enabled(self) -> list[Event]:
@@ -194,6 +207,7 @@ def _summarize(accesses: Sequence[Access]) -> str:
 
 
 def _table_access(accesses: Sequence[Access], dropped_locks: set[str]) -> TableAccess:
+    """Return what a step reads and writes, which tells exploration whether two steps commute."""
     reads, writes = {ANY_TABLE}, set(dropped_locks)
     for access in accesses:
         statement = access.statement

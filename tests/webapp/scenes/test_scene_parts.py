@@ -79,7 +79,7 @@ def test_a_trace_can_only_name_tests_of_this_project(tmp_path, monkeypatch, sett
     monkeypatch.chdir(tmp_path / "project")
     monkeypatch.setattr(replay.subprocess, "Popen", lambda *_, **__: pytest.fail("it was started"))
     with pytest.raises(TargetError):
-        replay.pair_of(settings | {"partner_test": settings["test"]})
+        replay.load_pair(settings | {"partner_test": settings["test"]})
 
 
 def test_a_copy_keeps_only_the_chosen_tables_of_a_run(tmp_path):

@@ -59,7 +59,7 @@ def current_stack() -> Iterator[FrameType]:
             frame = greenlet.gr_frame
 
 
-def telling_frames(stack: Iterable[FrameType], root: str) -> list[FrameType]:
+def select_frames(stack: Iterable[FrameType], root: str) -> list[FrameType]:
     """Return the frames of the application or, without any, those of the next best origin."""
     ranked: list[tuple[Origin, FrameType]] = []
     for frame in stack:
@@ -75,13 +75,14 @@ def telling_frames(stack: Iterable[FrameType], root: str) -> list[FrameType]:
 
 
 def describe_frames(frames: list[FrameType], root: str) -> list[str]:
+    """Return the innermost frames as `file:line function`."""
     return [
         f"{_classify(frame.f_code.co_filename, root)[1]}:{frame.f_lineno} {frame.f_code.co_name}"
         for frame in frames[:MAX_FRAMES]
     ]
 
 
-def held_lock(frames: Iterable[FrameType]) -> str:
+def find_held_lock(frames: Iterable[FrameType]) -> str:
     """Return the name of a held thread or asyncio lock that one of these functions refers to, or ""."""
     for frame in frames:
         names = frame.f_code.co_names

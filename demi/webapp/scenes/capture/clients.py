@@ -31,6 +31,7 @@ class ClientHooks:
         TRACKER.worker_setups.append(_note_flask_errors)
 
     def by_module(self) -> dict[str, Callable[[Any], None]]:
+        """Return, for each module of a test client, the function that hooks it."""
         return {
             "django.test.client": self._hook_django,
             "werkzeug.test": self._hook_werkzeug,

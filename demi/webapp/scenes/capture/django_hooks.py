@@ -13,6 +13,8 @@ _ENGINES = {"postgresql": (POSTGRES, 5432), "mysql": (MYSQL, 3306)}
 
 
 class DjangoSource(Source):
+    """The database server of one of Django's connections."""
+
     def __init__(self, database: Any) -> None:
         self._database = database
         self.address = _configured_address(database)

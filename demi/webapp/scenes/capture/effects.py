@@ -38,6 +38,7 @@ class WorkerStub(Stub):
         return response
 
     def effects(self) -> dict[str, list[Any]]:
+        """Return the outgoing requests and mail of the current request, by destination."""
         mail = [
             {"to": sorted(map(str, sent.recipients())), "subject": str(sent.subject)}
             for sent in self._outbox[self._already_sent :]

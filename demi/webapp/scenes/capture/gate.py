@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from demi.webapp.scenes.capture.call_sites import (
     current_stack,
     describe_frames,
-    held_lock,
-    telling_frames,
+    find_held_lock,
+    select_frames,
 )
 from demi.webapp.scenes.messages import (
     FIRST_ERROR_STATUS,
@@ -74,10 +74,12 @@ class Gate:
             self._executing.release()
 
     def send(self, message: Message) -> None:
+        """Send a message to the scheduler, from any thread."""
         with self._sending:
             self._channel.send(message)
 
     def fail(self, reason: str) -> NoReturn:
+        """Tell the scheduler why the scene cannot be raced, and end this process."""
         self.send(WorkerFailure(reason))
         os._exit(0)
 
@@ -88,15 +90,16 @@ class Gate:
         return self._scene.ports[address.key]
 
     def sqlite_path(self, address: Address) -> str | None:
+        """Return the path of the copy of an SQLite database, or None if it was not copied."""
         return self._scene.sqlite_paths.get(address.key)
 
     def announce_call(self) -> None:
         """Tell the scheduler where the next statement comes from."""
-        frames = telling_frames(current_stack(), self._root)
+        frames = select_frames(current_stack(), self._root)
         if not frames:  # This is a driver's own thread; the call was announced before it got here.
             return
         self._calls += 1
-        lock = held_lock(frames) or self.process_lock
+        lock = find_held_lock(frames) or self.process_lock
         described = describe_frames(frames, self._root)
         self.send(DatabaseCall(self._calls, described, lock, self.asks_row_lock, self.has_slept))
         self.asks_row_lock = self.has_slept = False
@@ -142,7 +145,7 @@ class Gate:
             frames.append(entry.tb_frame)
             entry = entry.tb_next
         text = f"{type(error).__name__}: {' '.join(str(error).split())[:160]}"
-        return text, describe_frames(telling_frames(reversed(frames), self._root), self._root)
+        return text, describe_frames(select_frames(reversed(frames), self._root), self._root)
 
     def _open_debugger(self, frame: FrameType) -> None:
         import pdb

@@ -68,6 +68,7 @@ class Recorder:
         return bool(self._test) and TRACKER.observation is None and not TRACKER.is_paused
 
     def begin_test(self, test: str) -> None:
+        """Begin to observe the requests of a test."""
         self._test, self._observations = test, []
 
     def end_test(self, has_passed: bool) -> None:
@@ -132,13 +133,14 @@ class Recorder:
             yield observed
         finally:
             TRACKER.observation = None
-            if self._keeps(observed, scene) and scene is not None:
+            if self._should_keep(observed, scene) and scene is not None:
                 scene.imported = list(sys.modules)[module_count:]
                 self._scenes.append(scene)
             elif scene is not None:
                 scene.fork.close()
 
-    def _keeps(self, observed: Observation, scene: _Scene | None) -> bool:
+    def _should_keep(self, observed: Observation, scene: _Scene | None) -> bool:
+        """Count a finished request, and tell whether its scene is worth racing."""
         operation, report = observed.request.operation, self.report
         report.requests += 1
         report.database_requests += bool(observed.databases)
@@ -167,6 +169,7 @@ class Recorder:
         self.report.skips.add(Skip(reason, observed.request.operation))
 
     def _offer(self, scene: _Scene) -> None:
+        """Hand a scene to the scheduler, and wait for its report."""
         observed = scene.observed
         nearest = sorted(self._observations, key=lambda other: abs(other.number - observed.number))
         offer = SceneOffer(
@@ -201,4 +204,5 @@ class Recorder:
 
 
 def _shape(observed: Observation) -> frozenset[tuple[str, str]]:
+    """Return the verbs and tables of a request's writes, by which its scenes are told apart."""
     return frozenset(observed.writes)

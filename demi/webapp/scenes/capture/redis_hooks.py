@@ -17,6 +17,8 @@ from demi.webapp.scenes.statements import parse_redis
 
 
 class RedisSource(Source):
+    """The Redis server of one of redis-py's connections."""
+
     def __init__(self, connection: Any) -> None:
         host = getattr(connection, "path", "") or connection.host
         port = int(getattr(connection, "port", 0) or 0)

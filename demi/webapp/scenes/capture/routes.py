@@ -18,6 +18,7 @@ class RouteNames:
         self._learned: dict[str, re.Pattern[str]] = {}
 
     def name(self, method: str, path: str, app: Any) -> str:
+        """Return the method and route of a request. Without a route, ids in the path are masked."""
         matching = [
             name for name, pattern in self._learned.items() if pattern.fullmatch(f"{method} {path}")
         ]

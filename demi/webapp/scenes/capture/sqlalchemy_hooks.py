@@ -29,6 +29,8 @@ _writers: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
 
 
 class SqlalchemySource(Source):
+    """The database server of one of SQLAlchemy's engines."""
+
     def __init__(self, connection: Any) -> None:
         self.address = _configured_address(connection.engine)
         if self.address.engine == POSTGRES:

@@ -37,6 +37,7 @@ _connections: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 def install() -> None:
+    """Make all later connections of the `sqlite3` module observable."""
     sqlite3.connect = sqlite3.dbapi2.connect = connect
 
 

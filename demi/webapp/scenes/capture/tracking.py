@@ -34,6 +34,8 @@ class Source(ABC):
 
 
 class Tracker:
+    """The state that all hooks of one process share."""
+
     def __init__(self) -> None:
         self.observation: Observation | None = None
         self.gate: Gate | None = None
@@ -64,6 +66,7 @@ TRACKER = Tracker()
 
 
 def is_local(address: Address) -> bool:
+    """Tell whether a database is on this machine, judging by its address alone."""
     try:
         return ip_address(address.host).is_loopback or ip_address(address.host).is_unspecified
     except ValueError:
@@ -111,6 +114,7 @@ class ImportHooks(MetaPathFinder):
         self._waiting = dict(hooks)
 
     def install(self) -> None:
+        """Hook the modules that are loaded already, and wait for the others."""
         sys.meta_path.insert(0, self)
         for name in [name for name in self._waiting if name in sys.modules]:
             self._waiting.pop(name)(sys.modules[name])

@@ -159,7 +159,7 @@ class ProxyLink(Link):
     def settle(self) -> bool:
         # A server goes on as soon as the lock is free. Wait until it has answered or waits again.
         timeout = 0.0
-        while not readable([self.server], timeout):
+        while not wait_readable([self.server], timeout):
             if self.is_waiting():
                 return False
             timeout = 0.002
@@ -175,7 +175,7 @@ class ProxyLink(Link):
         self.server.close()
 
 
-def readable(sources: Collection[Any], timeout: float) -> list[Any]:
+def wait_readable(sources: Collection[Any], timeout: float) -> list[Any]:
     """Return the sources that have data, in the given order. Unlike `select`, any descriptor works."""
     poll = select.poll()
     for source in sources:
@@ -194,4 +194,5 @@ def connect_socket(host: str, port: int, unix_path: str) -> socket.socket:
 
 
 def quote_name(name: str, mark: str = '"') -> str:
+    """Quote an SQL identifier."""
     return mark + name.replace(mark, mark * 2) + mark

@@ -33,6 +33,7 @@ class OwnConnection:
             self._connection.autocommit = True
 
     def query(self, sql: str) -> list[tuple[Any, ...]]:
+        """Execute one statement, and return its rows."""
         if self._driver == "asyncpg":
             rows = self._call(lambda: self._connection.fetch(sql))
         else:

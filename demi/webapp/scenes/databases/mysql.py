@@ -121,6 +121,8 @@ def _as_literal(column: str, kind: str) -> str:
 
 
 class MysqlCopy(ServerCopy):
+    """A database of demi's own on the MySQL or MariaDB server of the tests."""
+
     def __init__(self, snapshot: Snapshot) -> None:
         super().__init__(snapshot.address)
         self.name = COPY_PREFIX + secrets.token_hex(8)

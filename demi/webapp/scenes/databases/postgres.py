@@ -50,6 +50,8 @@ _HIDDEN_WRITERS = ("CREATE OR REPLACE FUNCTION", "CREATE OR REPLACE PROCEDURE", 
 
 
 class PostgresCopy(ServerCopy):
+    """A database of demi's own on the PostgreSQL server of the tests."""
+
     def __init__(self, snapshot: Snapshot) -> None:
         super().__init__(snapshot.address)
         self.name = COPY_PREFIX + secrets.token_hex(8)

@@ -49,6 +49,7 @@ def _client(address: Address) -> Any:
 
 
 def snapshot_redis(address: Address) -> Snapshot:
+    """Read all keys of a Redis database."""
     with closing(_client(address)) as client:
         return _dump(address, client)
 
