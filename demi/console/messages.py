@@ -16,6 +16,7 @@ from demi.core.errors import ExitCode
 from demi.core.formatting import count, plural
 from demi.core.invariant import Severity, as_columns
 from demi.core.secrets import MASK, Masker, mask_arguments
+from demi.history.anomaly import RACE
 
 if TYPE_CHECKING:
     from demi.core.invariant import Violation
@@ -161,7 +162,8 @@ def violated(
     step = f"step {violation.step + 1} of {len(trace)}" if len(trace) else "before any event"
     where = f"seed {seed}, {step}, {plural(len(trace.header.nodes), 'node')}"
     only_if = violation.detail.condition or only_if
-    lines = _violation_lines(violation, where, only_if)
+    cause = _cause_of(report.trace if report else trace, violation)
+    lines = _violation_lines(violation, where, only_if, cause)
     data: dict[str, Any] = {
         "fingerprint": violation.fingerprint,
         "invariant": violation.invariant,
@@ -175,6 +177,7 @@ def violated(
         "target": trace.header.target,
         "only_if": only_if,
         **_grade_data(violation),
+        "cause": cause.data,
         "saved": str(saved) if saved else None,
         "minimized": None,
         "next": list(next_commands),
@@ -244,8 +247,25 @@ def _grade_data(violation: Violation) -> dict[str, object]:
     return {"severity": severity, "group": violation.group, "advice": detail.advice, "rows": rows}
 
 
-def _violation_lines(violation: Violation, where: str, condition: str) -> list[Line]:
-    """Return the heading of a violation, its table of requests, and its condition."""
+def _cause_of(trace: Trace, violation: Violation) -> Message:
+    """Return the cause that a trace shows, unless the trace ends in another kind of violation."""
+    from demi.render.cause import cause_data, cause_lines
+    from demi.trace.masking import mask_trace
+
+    if trace.violation is None or trace.violation.invariant != violation.invariant:
+        return Message("cause", {"pattern": None, "fix": None, "sites": []})
+    masked = mask_trace(trace)
+    lines: list[Line] = []
+    for text, _ in cause_lines(masked):
+        is_source = text.startswith(" ")  # Such a line stays whole, so that it can be searched for.
+        lines.append(Line("" if lines else "cause", text[:TEXT_MAX], wrap=not is_source, hang=2))
+    return Message("cause", cause_data(masked), tuple(lines))
+
+
+def _violation_lines(
+    violation: Violation, where: str, condition: str, cause: Message | None = None
+) -> list[Line]:
+    """Return the heading of a violation, its table of requests, its cause and its condition."""
     severity = violation.severity
     head = Severity.POSSIBLE.label if condition and severity.fails() else severity.label
     style = "bad" if severity.fails() else "warn"
@@ -255,8 +275,11 @@ def _violation_lines(violation: Violation, where: str, condition: str) -> list[L
         lines = [Line(head, f"{title}   {where}", style, room=room)]
     else:
         lines = [Line(head, title, style, room=room), Line("", where)]
-    for row in as_columns(violation.detail.rows, WIDTH):
+    explanation = cause.lines if cause else ()
+    rows = [row for row in violation.detail.rows if row[0] != RACE or not explanation]
+    for row in as_columns(rows, WIDTH):
         lines.append(Line(row[:HEAD].rstrip(), row[HEAD:], wrap=False))
+    lines += explanation
     return [*lines, Line("only if", condition, "warn")] if condition else lines
 
 

@@ -14,6 +14,7 @@ from demi.core.invariant import Severity
 from demi.engine.project import Project
 from demi.engine.races import KeptRace, keep_races
 from demi.history.anomaly import RACE, RESULT
+from demi.render.cause import describe_pattern, listed_pattern
 
 if TYPE_CHECKING:
     from demi.webapp.scenes.messages import SceneReport
@@ -97,6 +98,8 @@ def _describe_race(kept: KeptRace) -> Iterator[str]:
     title, _, place = detail.key.partition(": ")
     yield f"{title.upper()}: {place}{number}"
     yield from _labelled("", detail.text)
+    if pattern := listed_pattern(kept.violation):
+        yield from _labelled("cause", describe_pattern(pattern))
     yield from _labelled("test", kept.race.test, wrap=False)
     previous = ""
     for label, left, right in detail.rows:

@@ -14,8 +14,12 @@ from demi.core.world import Step
 
 PREEMPTED, RESUMED, CANCELLED = "preempted", "resumed", "cancelled"
 """The kinds of location that a step has. Traces store these words."""
+SENT = "sent"
+"""The kind of a delivery's location: the line at which another node has sent the message."""
 WAITING, DEADLOCKED = "waiting", "deadlocked"
 """The kinds at the end of a run. A deadlocked thread is part of a cycle of threads and locks."""
+CITED = "cited"
+"""The kind of a line that the violation's own report names. Its location only preserves the text."""
 
 
 class CodePoint(NamedTuple):
@@ -41,7 +45,7 @@ class SupportsLocations(Protocol):
     """A world that can tell where its threads and tasks stand in the program's source."""
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
-        """Return the thread that an event is about to resume, and watch the coming step."""
+        """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
         """Return the threads and tasks that the watched step has preempted or cancelled."""

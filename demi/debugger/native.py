@@ -33,8 +33,11 @@ from demi.debugger.program_visit import (
     Stopped,
     VisitOver,
 )
+from demi.debugger.python_process import may_run_python
 from demi.debugger.visits import Visit, title
-from demi.interpose.processes.process import Thread, stack_of
+from demi.interpose.processes.process import Thread
+from demi.interpose.processes.python_stack import PythonInterpreter
+from demi.interpose.processes.stacks import python_frames, runtime_of, stack_of
 from demi.interpose.processes.world import processes
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
@@ -272,6 +275,11 @@ def last_stack(subject: Subject, trace: Trace, node: str) -> tuple[str, ...]:
 
     With gdb and debug symbols each has its file and line, else the file that it is in.
     """
+    world = processes(subject.world)
+    if world is not None and may_run_python(world, node):
+        python = _last_python_stack(subject, trace, node)
+        if python is not None:
+            return python
     if has_gdb():
         commands = ["set print frame-arguments none", "set width 0", f"backtrace {FRAMES}"]
         found = frames_of(asked(subject, trace, Visit(len(trace), node), commands, end=True))
@@ -285,3 +293,20 @@ def last_stack(subject: Subject, trace: Trace, node: str) -> tuple[str, ...]:
 
     ProgramVisit(subject, trace, node, look).run(None)
     return tuple(stacks)
+
+
+def _last_python_stack(subject: Subject, trace: Trace, node: str) -> tuple[str, ...] | None:
+    """Return the last Python frames of a node, or None if its program is not Python.
+
+    There are none after a regular exit, for which the interpreter's own frames would say nothing.
+    """
+    found: list[tuple[str, ...]] = []
+
+    def read_stack(stopped: Stopped, text: str) -> ResumeCommand:
+        thread = stopped.thread
+        if isinstance(runtime_of(thread.process), PythonInterpreter):
+            found.append(tuple(stack_of(thread).split(" < ")) if python_frames(thread) else ())
+        raise VisitOver
+
+    ProgramVisit(subject, trace, node, read_stack).run(None)
+    return found[0] if found else None

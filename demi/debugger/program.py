@@ -78,29 +78,46 @@ def _folders(package: str) -> list[str]:
     return [os.path.realpath(one) + (os.sep if os.path.isdir(one) else "") for one in places]
 
 
-def line_in(files: ProgramFiles, place: str) -> tuple[str, int]:
-    """`bank_server.py:33` as a path and a line that has code.  Raises UsageError for one that has none."""
+def split_line(place: str) -> tuple[str, int]:
+    """Split `server.py:33` into a file and a line. Raises UsageError."""
     name, _, number = place.rpartition(":")
     if not name or not (number.isascii() and number.isdigit()):
-        raise UsageError(f"{place!r} is no line of a file", remedy="as in server.py:33")
-    file, line = files.find(name), int(number[:9])
-    with open(file, "rb") as source:
-        lines = sorted(set(_lines(compile(source.read(), file, "exec", dont_inherit=True))))
-    if line not in lines:
-        close = min(lines, key=lambda one: abs(one - line), default=0)
-        raise UsageError(
-            f"{place} has no code that runs", remedy=f"the nearest line that has is {close}"
-        )
+        raise UsageError(f"{place!r} is not a line of a file", remedy="write it as server.py:33")
+    return name, int(number[:9])
+
+
+def line_in(files: ProgramFiles, place: str) -> tuple[str, int]:
+    """Return the path and the line that `server.py:33` names. Raise UsageError if it has no code."""
+    name, line = split_line(place)
+    file = files.find(name)
+    require_code(file, line, place)
     return file, line
 
 
-def breakpoint_of(files: ProgramFiles, place: str) -> tuple[str, int, int]:
-    """`server.py:33:2` as a path, a line and the how-many-th time that it is reached.  Raises UsageError."""
+def require_code(file: str, line: int, place: str, with_top_level: bool = False) -> None:
+    """Raise UsageError unless a line is in a function or, `with_top_level`, anywhere in the code."""
+    try:
+        code = compile(Path(file).read_bytes(), file, "exec", dont_inherit=True)
+    except (SyntaxError, ValueError):  # The program may use a newer Python than demi does.
+        return
+    lines = set(_lines(code))
+    if with_top_level:
+        lines.update(number for _, _, number in code.co_lines() if number)
+    if line not in lines:
+        close = min(sorted(lines), key=lambda other: abs(other - line), default=0)
+        raise UsageError(
+            f"{place} has no code that runs", remedy=f"the nearest line that has is {close}"
+        )
+
+
+def split_breakpoint(place: str) -> tuple[str, int]:
+    """Split `server.py:33:2` into `server.py:33` and the visit at which to stop. Raises UsageError."""
     parts = place.split(":")
     nth = parts.pop() if len(parts) > 2 else "1"
     if not (nth.isascii() and nth.isdigit() and int(nth[:9])):
-        raise UsageError(f"{place!r} names no time", where="--break", remedy="as in server.py:33:2")
-    return *line_in(files, ":".join(parts)), int(nth[:9])
+        remedy = "write it as server.py:33:2, for the second visit"
+        raise UsageError(f"{place!r} does not end in a count", where="--break", remedy=remedy)
+    return ":".join(parts), int(nth[:9])
 
 
 def _lines(code: CodeType) -> Iterable[int]:

@@ -31,11 +31,12 @@ from demi.export.steps import (
     violated,
 )
 from demi.minimizer.certificate import minimality
-from demi.render.cause import cause_lines
+from demi.render.cause import explanation_lines
 from demi.render.cells import brief, safe
 from demi.trace.model import Trace
 
 PICTURE_MAX = 400  # events of the drawing for readers without scripts
+CAUSE_WIDTH = 140  # characters of a row in the table of requests
 RACES_MAX = 20  # between two runs; the first ones lead to the others
 MARKUP = {ord(one): f"\\u{ord(one):04x}" for one in "<&"}
 PAGE = Path(__file__).with_name("page")
@@ -102,7 +103,7 @@ def _head(source: Source) -> str:
     """How the run ended, and what ran."""
     said = violated(source.trace)
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
-    if cause := "\n".join(markup(text) for text, _ in cause_lines(source.trace)):
+    if cause := "\n".join(markup(text) for text, _ in explanation_lines(source.trace, CAUSE_WIDTH)):
         verdict += f'<pre class="cause" tabindex="0">{cause}</pre>'
     whole, settings = map(markup, facts(source.trace))
     if not settings:

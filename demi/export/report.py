@@ -20,7 +20,7 @@ from demi.core.quoting import longest_fence, markdown, markup, visible_lines
 from demi.export.steps import ExportedStep, Source, reversals, steps
 from demi.minimizer.certificate import ONE_MINIMAL, minimality
 from demi.render.call_tree import call_rows
-from demi.render.cause import cause_lines
+from demi.render.cause import explanation_lines
 from demi.render.cells import brief, safe
 from demi.render.lanes import render
 from demi.render.outline import Outline, outline
@@ -135,7 +135,7 @@ def _wrong(trace: Trace) -> list[str]:
 
 
 def _cause(trace: Trace) -> list[str]:
-    lines = [text for text, _ in cause_lines(trace)]
+    lines = [text for text, _ in explanation_lines(trace, CELLS)]
     return [_fenced("\n".join(lines))] if lines else []
 
 

@@ -20,7 +20,7 @@ from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
 from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
-from demi.render.cause import describe_locations
+from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import UNICODE, brief, safe
 from demi.render.differences import phrases
 from demi.render.lanes import render
@@ -93,7 +93,7 @@ class ExportedStep:
 
     @property
     def text(self) -> str:
-        parts = (self.words, *self.locations, *self.changes, self.payload, self.trouble)
+        parts = (self.words, *self.changes, self.payload, *self.locations, self.trouble)
         return "  ".join(part for part in parts if part)
 
 
@@ -137,7 +137,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 sent=order.sources[at] if order.sources[at] >= 0 else None,
                 causes=order.edges[at],
                 violates=at == last,
-                locations=tuple(map(safe, describe_locations(entry))),
+                locations=tuple(map(safe, [*describe_locations(entry), *describe_sender(entry)])),
             )
         )
     return found

@@ -7,13 +7,15 @@ places at which they wait in the end. Every view begins with the same lines, mad
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+import msgspec
+
 from demi.core.events import Kind
-from demi.core.invariant import Violation
-from demi.core.locations import CANCELLED, DEADLOCKED, PREEMPTED, RESUMED, WAITING
+from demi.core.invariant import Violation, as_columns
+from demi.core.locations import CANCELLED, CITED, DEADLOCKED, PREEMPTED, RESUMED, SENT, WAITING
 from demi.history.anomaly import RACE, TEXT_MAX
 from demi.history.patterns import (
     CHECK_THEN_INSERT,
@@ -24,8 +26,10 @@ from demi.history.patterns import (
     recognize_race,
 )
 from demi.history.racing import written_tables
-from demi.render.cells import safe
-from demi.render.payloads import shorten_sql
+from demi.render.cells import brief, safe
+from demi.render.conflicts import Conversations, data_access
+from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
+from demi.render.stale_reads import RaceFinder
 from demi.trace.locations import Location, SourceFiles, SourceLine, locations_in
 from demi.trace.model import Entry, Trace
 
@@ -34,9 +38,15 @@ STEPS_MAX = 2000
 SITES_MAX = 8
 STATEMENTS_MAX = 12
 CANCELLATIONS_MAX = 3
+WORDS_MAX = 4
+"""So many words of a Redis command are shown."""
+RESULT_MAX = 60
+CALLERS_MAX = 2
+_LONG_ID = re.compile(r"\b([0-9a-f]{8})[0-9a-f-]{24,}")
 _VERBS = {
     PREEMPTED: "is preempted",
     RESUMED: "resumes",
+    SENT: "sent",
     CANCELLED: "is cancelled",
     WAITING: "waits",
     DEADLOCKED: "waits for a lock",
@@ -54,7 +64,13 @@ class Site(NamedTuple):
     """Who does what there, such as `step 4: app: write is preempted`."""
     frames: Sequence[SourceLine]
     """The stack, innermost first. It is empty for a statement whose line is unknown."""
-    sql: str = ""
+    statement: str = ""
+    """The SQL statement, Redis command or HTTP request that is sent there, if any."""
+    result: str = ""
+    """The rows that such a statement has read, if the trace has them."""
+    is_write: bool = False
+    step: int = 0
+    """The step, counted from 1, or 0 if the site belongs to none."""
 
 
 class Cause(NamedTuple):
@@ -69,13 +85,15 @@ def find_cause(trace: Trace) -> Cause:
     violation = trace.violation
     if violation is None or trace.footer is None:
         return Cause(None, ())
-    if statements := racing_statements(violation):
-        return Cause(race_pattern(violation), statements)
+    if statements := racing_statements(trace):
+        return Cause(listed_pattern(violation), statements)
+    race = _race_in_messages(trace, violation)
     unfinished = locations_in(trace.footer.extra)
     cycle = [location for location in unfinished if location.kind == DEADLOCKED]
-    waits = [_site(location, "in the end") for location in cycle or unfinished]
+    waits = [_site(location) for location in cycle or unfinished if location.kind != CITED]
     steps = [*_interruptions(trace)][-(SITES_MAX - min(len(waits), SITES_MAX // 2)) :]
-    pattern = None
+    steps = sorted([*steps, *race.sites], key=lambda site: site.step)
+    pattern = race.pattern
     if sum(location.count for location in cycle) > 1:
         pattern = LOCK_ORDER
     elif _has_blind_retry(trace.entries[-STEPS_MAX:], violation):
@@ -83,23 +101,88 @@ def find_cause(trace: Trace) -> Cause:
     return Cause(pattern, [*steps, *waits])
 
 
-def racing_statements(violation: Violation) -> list[Site]:
+def racing_statements(trace: Trace) -> list[Site]:
     """Return the conflicting statements that a violation of a web application lists."""
+    if trace.violation is None or trace.footer is None:
+        return []
+    texts = {
+        (location.frames[0].file, location.frames[0].line): location.frames[0].text
+        for location in locations_in(trace.footer.extra)
+    }
+    return _listed_statements(trace.violation, texts)
+
+
+def listed_pattern(violation: Violation) -> Pattern | None:
+    """Return the pattern of the racing statements that a violation lists, if they follow one."""
+    return race_pattern(
+        violation, [(site.what, site.statement) for site in _listed_statements(violation, {})]
+    )
+
+
+def _listed_statements(violation: Violation, texts: Mapping[tuple[str, int], str]) -> list[Site]:
     sites = []
     for label, request, sql in violation.detail.rows:
         if label == RACE and (match := _RACING_REQUEST.fullmatch(request[:500])):
-            frames = [SourceLine(match[2], int(match[3]), match[4] or "")] if match[2] else []
-            sites.append(Site(match[1], frames, sql[:2000]))
+            place = match[2], int(match[3] or 0)
+            frames = [SourceLine(*place, match[4] or "", texts.get(place, ""))] if match[2] else []
+            sites.append(
+                Site(match[1], frames, sql[:2000], is_write=bool(written_tables(sql[:2000])))
+            )
     return sites[:STATEMENTS_MAX]
 
 
-def race_pattern(violation: Violation) -> Pattern | None:
-    """Return the pattern of a violation's racing statements, if it explains that violation."""
-    statements, key = racing_statements(violation), violation.detail.group or violation.detail.key
-    if any(len(site.sql) >= TEXT_MAX for site in statements):
+def _race_in_messages(trace: Trace, violation: Violation) -> Cause:
+    """Return the racing statements among the messages between programs and their data stores."""
+    first = max(0, len(trace) - STEPS_MAX)
+    entries, chosen = trace.entries[first:], set(trace.chosen or ())
+    if not any(any(data_access(entry)) for entry in entries):
+        return Cause(None, ())
+    conversations = Conversations(entries)
+    delayed = [step for step, entry in enumerate(entries, 1) if entry.id in chosen]
+    steps = RaceFinder(entries, conversations).racing_steps(delayed)
+    activities = [*dict.fromkeys(map(conversations.sender, steps))]
+    senders = {conversations.sender(step): entries[step - 1].name.peer for step in steps}
+    sites, statements = [], []
+    for step in steps:
+        entry, activity = entries[step - 1], conversations.sender(step)
+        who = senders[activity]
+        if len(set(senders.values())) < len(senders):
+            who = f"request {activities.index(activity) + 1} on {who}"
+        sent = [location for location in locations_in(entry.extra) if location.kind == SENT]
+        reads, writes = data_access(entry)
+        replies = conversations.with_replies(step)[1:2] if reads else []
+        result = "".join(_describe_rows(entries[reply - 1].msg) for reply in replies)
+        frames = sent[0].frames if sent else ()
+        what = f"step {first + step}, {who}"
+        sites.append(
+            Site(what, frames, _describe_statement(entry), result, bool(writes), first + step)
+        )
+        statements.append((str(activity), sql_of(entry.msg)))
+    # The commands of a test's own clients, such as redis-cli, conflict on purpose.
+    if not any(site.frames for site in sites) and not any(sql for _, sql in statements):
+        return Cause(None, ())
+    return Cause(race_pattern(violation, statements), sites)
+
+
+def _describe_statement(entry: Entry) -> str:
+    message = entry.msg
+    if isinstance(message, list):
+        return _LONG_ID.sub(r"\1...", " ".join(str(word)[:200] for word in message[:WORDS_MAX]))
+    return sql_of(message) or f"{entry.name.label} to {entry.name.node}"
+
+
+def _describe_rows(reply: object) -> str:
+    rows = reply.get("rows", []) if isinstance(reply, dict) and "done" in reply else None
+    return "" if rows is None else brief(rows, RESULT_MAX, "...") if rows else "no rows"
+
+
+def race_pattern(violation: Violation, statements: Sequence[tuple[str, str]]) -> Pattern | None:
+    """Return the pattern of racing statements, given as (request, SQL), if it explains a violation."""
+    key = violation.detail.group or violation.detail.key
+    if any(len(sql) in (TEXT_MAX, SCAN_MAX) for _, sql in statements):
         return None  # the part that was cut off may hold a lock or a condition
-    pattern = recognize_race([(site.what, site.sql) for site in statements])
-    written = {table for site in statements for table in written_tables(site.sql)}
+    pattern = recognize_race(statements)
+    written = {table for _, sql in statements for table in written_tables(sql)}
     wrong_table = _WRONG_TABLE.search(key)
     if pattern == LOST_UPDATE and wrong_table and wrong_table[1].lower() not in written:
         return None  # something was overwritten, but that is not what went wrong
@@ -109,10 +192,13 @@ def race_pattern(violation: Violation) -> Pattern | None:
     return None if key.startswith("note") else pattern
 
 
-def _site(location: Location, when: str) -> Site:
+def _site(location: Location, step: int = 0) -> Site:
+    when = f"step {step}" if step else "in the end"
     others = f" (and {location.count - 1} more)" if location.count > 1 else ""
     verb = _VERBS.get(location.kind, location.kind)
-    return Site(f"{when}, on {location.node}: {location.task}{others} {verb}", location.frames)
+    return Site(
+        f"{when}, on {location.node}: {location.task}{others} {verb}", location.frames, step=step
+    )
 
 
 def _interruptions(trace: Trace) -> Iterator[Site]:
@@ -128,7 +214,7 @@ def _interruptions(trace: Trace) -> Iterator[Site]:
     for index, location in found:
         is_overtaken = location.kind == PREEMPTED and _is_overtaken(entries, index)
         if is_overtaken or (index, location) in cancelled:
-            yield _site(location, f"step {first + index + 1}")
+            yield _site(location, first + index + 1)
 
 
 def _is_overtaken(entries: Sequence[Entry], index: int) -> bool:
@@ -181,13 +267,14 @@ def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
     Each comes with an escaped sentence. Of racing statements, the last write is the most telling.
     """
     sites = find_cause(trace).sites
-    if any(site.sql for site in sites):
-        sites = sorted(sites, key=lambda site: bool(written_tables(site.sql)))[::-1]
+    if any(site.statement for site in sites):
+        sites = sorted(sites, key=lambda site: site.is_write)[::-1]
     found = []
     for site in sites:
         frame = next((frame for frame in site.frames if not frame.external), None)
         if frame is not None and frame.line > 0 and _is_in_project(frame.file):
-            found.append((frame, safe(f"{site.what}: {site.sql}" if site.sql else site.what)))
+            sentence = f"{site.what}: {site.statement}" if site.statement else site.what
+            found.append((frame, safe(sentence)))
     return found
 
 
@@ -197,13 +284,19 @@ def _is_in_project(file: str) -> bool:
 
 
 def describe_locations(entry: Entry) -> list[str]:
-    """Return a short phrase for each location of a step. The phrases are not yet escaped."""
-    phrases = []
-    for location in locations_in(entry.extra):
-        frame, verb = location.frames[0], _VERBS.get(location.kind, location.kind)
-        place = f"{verb.removeprefix('is ')} at {frame.file.rpartition('/')[2]}:{frame.line}"
-        phrases.append(f"{place}: {frame.text}" if frame.text else place)
-    return phrases
+    """Return a short phrase for each thread that a step stops or resumes. They are not yet escaped."""
+    return [_phrase(location) for location in locations_in(entry.extra) if location.kind != SENT]
+
+
+def describe_sender(entry: Entry) -> list[str]:
+    """Return the phrase for the line that has sent a step's message, if that is known."""
+    return [_phrase(location) for location in locations_in(entry.extra) if location.kind == SENT]
+
+
+def _phrase(location: Location) -> str:
+    frame, verb = location.frames[0], _VERBS.get(location.kind, location.kind)
+    place = f"{verb.removeprefix('is ')} at {frame.file.rpartition('/')[2]}:{frame.line}"
+    return f"{place}: {frame.text}" if frame.text else place
 
 
 def describe_pattern(pattern: Pattern) -> str:
@@ -211,25 +304,76 @@ def describe_pattern(pattern: Pattern) -> str:
     return f"{pattern.name}: {pattern.fix}."
 
 
+def cause_data(trace: Trace) -> dict[str, object]:
+    """Return the cause as JSON data, with the same content as `cause_lines`."""
+    cause = find_cause(trace)
+    name, fix = cause.pattern or (None, None)
+    sites = [
+        {
+            "what": site.what,
+            "step": site.step or None,
+            "statement": site.statement,
+            "result": site.result,
+            "frames": [msgspec.structs.asdict(frame) for frame in site.frames],
+        }
+        for site in cause.sites
+    ]
+    return {"pattern": name, "fix": fix, "sites": sites}
+
+
+def outcome_lines(violation: Violation, width: int) -> list[str]:
+    """Return the table of the requests and their concurrent and sequential results, not yet escaped."""
+    return as_columns([row for row in violation.detail.rows if row[0] != RACE], width)
+
+
+def explanation_lines(trace: Trace, width: int, plain: bool = False) -> list[tuple[str, str]]:
+    """Return the results of the requests, if there are any, followed by the lines of the cause."""
+    outcome = outcome_lines(trace.violation, width) if trace.violation else []
+    return [*((safe(line, plain), "") for line in outcome), *cause_lines(trace, plain)]
+
+
 def cause_lines(trace: Trace, plain: bool = False) -> list[tuple[str, str]]:
     """Return the cause as escaped lines with their styles; none if the trace does not show it."""
     cause, files = find_cause(trace), SourceFiles()
     lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
+    shown: set[SourceLine] = set()
     for site in cause.sites:
-        if site.sql or not site.frames:
-            place = "".join(f" at {describe_frame(frame)}" for frame in site.frames)
-            lines.append((f"{site.what}{place}: {shorten_sql(site.sql)}", ""))
-            continue
-        innermost, *callers = site.frames
-        lines += _frame_lines(f"{site.what} at", innermost, files)
-        if innermost.external:
-            for caller in [frame for frame in callers if not frame.external][:1] or callers[:1]:
+        if site.statement:
+            lines += _statement_lines(site, files, shown)
+        elif site.frames:
+            lines += _frame_lines(f"{site.what} at", site.frames[0], files)
+            for caller in _callers(site.frames)[:1] if site.frames[0].external else ():
                 lines += _frame_lines("  called from", caller, files)
     return [(safe(text, plain), style) for text, style in lines]
 
 
-def _frame_lines(words: str, frame: SourceLine, files: SourceFiles) -> list[tuple[str, str]]:
+def _callers(frames: Sequence[SourceLine]) -> list[SourceLine]:
+    """Return the callers of the innermost frame that are worth showing, the project's own first."""
+    callers = [frame for frame in frames[1:] if frame.function != "<module>" or frames[0].external]
+    return [frame for frame in callers if not frame.external] or callers
+
+
+def _statement_lines(
+    site: Site, files: SourceFiles, shown: set[SourceLine]
+) -> list[tuple[str, str]]:
+    """Return a statement and the lines that have sent it. The text of a line is shown only once."""
+    result = f" -> {site.result}" if site.result else ""
+    lines = [(f"{site.what}: {shorten_sql(site.statement)}{result}", "")]
+    callers = [frame for frame in site.frames[1:] if frame.function != "<module>"]
+    for index, frame in enumerate([*site.frames[:1], *callers[:CALLERS_MAX]]):
+        code = "" if frame in shown else _code(frame, files)
+        place = f"    {'from' if index else 'at'} {describe_frame(frame)}"
+        lines.append((f"{place}: {code}" if code else place, "head"))
+        shown.add(frame)
+    return lines
+
+
+def _code(frame: SourceLine, files: SourceFiles) -> str:
+    """Return the recorded text of a line, marked if the file no longer has it."""
     status = files.check(frame)
-    marker = f"({status}) " if status else ""
-    code = [(f"    {marker}{frame.text}", "head")] if frame.text else []
+    return f"({status}) {frame.text}" if status else frame.text
+
+
+def _frame_lines(words: str, frame: SourceLine, files: SourceFiles) -> list[tuple[str, str]]:
+    code = [(f"    {_code(frame, files)}", "head")] if frame.text else []
     return [(f"{words} {describe_frame(frame)}", ""), *code]

@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import permutations
 from typing import NamedTuple
 
 from demi.core.events import Kind
 from demi.history.racing import read_tables, written_tables
-from demi.render.cause import racing_statements
 from demi.render.payloads import sql_of
 from demi.trace.model import Entry, Trace
 
@@ -58,7 +57,8 @@ def _ends_transaction(entry: Entry) -> bool:
     return sql_of(entry.msg).strip().upper() in _TRANSACTION_ENDS
 
 
-def _is_http(entry: Entry, key: str) -> bool:
+def is_http(entry: Entry, key: str) -> bool:
+    """Return whether a step delivers an HTTP request (`key` is "method") or response ("status")."""
     return isinstance(entry.msg, dict) and key in entry.msg and "call" in entry.msg
 
 
@@ -77,9 +77,9 @@ class Conversations:
         for step, entry in self._entries.items():
             cause = self._causes[step] = steps.get(entry.cause, 0)
             steps[entry.id], request = step, 0
-            if _is_http(entry, "method"):
+            if is_http(entry, "method"):
                 requests[str(entry.msg["call"])] = step
-            elif _is_http(entry, "status"):
+            elif is_http(entry, "status"):
                 request = requests.get(str(entry.msg["call"]), 0)
             elif cause and self._is_reply(entry, self._entries[cause]):
                 request = cause
@@ -94,7 +94,7 @@ class Conversations:
         is_opposite = (ours.peer, ours.node) == (theirs.node, theirs.peer)
         return ours.kind == theirs.kind == Kind.DELIVER and is_opposite
 
-    def _sender(self, step: int) -> int:
+    def sender(self, step: int) -> int:
         """Return the activity that has sent the message of a step."""
         return self._activities.get(self._causes[step], 0)
 
@@ -121,9 +121,9 @@ class Conversations:
         writers: set[tuple[tuple[str, str], int]] = set()
         ends: dict[int, int] = {}
         for step, entry in self._entries.items():
-            activity, (reads, writes) = self._sender(step), data_access(entry)
+            activity, (reads, writes) = self.sender(step), data_access(entry)
             ends[self._activities[step]] = max(step, ends.get(self._activities[step], 0))
-            if _is_http(entry, "method") and step not in self._replies:
+            if is_http(entry, "method") and step not in self._replies:
                 ends[activity] = len(self._entries)  # it still waits for the response
             for name in sorted(reads | writes):
                 users[entry.name.node, name].setdefault(activity, []).append(step)
@@ -142,21 +142,20 @@ class Conversations:
         """Return how the activities of some accesses begin, whom they call, and where they commit."""
         first_access: dict[int, int] = {}
         for step in accesses:
-            first_access.setdefault(self._sender(step), step)
+            first_access.setdefault(self.sender(step), step)
         found = []
         for step, entry in self._entries.items():
-            activity = self._sender(step)
-            if step in first_access or (activity in first_access and _is_http(entry, "method")):
+            activity = self.sender(step)
+            if step in first_access or (activity in first_access and is_http(entry, "method")):
                 found += self.with_replies(step)
             elif _ends_transaction(entry) and step > first_access.get(activity, step):
                 found.append(step)
         return found
 
 
-def unrelated_statements(trace: Trace) -> set[int]:
-    """Return the statements, with their replies, on tables that the violation's race is not about."""
-    racing = racing_statements(trace.violation) if trace.violation else []
-    tables = {name for site in racing for name in read_tables(site.sql) | written_tables(site.sql)}
+def unrelated_statements(trace: Trace, racing: Iterable[str]) -> set[int]:
+    """Return the statements, with their replies, on tables that the `racing` SQL does not use."""
+    tables = {name for sql in racing for name in read_tables(sql) | written_tables(sql)}
     if not tables:
         return set()
     conversations = Conversations(trace.entries)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from demi.core.events import INTERRUPT, THREAD_STOPPED_PREFIX, EventName, Kind
 from demi.core.invariant import Violation
-from demi.render.cause import describe_locations
+from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import (
     ASCII,
     UNICODE,
@@ -354,7 +354,7 @@ class Painter:
         parts += [(f'"{safe(line, self.plain)}"', "dim") for line in others]
         if name.kind == Kind.DELIVER and entry.msg not in (None, {}, []):
             parts.append((payload, "payload"))
-        return parts
+        return parts + [(safe(line, self.plain), "dim") for line in describe_sender(entry)]
 
     def _rank(self, node: str, change: Change) -> int:
         """Where there is little room: values that the violation names, then fields that its property read."""

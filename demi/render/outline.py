@@ -20,10 +20,12 @@ from itertools import groupby
 from typing import NamedTuple
 
 from demi.core.events import NEXT_TURN, Kind, parse_id
-from demi.core.locations import RESUMED
+from demi.core.locations import RESUMED, SENT
 from demi.machine.tcp import ACCEPTED, CONNECT
+from demi.render.cause import racing_statements
 from demi.render.cells import safe
 from demi.render.conflicts import Conversations, unrelated_statements
+from demi.render.stale_reads import RaceFinder
 from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
@@ -77,7 +79,8 @@ def outline(trace: Trace) -> Outline:
     """Return the steps that a view shows at first."""
     shown = _repeated(trace) if trace.chosen is None else _telling(trace, trace.chosen)
     steps = shown.steps or frozenset(range(1, len(trace) + 1))
-    unrelated = unrelated_statements(trace) & (steps - {len(trace)})
+    racing = [site.statement for site in racing_statements(trace)]
+    unrelated = unrelated_statements(trace, racing) & (steps - {len(trace)})
     return Outline(steps - unrelated, by_conflict=True) if len(unrelated) >= REPEATED_MIN else shown
 
 
@@ -185,6 +188,7 @@ def _around_conflicts(
     ]
     order = [
         *needed,
+        *RaceFinder(entries, conversations).racing_steps(late),
         *_nearest([*_races(entries, steps, set())])[: SHOWN_MAX // 4],
         *accesses,
         *neighbours,
@@ -197,7 +201,7 @@ def _around_conflicts(
 
 def _is_interrupted(entry: Entry) -> bool:
     """Return whether a step has preempted a thread or cancelled a task of the program."""
-    return any(location.kind != RESUMED for location in locations_in(entry.extra))
+    return any(location.kind not in (RESUMED, SENT) for location in locations_in(entry.extra))
 
 
 def _connections(entries: Sequence[Entry]) -> set[int]:

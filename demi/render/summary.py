@@ -21,7 +21,7 @@ from typing import Any
 
 from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
-from demi.render.cause import cause_lines
+from demi.render.cause import cause_lines, outcome_lines
 from demi.render.cells import Glyphs, Row, brief, clip, safe, styled, width
 from demi.render.timeline import Observed, StepDiff, story_of
 from demi.trace.model import RECORDING, Entry, Trace, original_text
@@ -111,6 +111,8 @@ def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[R
         return []
     words = safe(trace.violation.detail.text, plain).split(" ")
     rows = _folded(words, " ", cells, glyphs, "", INDENT)
+    outcome = outcome_lines(trace.violation, cells - len(INDENT))
+    rows += [styled(INDENT + safe(line, plain), "") for line in outcome]
     for text, style in cause:
         indent = INDENT + " " * (len(text) - len(text.lstrip(" ")))
         first, *rest = _folded(text.lstrip(" ").split(" "), " ", cells, glyphs, style, indent)
@@ -136,16 +138,14 @@ def ending(
         return [Row(""), *_folded(said.split(), " ", cells, glyphs, "head")]
     words = safe(violation.detail.text, plain, VERDICT_MAX).split(" ")
     before = safe(original_text(trace.header, violation), plain, VERDICT_MAX)
+    rows = () if cause_lines(trace, plain) else violation.detail.rows  # else the heading has them
     other = f"before minimizing: {before}".split(" ") if before else []
     return [
         Row(""),
         *_folded([_verdict(trace, plain)], "", cells, glyphs, "bad"),
         *_folded(words, " ", cells, glyphs, "", INDENT),
         *_folded(other, " ", cells, glyphs, "dim", INDENT),
-        *[
-            styled(INDENT + safe(row, plain), "")
-            for row in as_columns(violation.detail.rows, cells - 2)
-        ],
+        *[styled(INDENT + safe(row, plain), "") for row in as_columns(rows, cells - 2)],
         *drawing_rows(trace, cells, glyphs, plain, INDENT),
         *[
             row

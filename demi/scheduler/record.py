@@ -10,13 +10,15 @@ when it is sent and no later choice can change it.
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from demi.core.events import FIRST_EXTERNAL, Drawn, Event, External, delivery_id, timer_id
 from demi.core.invariant import HANG, Violation
-from demi.core.locations import DEADLOCKED, SupportsLocations, Suspension
+from demi.core.locations import CITED, DEADLOCKED, CodePoint, SupportsLocations, Suspension
 from demi.core.world import Facts, Step, SupportsDeferredRecording, World, supports
+from demi.history.anomaly import RACE
 from demi.interpose.payload import to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
 from demi.trace.model import ALSO, DRAWN, Entry
@@ -24,6 +26,7 @@ from demi.trace.model import ALSO, DRAWN, Entry
 Taken = Event | External
 """One element of a schedule: an internal event, or an external one to offer and execute."""
 
+_CITED_LINE = re.compile(r"(\S+):(\d{1,9})\b")
 _NO_NAMES: tuple[str, ...] = ()
 Named = tuple[str, str, tuple[str, ...], tuple[str, ...], tuple[str, ...]]
 """The ids of a step, of its cause, and of the events that it sent, armed and lost."""
@@ -139,16 +142,19 @@ class Recorder:
     """An observer that turns each step into a trace entry and passes it to `sink`.
 
     If the world supports deferred recording, up to `block` steps are converted together, and
-    `write` flushes them. Pass `block=1` if each entry is needed before the next step.
+    `write` flushes them. Pass `block=1` if each entry is needed before the next step, and
+    `locate=False` if nobody will read the source locations.
     """
 
-    def __init__(self, world: World, sink: Callable[[Entry], object], block: int = BLOCK) -> None:
+    def __init__(
+        self, world: World, sink: Callable[[Entry], object], block: int = BLOCK, locate: bool = True
+    ) -> None:
         self._world = world
         self._sink = sink
         self._deferred_world = (
             world if block > 1 and supports(world, SupportsDeferredRecording) else None
         )
-        self._located_world = world if supports(world, SupportsLocations) else None
+        self._located_world = world if locate and supports(world, SupportsLocations) else None
         self._resumed: Sequence[Suspension] = ()
         self._sources = SourceFiles()
         self._block = block
@@ -268,8 +274,8 @@ class Recorder:
         return found
 
 
-def unfinished_locations(world: World, violation: Violation) -> list[Any]:
-    """Return where threads and tasks wait at a deadlock or hang, as a footer stores it."""
+def footer_locations(world: World, violation: Violation) -> list[Any]:
+    """Return where threads and tasks wait at a deadlock or hang, and the lines that a violation cites."""
     names = world.names
     unfinished = world.locate_unfinished() if supports(world, SupportsLocations) else ()
     if violation.detail.key.rpartition("/")[2] not in ("deadlock", "livelock", HANG):
@@ -278,7 +284,12 @@ def unfinished_locations(world: World, violation: Violation) -> list[Any]:
         unfinished,
         key=lambda one: (one.kind != DEADLOCKED, names[one.node] not in violation.detail.nodes),
     )
-    return SourceFiles().encode(guilty_first, names)
+    cited = [
+        Suspension(CITED, 0, "", (CodePoint(match[1], int(match[2]), ""),))
+        for label, request, _ in violation.detail.rows
+        if label == RACE and (match := _CITED_LINE.search(request))
+    ]
+    return SourceFiles().encode([*cited, *guilty_first], names)
 
 
 def _drawn(drawn: Drawn) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from demi.core.locations import RESUMED, CodePoint, Suspension
+from demi.core.locations import RESUMED, SENT, CodePoint, Suspension
 
 LOCATIONS = "locations"
 """The key of an entry or a footer that lists its source locations."""
@@ -22,6 +22,7 @@ CHANGED, MISSING = "changed since the recording", "file not found"
 LOCATIONS_MAX = 20
 FRAMES_MAX = 3
 TEXT_MAX = 200
+CONTINUATIONS_MAX = 5
 FILE_BYTES_MAX = 4 << 20
 _PACKAGE_FOLDERS = ("site-packages", "dist-packages")
 _DEMI = Path(__file__).parent.parent
@@ -35,7 +36,7 @@ class SourceLine(msgspec.Struct, frozen=True, omit_defaults=True):
     function: str = ""
     text: str = ""
     external: bool = False
-    """The file is not part of the project; its path starts at its package or is only its name."""
+    """The file is not part of the project; its path starts at its package, if it has one."""
 
 
 class Location(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -86,11 +87,13 @@ class SourceFiles:
     def _frames(self, suspension: Suspension) -> tuple[SourceLine, ...]:
         """Return the innermost frames, and the project's own innermost one wherever it is."""
         stack = suspension.stack
-        own = [point for point in stack if not self._name(point.path)[1]][:1]
+        own = [point for point in stack if not self._name(point.path)[1]]
         if suspension.kind == RESUMED:
-            kept = own or [stack[0]]
+            kept = own[:1] or [stack[0]]
+        elif suspension.kind == SENT and own and own[0] == stack[0]:
+            kept = own[:FRAMES_MAX]
         else:
-            kept = [*dict.fromkeys([*stack[:FRAMES_MAX], *own])]
+            kept = [*dict.fromkeys([*stack[:FRAMES_MAX], *own[:1]])]
         return tuple(map(self._source_line, kept))
 
     def _source_line(self, point: CodePoint) -> SourceLine:
@@ -106,13 +109,13 @@ class SourceFiles:
         return self._names[path]
 
     def _text(self, path: Path, line: int) -> str | None:
-        """Return a line without its indentation, or None if the file cannot be read."""
+        """Return a line and those that continue it, or None if the file cannot be read."""
         if path not in self._lines:
             self._lines[path] = _read_lines(path)
         lines = self._lines[path]
         if lines is None:
             return None
-        return lines[line - 1].strip()[:TEXT_MAX] if 0 < line <= len(lines) else ""
+        return _join_continued(lines[line - 1 : line + CONTINUATIONS_MAX]) if line > 0 else ""
 
     def check(self, frame: SourceLine) -> str:
         """Return `CHANGED` or `MISSING` if a recorded line of the project is out of date, else "".
@@ -129,7 +132,24 @@ class SourceFiles:
         text = self._text(path, frame.line) if path.is_relative_to(project) else None
         if text is None:
             return MISSING
-        return "" if text == frame.text else CHANGED
+        # Earlier traces hold only the first line of a statement.
+        is_same = text == frame.text or (_is_open(frame.text) and text.startswith(frame.text))
+        return "" if is_same else CHANGED
+
+
+def _is_open(text: str) -> bool:
+    return text.count("(") + text.count("[") > text.count(")") + text.count("]")
+
+
+def _join_continued(lines: Sequence[str]) -> str:
+    """Return the first line without its indentation, with the next ones while a bracket is open."""
+    text = ""
+    for line in map(str.strip, lines):
+        is_tight = not text or text.endswith(("(", "[")) or line.startswith((")", "]", "."))
+        text += line if is_tight else f" {line}"
+        if not _is_open(text) or text.endswith("{"):  # A brace opens a block in Go.
+            break
+    return text[:TEXT_MAX]
 
 
 def _portable_name(path: Path) -> tuple[str, bool]:
@@ -139,9 +159,13 @@ def _portable_name(path: Path) -> tuple[str, bool]:
         if part in _PACKAGE_FOLDERS:
             return "/".join(path.parts[index + 1 :]), True
     real, project = path.resolve(), Path.cwd().resolve()
-    if real.is_relative_to(project):
+    is_installed_script = (path.parent.parent / "pyvenv.cfg").exists() and path.parent.name == "bin"
+    if real.is_relative_to(project) and not is_installed_script:
         return real.relative_to(project).as_posix(), False
-    return path.name, True
+    root = path.parent
+    while root != root.parent and (root / "__init__.py").exists():
+        root = root.parent
+    return path.relative_to(root).as_posix(), True
 
 
 def _read_lines(path: Path) -> list[str] | None:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
-from demi.render.cause import cause_lines
+from demi.render.cause import explanation_lines
 from demi.render.outline import Outline, outline
 from demi.render.timeline import Story
 from demi.trace.model import CHOSEN, Entry, Trace
@@ -97,7 +97,7 @@ class ViewerModel:
         if self.side not in self._causes:
             entries = tuple(map(source.entry, range(len(source) if len(source) <= READ_MAX else 0)))
             trace = Trace(source.header, entries, source.footer)
-            self._causes[self.side] = cause_lines(trace, self.plain)
+            self._causes[self.side] = explanation_lines(trace, 0, self.plain)
         return self._causes[self.side]
 
     @property

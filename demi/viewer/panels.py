@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from demi.core.events import Kind
 from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
-from demi.render.cause import describe_locations
+from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
 from demi.render.summary import story
 from demi.render.timeline import UNKNOWN, losses
@@ -200,7 +200,10 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
         lines.append((f"{word} in step {cause} by {safe(facts.entry(cause).id, plain)}", ""))
     elif entry.is_external:
         lines.append(("external", "input"))
-    lines += [(safe(text, plain), "timer") for text in describe_locations(entry)]
+    lines += [
+        (safe(text, plain), "timer")
+        for text in (*describe_locations(entry), *describe_sender(entry))
+    ]
     lines += [(f'"{safe(text, plain)}"', "") for text in entry.log[:LOGGED_HERE]]
     if len(entry.log) > LOGGED_HERE:
         lines.append((f"and {len(entry.log) - LOGGED_HERE} more lines in its log", "dim"))

@@ -233,8 +233,8 @@ def test_what_it_says_at_the_end(demi, words, code, said):
     ("place", "said"),
     [
         ("node.py:79", "the nearest line that has is 80"),
-        ("node.py:80:0", "'node.py:80:0' names no time"),
-        ("node.py", "'node.py' is no line of a file"),
+        ("node.py:80:0", "'node.py:80:0' does not end in a count"),
+        ("node.py", "'node.py' is not a line of a file"),
     ],
 )
 def test_a_breakpoint_that_cannot_be_is_named(demi, place, said):

@@ -118,3 +118,13 @@ def test_a_retry_is_named_only_if_the_response_was_lost():
 def test_binary_data_is_summarized_but_a_hash_is_not():
     assert summarize((b"\0\1" * 20 + b"SELECT 1\0").hex()) == '<49 bytes: "SELECT 1">'
     assert summarize("ab" * 32) == "ab" * 32
+
+
+def test_the_cause_of_a_race_with_a_worker_is_its_stale_read_and_its_call():
+    trace = load(Path(__file__).with_name("cases") / "worker-race.jsonl.gz")
+    assert [trace.entries[site.step - 1].id for site in find_cause(trace).sites] == [
+        "worker>db:SELECT#4",
+        "worker>payments:POST /v1/authorizations/pay_1/capture#1",
+        "api>db:SELECT#5",
+        "api>db:UPDATE#2",
+    ]

@@ -18,6 +18,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
+from demi.core.quoting import visible_lines
 from demi.engine.loader import RACES_TARGET
 
 if TYPE_CHECKING:
@@ -64,6 +65,9 @@ def debug(
             "--lenient", help="Skip events that cannot happen, as with another release or setting."
         ),
     ] = False,
+    gdb: Annotated[
+        bool, typer.Option("--gdb", help="Debug a Python process with gdb, as a native program.")
+    ] = False,
     set_: Sets = None,
     target: TargetOption = "",
 ) -> int:
@@ -71,7 +75,7 @@ def debug(
 
     For Python the debugger is pdb, with these further commands: `back` steps back one line, `at N`
     jumps to another step, `node NAME` and `thread N` show where others wait, and `event` shows the
-    current event.
+    current event. This includes Python programs that run as processes, as beside a database server.
 
     For programs in other languages it is gdb, in which `continue` and `reverse-continue` move through
     the recorded run. Without --at, it starts where the program crashed or at the end of the run.
@@ -81,7 +85,7 @@ def debug(
       demi debug traces/raft/raft-45.min.jsonl
       demi debug traces/raft/raft-45.min.jsonl --at 5 --node n2
     """
-    from demi.debugger.program import ProgramFiles, breakpoint_of
+    from demi.debugger.program import ProgramFiles, line_in, split_breakpoint
     from demi.debugger.visiting import Breakpoint, DebuggerVisit
     from demi.debugger.visiting import debug as visit_run
     from demi.debugger.visits import visit_of
@@ -105,16 +109,21 @@ def debug(
         nodes = inside(subject.world)
         if nodes is None and listen:
             raise UsageError(
-                "an editor can debug only nodes that are written in Python",
+                "an editor can debug only Python code that runs inside demi's own process",
                 where="--listen",
-                remedy="leave it out, and demi opens gdb",
+                remedy="leave it out, and demi opens pdb or gdb",
             )
+        if nodes is None and not gdb:
+            code = _debug_python_process(job, visit, do, break_, has_step=bool(at), node=node)
+            if code is not None:
+                return code
         if nodes is None:
             return _debug_program(job, visit, do or (), break_, end=not at, lenient=lenient)
         if listen:
             return _debug_in_editor(job, nodes, visit.step, listen)
         files = ProgramFiles(subject.target, nodes)
-        where = (Breakpoint(*breakpoint_of(files, break_)),) if break_ else ()
+        place, nth = split_breakpoint(break_)
+        where = (Breakpoint(*line_in(files, place), nth),) if break_ else ()
         resting = node and run.entries[visit.step - 1].name.node != node
         line = None if break_ else 0 if resting else 1
         typed = tuple(do) if do else None
@@ -164,6 +173,58 @@ def _debug_request(
     lines = (Line("ended", f"as recorded: {violation.fingerprint}"),) if violation else ()
     job.session.writer.emit(Message("debug", data, lines))
     return ExitCode.OK
+
+
+def _debug_python_process(
+    job: ReplayJob,
+    visit: Visit,
+    do: Sequence[str] | None,
+    break_: str,
+    *,
+    has_step: bool,
+    node: str,
+) -> int | None:
+    """Open pdb inside a traced Python process. Return None if the run has none to stop in."""
+    from demi.debugger import python_process
+    from demi.interpose.processes.world import processes
+
+    world, trace = processes(job.subject.world), job.trace
+    if world is None or (break_ and ".py:" not in break_):
+        return None
+    if break_:
+        goal: python_process.Goal | None = python_process.goal_at_line(world, node, break_)
+    elif has_step or node:
+        goal = python_process.goal_at_step(world, trace, visit, node_is_chosen=bool(node))
+    else:
+        goal = python_process.default_goal(world, trace, visit)
+    if goal is None:
+        return None
+    is_json = isinstance(job.session.writer, JsonWriter)
+    printed: list[str] = []
+    write = printed.append if is_json else _print_now
+    if not do and (is_json or not sys.stdin.isatty()):
+        do = ["where"] if is_json else sys.stdin.read().splitlines() or ["where"]
+    read = python_process.scripted(do, write) if do else python_process.read_from_terminal
+    debugger = python_process.PythonProcessDebugger(job.subject, world, trace, read, write)
+    ended = debugger.run(goal)
+    if ended.stopped:
+        return report_end(job, ended, "".join(printed), lenient=True)
+    if break_:
+        remedy = (
+            "name a line that runs; a program that replaces PYTHONPATH or uses -I cannot be stopped"
+        )
+        raise UsageError(f"the run does not reach {break_}", where="--break", remedy=remedy)
+    if not debugger.has_seen_python or goal.mode == python_process.Mode.EXCEPTION:
+        return None
+    lines = [f"no line of the project runs on {visit.node} from step {visit.step} on; in the end:"]
+    lines += python_process.describe_threads(world, visit.node)
+    data = {"step": visit.step, "node": visit.node, "text": "\n".join(lines)}
+    job.session.writer.emit(Message("debug", data, tuple(Line("", line, room=0) for line in lines)))
+    return ExitCode.OK
+
+
+def _print_now(text: str) -> None:
+    print(visible_lines(text), end="", flush=True)
 
 
 def _debug_in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int:

@@ -188,7 +188,7 @@ def command_of(
         if found is None and os.path.exists(folder / program):
             raise TargetError(f"{program!r} is not executable", remedy=f"chmod +x {program}")
     else:
-        found = shutil.which(program, path=_search_path())
+        found = shutil.which(program, path=search_path())
     if found is None:
         how = INSTALLS.get(program, "install it, or name it by its path")
         raise TargetError(f"no program {program!r} is installed", remedy=how)
@@ -196,11 +196,11 @@ def command_of(
     return Command(
         (found, *[_filled(word, addresses) for word in words[1:]]),
         str(folder),
-        {**_ENVIRONMENT, **({"PATH": _padded(_search_path())} if users_path else {}), **told},
+        {**_ENVIRONMENT, **({"PATH": _padded(search_path())} if users_path else {}), **told},
     )
 
 
-def _search_path() -> str:
+def search_path() -> str:
     """Return the folders with programs: that of demi's Python, the user's, and the usual ones."""
     folders = [os.path.dirname(sys.executable), *os.get_exec_path(), *_PATH.split(":")]
     return ":".join(dict.fromkeys(folder for folder in folders if folder.startswith("/")))

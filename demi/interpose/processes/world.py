@@ -20,13 +20,14 @@ from demi.interpose.network.streams import WirePacket
 from demi.interpose.notices import Notices
 from demi.interpose.processes.accepting import workers_of
 from demi.interpose.processes.go_monitor import time_monitors
+from demi.interpose.processes.inspection import ProcessInspection
 from demi.interpose.processes.launch import (
     RANDOM_ADDRESSES_NOTE,
     can_fix_addresses,
     missing,
     require_support,
 )
-from demi.interpose.processes.lifecycle import Observe, ProcessLifecycle, ProcessView
+from demi.interpose.processes.lifecycle import Observe, ProcessView
 from demi.interpose.processes.node import NAP, ProcessNode, Stall
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import NodeOutput, Server, Workspace
@@ -74,7 +75,7 @@ def processes(world: World) -> ProcessWorld | None:
     return world if isinstance(world, ProcessWorld) else None
 
 
-class ProcessWorld(ProcessLifecycle):
+class ProcessWorld(ProcessInspection):
     """A World of programs.
 
     servers: node name -> Server.  observe(name, speech): what invariants see of a node, given what its
@@ -133,6 +134,7 @@ class ProcessWorld(ProcessLifecycle):
         self.has_workers = False  # several could have taken a connection, in any run
         self._place: Workspace | None = None
         self._view: ProcessView | None = None
+        self._senders = {}
 
     def _make_kernel(self) -> Supervisor:
         """What lets the programs run."""
@@ -162,6 +164,7 @@ class ProcessWorld(ProcessLifecycle):
         self._log.clear()
         step = self.current = self.links.step = Step(BOOT)
         self._aimed = []
+        self._forget_senders()
         self.finished = set()
         self._outside = AimedFaults(self, self.net, self._aimed)
         step.boot_logs = self._boot_all()

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import errno
 
-from demi.interpose.processes.process import Thread, stack_of
+from demi.interpose.processes.process import Thread
+from demi.interpose.processes.stacks import stack_of
 from demi.interpose.processes.syscalls.basic import node_of
 from demi.machine.options import absent
 

@@ -245,7 +245,7 @@ def _send_to(
         if wired:
             node = node_of(thread)
             node.wrote(done)
-            node.work.sends(thread, thing)
+            node.sent(thread, thing)
         thread.moved += done
         if done == len(rest) or not opened.waits or flags & _DONT_WAIT:
             return thread.moved

@@ -1,0 +1,1 @@
+"""The code that `demi debug` loads into a Python process under test."""

@@ -1,0 +1,185 @@
+"""Run pdb inside a Python process under test. `demi debug` puts this folder first in its PYTHONPATH.
+
+This file runs in the program's own interpreter, which need not have demi, and must work from Python 3.8
+on. It imports pdb only at the first stop, so that the run up to there stays the recorded one.
+
+The other side is `demi/debugger/python_process.py`. A request is a `setpgid` call whose arguments encode
+the address of a buffer. demi sees that call as the tracer, reads the buffer, and overwrites it with its
+reply. No virtual time passes meanwhile, and the call does not release the GIL.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from pdb import Pdb
+    from types import FrameType, TracebackType
+    from typing import Any
+
+REPLY_BYTES = 8192
+_STANDARD_LIBRARY = os.path.dirname(os.__file__) + os.sep
+
+
+def address_of(buffer: bytes) -> int:
+    """Return the address of a bytes object's data."""
+    return id(buffer) + bytes.__basicsize__ - 1
+
+
+def request(kind: str, text: str = "") -> str:
+    """Send a request to demi, and return its reply."""
+    data = f"{kind} {text}".encode("utf-8", "backslashreplace")
+    buffer = len(data).to_bytes(4, "little") + data + bytes(REPLY_BYTES)
+    address = address_of(buffer)
+    try:  # noqa: SIM105 - contextlib is not imported yet
+        os.setpgid(-(address >> 24), address & 0xFFFFFF)
+    except OSError:
+        pass
+    return buffer[4 : 4 + int.from_bytes(buffer[:4], "little")].decode("utf-8", "replace")
+
+
+class Terminal:
+    """The input and output of pdb."""
+
+    encoding = "utf-8"
+
+    def readline(self) -> str:
+        """Return the next command."""
+        return request("read") + "\n"
+
+    def write(self, text: str) -> int:
+        """Show text to the user."""
+        request("write", text)
+        return len(text)
+
+    def flush(self) -> None:
+        """Do nothing, since nothing is buffered."""
+
+
+class Agent:
+    """Traces all threads, and opens pdb where demi wants to stop."""
+
+    def __init__(self) -> None:
+        self._is_armed = bytes(bytearray(8))  # demi sets and clears the first byte
+        self._mode, line, self._file = request("hello", str(address_of(self._is_armed))).split(
+            " ", 2
+        )
+        self._line, self._folder = int(line), os.getcwd() + "/"
+        self._pdb: Pdb | None = None
+        self._stepping_thread = 0
+
+    def install(self) -> None:
+        """Start tracing, or wait for an uncaught exception."""
+        if self._mode == "exception":
+            sys.excepthook = self._post_mortem
+        else:
+            threading.settrace(self._trace)
+            sys.settrace(self._trace)
+
+    def _is_goal_file(self, file: str) -> bool:
+        if self._file:
+            # A node's folder holds copies, whose paths end like the originals' but begin otherwise.
+            name = file[len(self._folder) :] if file.startswith(self._folder) else file
+            name = name[2:] if name.startswith("./") else name
+            return ("/" + name).endswith("/" + self._file) or self._file.endswith("/" + name)
+        return not (file.startswith(("<", _STANDARD_LIBRARY)) or "-packages/" in file)
+
+    def _is_goal(self, frame: FrameType) -> bool:
+        return self._line in (0, frame.f_lineno) and self._is_goal_file(frame.f_code.co_filename)
+
+    def _has_stops(self, frame: FrameType) -> bool:
+        file, pdb = frame.f_code.co_filename, self._pdb
+        return self._is_goal_file(file) or (pdb is not None and pdb.canonic(file) in pdb.breaks)
+
+    def _trace(self, frame: FrameType, event: str, argument: Any) -> Any:
+        if self._pdb is not None and self._stepping_thread == threading.get_ident():
+            self._pdb.trace_dispatch(frame, event, argument)
+        elif event == "line":
+            is_goal = self._is_armed[0] and self._is_goal(frame) and request("hit")
+            if is_goal or (self._pdb is not None and self._pdb.break_here(frame)):
+                self._stop(frame)
+        elif event == "call":
+            if self._is_armed[0] and self._mode == "statement":
+                # The line may have begun in an earlier step, and be inside a library by now.
+                caller = next(filter(self._is_goal, _stack(frame.f_back)), None)
+                if caller is not None and request("hit"):
+                    self._stop(caller)
+            return self._trace if self._has_stops(frame) else None
+        return self._trace
+
+    def _stop(self, frame: FrameType) -> None:
+        pdb = self._start_pdb()
+        for caller in _stack(frame):
+            caller.f_trace, pdb.botframe = self._trace, caller
+        self._stepping_thread = threading.get_ident()
+        pdb.interaction(frame, None)
+
+    def _post_mortem(
+        self, kind: type[BaseException], error: BaseException, traceback: TracebackType | None
+    ) -> None:
+        if traceback is not None and request("hit"):
+            pdb = self._start_pdb()
+            pdb.message(f"uncaught {kind.__name__}: {error}")
+            pdb.interaction(None, traceback)
+        sys.__excepthook__(kind, error, traceback)
+
+    def _start_pdb(self) -> Pdb:
+        request("stop")
+        if self._pdb is None:
+            self._pdb = self._make_pdb()
+        self._pdb.reset()
+        return self._pdb
+
+    def _make_pdb(self) -> Pdb:
+        import pdb
+
+        agent = self
+
+        class ProcessPdb(pdb.Pdb):
+            """A pdb that leaves the choice of the trace function to the agent."""
+
+            def interaction(self, frame: Any, traceback: Any) -> None:
+                request("stop")
+                streams = sys.stdout, sys.stderr
+                sys.stdout = sys.stderr = self.stdout
+                try:
+                    super().interaction(frame, traceback)
+                finally:
+                    sys.stdout, sys.stderr = streams
+                    request("resume")
+
+            def set_continue(self) -> None:
+                agent._stepping_thread = 0
+
+        terminal: Any = Terminal()
+        debugger = ProcessPdb(stdin=terminal, stdout=terminal, nosigint=True, readrc=False)
+        debugger.prompt, debugger.use_rawinput = "", False
+        return debugger
+
+
+def _stack(frame: FrameType | None) -> list[FrameType]:
+    frames = []
+    while frame is not None:
+        frames.append(frame)
+        frame = frame.f_back
+    return frames
+
+
+def _import_next_sitecustomize() -> None:
+    """Import the module of this name that the program would have had without the debugger."""
+    sys.path.remove(os.path.dirname(__file__))
+    this = sys.modules.pop(__name__)
+    try:
+        __import__(__name__)
+    except ModuleNotFoundError as error:
+        sys.modules[__name__] = this
+        if error.name != __name__:
+            raise
+
+
+if __name__ == "sitecustomize":
+    _import_next_sitecustomize()
+    Agent().install()

@@ -1,0 +1,404 @@
+"""Debug a Python program that runs as a traced process, with pdb inside that process.
+
+`agent/sitecustomize.py` is the part that runs there. This side replays the trace, says where to stop,
+and connects pdb to the terminal. Going back means replaying the run and the commands typed so far.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from enum import StrEnum
+from pathlib import Path
+from typing import NamedTuple
+
+from demi.core.invariant import CRASH
+from demi.core.locations import SENT
+from demi.debugger.program import require_code, split_breakpoint, split_line
+from demi.debugger.program_visit import VisitOver
+from demi.debugger.visiting import VisitEnd
+from demi.debugger.visits import Visit, title
+from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import Process, Thread
+from demi.interpose.processes.ptrace import NUMBERS
+from demi.interpose.processes.stacks import python_frames
+from demi.interpose.processes.world import ProcessWorld
+from demi.render.cause import find_cause
+from demi.scheduler.execute import Subject
+from demi.scheduler.replay import replay
+from demi.trace.locations import locations_in
+from demi.trace.model import Trace
+
+PROMPT = "(demi) "
+REPLY_BYTES = 8192
+"""The room that the agent leaves for a reply."""
+_AGENT_FOLDER = str(Path(__file__).with_name("agent"))
+_SETPGID = NUMBERS["setpgid"]
+_LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
+_MOVES = re.compile(r"(c|cont|continue|n|next|s|step|r|return|unt|until|j|jump)\b(?!\s*=)")
+_HELP = """\
+Besides the commands of pdb (help pdb):
+  back       undo the last command that moved forwards
+  at N       go to step N of the trace
+  event      show the current step
+  node NAME  show where the Python threads of a node stand
+"""
+
+
+class Mode(StrEnum):
+    """When the agent asks whether to stop. It reads these words."""
+
+    LINE = "line"
+    """At the start of the line, or of any line of the project if none is given."""
+    STATEMENT = "statement"
+    """At the start of the line, or inside it if it has begun already."""
+    EXCEPTION = "exception"
+    """At an uncaught exception that ends the program."""
+
+
+class Goal(NamedTuple):
+    """The first stop: the `nth` time, from `step` on, that one of the nodes reaches a line."""
+
+    nodes: tuple[str, ...]
+    step: int = 0
+    file: str = ""
+    line: int = 0
+    nth: int = 1
+    mode: Mode = Mode.LINE
+
+
+def may_run_python(world: ProcessWorld, node: str) -> bool:
+    """Return whether a node's command is Python, or a script or shell that may start it."""
+    words = world.command_of_node(node)
+    if not words:
+        return False
+    if _LAUNCHERS.fullmatch(os.path.basename(words[0])):
+        return True
+    with suppress(OSError), open(world.program_of_node(node), "rb") as file:
+        return file.read(2) == b"#!"
+    return False
+
+
+def goal_at_line(world: ProcessWorld, node: str, place: str) -> Goal:
+    """Return the goal for `FILE:LINE[:NTH]`, on one node or, if `node` is empty, on any."""
+    place, nth = split_breakpoint(place)
+    file, line = split_line(place)
+    if os.path.isfile(file):
+        require_code(file, line, place, with_top_level=True)
+    file = (
+        os.path.relpath(file) if Path(file).is_relative_to(Path.cwd()) else os.path.normpath(file)
+    )
+    candidates = (
+        name
+        for name in world.names
+        if may_run_python(world, name) or not world.command_of_node(name)
+    )
+    return Goal((node,) if node else tuple(candidates), 0, file, line, nth)
+
+
+def goal_at_step(
+    world: ProcessWorld, trace: Trace, visit: Visit, node_is_chosen: bool
+) -> Goal | None:
+    """Return where to stop for a step, or None if no Python program takes part in it.
+
+    For a message such as a SQL statement, that is the line which has sent it.
+    """
+    entry = trace.entries[visit.step - 1]
+    for location in locations_in(entry.extra):
+        frame = location.frames[0]
+        is_wanted = location.node == visit.node or not node_is_chosen
+        is_request = not may_run_python(world, visit.node) or location.node == visit.node
+        if location.kind == SENT and frame.file.endswith(".py") and is_wanted and is_request:
+            steps = (step for step, one in enumerate(trace.entries, 1) if one.id == entry.cause)
+            return Goal((location.node,), next(steps, 0), frame.file, frame.line, 1, Mode.STATEMENT)
+    return Goal((visit.node,), visit.step) if may_run_python(world, visit.node) else None
+
+
+def default_goal(world: ProcessWorld, trace: Trace, visit: Visit) -> Goal | None:
+    """Return where to stop if the user has not said: at a crash, or at the last racing statement."""
+    violation = trace.violation
+    sites = [site for site in find_cause(trace).sites if site.statement and site.frames]
+    if sites and sites[-1].step:
+        step = sites[-1].step
+        return goal_at_step(world, trace, Visit(step, trace.entries[step - 1].name.node), False)
+    if violation is not None and violation.invariant == CRASH:
+        is_python = may_run_python(world, visit.node)
+        return Goal((visit.node,), visit.step, mode=Mode.EXCEPTION) if is_python else None
+    return goal_at_step(world, trace, visit, False)
+
+
+def read_from_terminal() -> str:
+    """Show the prompt and return a command. Ctrl-C only discards what has been typed."""
+    with suppress(ImportError):
+        import readline  # noqa: F401 - gives `input` a history
+    while True:
+        try:
+            return input(PROMPT)
+        except KeyboardInterrupt:
+            print()
+
+
+def scripted(commands: Sequence[str], write: Callable[[str], object]) -> Callable[[], str]:
+    """Return a function that gives one command after the other, and echoes it as if it were typed."""
+    remaining = deque(commands)
+
+    def read() -> str:
+        if not remaining:
+            raise EOFError
+        write(f"{PROMPT}{remaining[0]}\n")
+        return remaining.popleft()
+
+    return read
+
+
+class _Restart(Exception):
+    """The run must begin again, in order to reach an earlier stop."""
+
+
+class PythonProcessDebugger:
+    """One debugging session on a recorded run.
+
+    Args:
+        subject: The target.
+        world: Its world.
+        trace: The run.
+        read: Returns the next command, after showing a prompt. It raises EOFError at the end.
+        write: Shows text.
+    """
+
+    def __init__(
+        self,
+        subject: Subject,
+        world: ProcessWorld,
+        trace: Trace,
+        read: Callable[[], str],
+        write: Callable[[str], object],
+    ) -> None:
+        self._subject, self._world, self._trace = subject, world, trace
+        self._read, self._show = read, write
+        self._history: list[str] = []  # the commands that pdb has got since the goal
+        self._repeated: deque[str] = deque()  # those to type again, silently, after a restart
+        self._has_stopped = False
+        self._way_back: tuple[Goal, deque[str]] | None = None  # in case `at` finds no stop
+        self.has_seen_python = False
+
+    def run(self, goal: Goal) -> VisitEnd:
+        """Stop at a goal, and follow the user's commands until they leave or the run ends."""
+        self._goal = goal
+        while True:
+            try:
+                ended = self._replay()
+                if self._way_back is None:
+                    return ended
+                self._show(f"*** no line of the project runs from step {self._goal.step} on\n")
+                (self._goal, self._repeated), self._way_back = self._way_back, None
+            except _Restart:
+                self._repeated, self._history = deque(self._history), []
+            except VisitOver:
+                return VisitEnd(left=True)
+
+    def _replay(self) -> VisitEnd:
+        self._step, self._announced_step, self._hits = 0, -1, 0
+        self._flags: dict[Process, int] = {}  # the address of each agent's flag
+        self._is_armed = self._goal.step == 0
+        self._differs = self._is_silent = False
+        self._stopped: tuple[ProcessNode, int, int] | None = None
+        with self._agents_installed():
+            result = replay(
+                self._subject,
+                self._trace,
+                before=self._before,
+                after=self._after,
+                changed=self._note_difference,
+            )
+        violation = result.outcome.violation
+        return VisitEnd(
+            violation=violation.fingerprint if violation else "",
+            divergence=result.divergence,
+            changed=True,
+            absent=len(result.absent),
+            stopped=self._has_stopped,
+        )
+
+    @contextmanager
+    def _agents_installed(self) -> Iterator[None]:
+        world = self._world
+        environments = {node: world.environment_of_node(node) for node in self._goal.nodes}
+        for node, environment in environments.items():
+            path = os.pathsep.join(filter(None, [_AGENT_FOLDER, environment.get("PYTHONPATH")]))
+            world.set_environment(node, {**environment, "PYTHONPATH": path})
+        world.kernel.watch = self._see_call
+        try:
+            yield
+        finally:
+            world.kernel.watch = None
+            for node, environment in environments.items():
+                world.set_environment(node, environment)
+
+    def _note_difference(self) -> bool:
+        self._differs = True
+        return True
+
+    def _before(self, step: int) -> None:
+        self._step = step
+        if step == self._goal.step:
+            self._arm(True)
+
+    def _after(self, step: int) -> None:
+        if self._stopped is not None and self._history:
+            self._show(f"*** {self._history.pop()!r} waits for another node, and was undone\n")
+            raise _Restart
+
+    def _arm(self, is_armed: bool) -> None:
+        self._is_armed = is_armed
+        for host in self._world.kernel.hosts:
+            for process in host.processes:
+                owner: Process | None = process
+                while owner is not None and owner not in self._flags:
+                    owner = owner.parent
+                # A forked worker has the flag where its parent has, unless it runs another program.
+                if owner is not None and _flag_is_at(process, self._flags[owner]):
+                    process.write(self._flags[owner], bytes([is_armed]))
+
+    def _see_call(self, thread: Thread, call: int, arguments: Sequence[int], _: object) -> None:
+        if call != _SETPGID or not arguments[0] & 1 << 31:
+            return
+        process = thread.process
+        address = (-arguments[0] & 0x7FFFFFFF) << 24 | arguments[1] & 0xFFFFFF
+        request = process.read(address + 4, process.word(address)).decode("utf-8", "replace")
+        kind, _, text = request.partition(" ")
+        reply = self._answer(process, kind, text).encode("utf-8", "replace")[:REPLY_BYTES]
+        process.write(address, len(reply).to_bytes(4, "little") + reply)
+
+    def _answer(self, process: Process, kind: str, text: str) -> str:
+        goal, host = self._goal, self._world.kernel.hosts[process.host.index]
+        if kind == "hello":
+            self._flags[process], self.has_seen_python = int(text), True
+            process.write(int(text), bytes([self._is_armed]) + _FLAG_MARK)
+            return f"{goal.mode} {goal.line} {goal.file}"
+        if kind == "hit":
+            self._hits += 1
+            if self._step >= goal.step and goal.step:  # a step has only one first line
+                self._arm(False)
+            return "stop" if self._hits >= goal.nth else ""
+        if kind == "read":
+            return self._next_command()
+        if kind == "stop":
+            self._enter_prompt(host)
+        elif kind == "resume" and self._stopped is not None:
+            (_, host.stop, host.calls), self._stopped = self._stopped, None
+            self._is_silent = bool(self._repeated)
+        elif kind == "write" and not self._is_silent:
+            self._show(self._shorten_paths(text, host))
+        return ""
+
+    def _enter_prompt(self, host: ProcessNode) -> None:
+        if self._stopped is not None:
+            return
+        # The debugger's own system calls must not count towards a recorded preemption.
+        self._stopped, host.stop = (host, host.stop, host.calls), 0
+        self._has_stopped, self._is_silent, self._way_back = True, bool(self._repeated), None
+        if not self._is_silent and self._step != self._announced_step:
+            self._announced_step = self._step
+            self._show(f"{title(self._trace, min(self._step, len(self._trace)))}\n")
+            if self._differs:
+                self._show("the run has differed from the recording on its way here\n")
+
+    def _shorten_paths(self, text: str, host: ProcessNode) -> str:
+        """Name files relative to the project, also those that were copied into a node's folder."""
+        copies = rf"(?<![\w.])/[^\s()]*?/{re.escape(host.name)}/"
+        for prefix in set(re.findall(copies, text)):
+            if Path(self._world.found_outside(prefix)) == self._world.folder_of(host.name):
+                text = text.replace(prefix, "")
+        return text.replace(f"{Path.cwd()}/", "")
+
+    def _next_command(self) -> str:
+        """Return the next command for pdb, after carrying out those that are demi's own."""
+        if self._repeated:
+            command = self._repeated.popleft()
+        else:
+            self._is_silent = False
+            while not (command := self._read_command()):
+                pass
+        self._history.append(command)
+        return command
+
+    def _read_command(self) -> str:
+        try:
+            command = self._read().strip() or (self._history or [""])[-1]
+        except EOFError:
+            raise VisitOver from None
+        match command.split():
+            case ["q" | "quit" | "exit" | "EOF"]:
+                raise VisitOver
+            case ["event"]:
+                self._show(f"{title(self._trace, min(self._step, len(self._trace)))}\n")
+            case ["node", *names]:
+                self._show_threads(names)
+            case ["at", *numbers]:
+                self._go_to_step(" ".join(numbers))
+            case ["back"]:
+                self._go_back()
+            case ["restart" | "run"]:
+                self._history.clear()
+                raise _Restart
+            case ["help" | "h"]:
+                self._show(_HELP)
+            case ["backtrace", *_]:
+                return "where"
+            case _:
+                return command
+        return ""
+
+    def _show_threads(self, names: Sequence[str]) -> None:
+        if len(names) != 1 or names[0] not in self._world.names:
+            self._show(f"*** name one of these nodes: {', '.join(self._world.names)}\n")
+            return
+        self._show("".join(f"  {line}\n" for line in describe_threads(self._world, names[0])))
+
+    def _go_to_step(self, number: str) -> None:
+        if not (number.isascii() and number.isdigit() and 0 < int(number[:18]) <= len(self._trace)):
+            self._show(f"*** the trace has steps from 1 to {len(self._trace)}\n")
+            return
+        visit = Visit(int(number), self._trace.entries[int(number) - 1].name.node)
+        goal = goal_at_step(self._world, self._trace, visit, False)
+        if goal is None:
+            self._show(f"*** no Python program runs in step {number}\n")
+            return
+        self._way_back, self._goal = (self._goal, deque(self._history)), goal
+        self._history.clear()
+        raise _Restart
+
+    def _go_back(self) -> None:
+        moves = [index for index, command in enumerate(self._history) if _MOVES.match(command)]
+        if not moves:
+            self._show("*** this is the first stop; `at N` goes to an earlier step\n")
+            return
+        del self._history[moves[-1] :]
+        while self._history and not _MOVES.match(self._history[-1]):
+            self._history.pop()  # so that the run ends up at a stop, which pdb then shows
+        raise _Restart
+
+
+def describe_threads(world: ProcessWorld, node: str) -> list[str]:
+    """Return a line for each Python thread of a node, with its innermost frames."""
+    lines = [
+        f"thread {thread.number}: {' < '.join(frames)}"
+        for process in world.kernel.hosts[world.index[node]].processes
+        for thread in process.threads.values()
+        if not thread.gone and (frames := python_frames(thread))
+    ]
+    return lines or [f"no Python code runs on {node}"]
+
+
+_FLAG_MARK = b"\xfe demi\xfe"
+"""Follows the flag in an agent's memory, so that it is never written anywhere else."""
+
+
+def _flag_is_at(process: Process, address: int) -> bool:
+    with suppress(OSError):
+        return process.read(address + 1, len(_FLAG_MARK)) == _FLAG_MARK
+    return False

@@ -1,0 +1,131 @@
+"""Tell a recorder which source line has sent a message, and where preempted threads stand."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from demi.core.events import FIRST_EXTERNAL, Event
+from demi.core.locations import PREEMPTED, RESUMED, SENT, WAITING, CodePoint, Suspension
+from demi.core.world import Step
+from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes.lifecycle import ProcessLifecycle
+from demi.interpose.processes.process import Thread
+from demi.interpose.processes.program import search_path
+from demi.interpose.processes.stacks import is_standard_library, runtime_of
+
+_PLUMBING = re.compile(
+    r"/(aiohttp|aiomysql|anyio|asgiref|asyncpg|click|django|fastapi|flask|gunicorn|h11"
+    r"|httpcore|httpx|MySQLdb|peewee\.py|psycopg2?|pymysql|redis|requests|sqlalchemy|sqlmodel"
+    r"|starlette|urllib3|uvicorn|werkzeug)(/|$)"
+    r"|/(jackc|lib/pq|go-sql-driver|go-redis|gorm\.io)[/@]"
+)
+"""Drivers and frameworks, whose frames are the same for every message and so say nothing about one."""
+
+
+def _is_plumbing(path: str) -> bool:
+    project = os.getcwd() + "/"
+    is_installed = "-packages/" in path or not path.startswith(project)
+    return is_installed and bool(_PLUMBING.search(path.rpartition("-packages")[2]))
+
+
+class ProcessInspection(ProcessLifecycle):
+    """The part of `ProcessWorld` that implements `SupportsLocations` and serves debuggers."""
+
+    index: dict[str, int]
+    _senders: dict[Event, Suspension | None]
+    """For each message in flight, the thread that wrote it, or None if its line is unknown."""
+
+    def _forget_senders(self) -> None:
+        self._senders.clear()
+        for host in self.kernel.hosts:
+            host.on_send = None
+
+    def locate_before(self, event: Event) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        host = self.kernel.hosts[event[1]]
+        # Watching slows a node down, so servers in C are left alone. An input may start any program.
+        if event[0] >= FIRST_EXTERNAL or any(map(runtime_of, host.processes[:2])):
+            host.on_send = self._note_sender
+        if event in self._aside:
+            return [self._locate(RESUMED, self._aside[event])]
+        sender = self._senders.pop(event, None)
+        return [sender] if sender else []
+
+    def _note_sender(self, thread: Thread, socket: NodeSocket) -> None:
+        if not socket.joined:
+            return
+        new = [
+            event
+            for event in self.current.sent
+            if event[1] == socket.out.dst and event not in self._senders
+        ]
+        if new:
+            sender = self._locate(SENT, thread)
+            stack = tuple(point for point in sender.stack if not _is_plumbing(point.path))
+            for event in new:
+                self._senders[event] = sender._replace(stack=stack) if stack else None
+
+    def locate_after(self, step: Step) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        self.kernel.hosts[step.event[1]].on_send = None
+        aside = self._aside
+        return [self._locate(PREEMPTED, aside[event]) for event in step.preempted if event in aside]
+
+    def locate_unfinished(self) -> Sequence[Suspension]:
+        """See `SupportsLocations`."""
+        return [
+            self._locate(WAITING, thread)
+            for host in self.kernel.hosts
+            for process in host.processes
+            for thread in process.threads.values()
+            if not thread.gone
+        ]
+
+    def _locate(self, kind: str, thread: Thread) -> Suspension:
+        runtime, node = runtime_of(thread.process), thread.process.host.index
+        stack = tuple(
+            self._in_project(node, thread, point)
+            for point in (runtime.stack(thread) if runtime else ())
+            if not is_standard_library(point)
+        )
+        return Suspension(kind, node, f"thread {thread.number}", stack)
+
+    def _in_project(self, node: int, thread: Thread, point: CodePoint) -> CodePoint:
+        """Replace the path of a file that was copied into a node's folder by that of its original."""
+        path = point.path
+        if not os.path.isabs(path) and not path.endswith(".go"):
+            path = os.path.join(os.readlink(f"/proc/{thread.process.pid}/cwd"), path)
+        path = self.found_outside(os.path.normpath(path))
+        folder = f"{self.folder_of(self.names[node])}/"
+        if path.startswith(folder):
+            name, server = path.removeprefix(folder), self._servers[node]
+            originals = self._beside / server.folder / name, self._beside / name
+            path = next((str(original) for original in originals if original.is_file()), path)
+        return point._replace(path=path)
+
+    def command_of_node(self, node: str) -> list[str]:
+        """Return the command that starts a node, which is empty if the node only runs inputs."""
+        return self._servers[self.index[node]].words
+
+    def program_of_node(self, node: str) -> str:
+        """Return the path of the program that a node's command names."""
+        server = self._servers[self.index[node]]
+        name = server.words[0]
+        if "/" not in name:
+            return shutil.which(name, path=search_path()) or name
+        copied = self._beside / server.folder / name
+        return str(copied if copied.exists() else self._beside / name)
+
+    def environment_of_node(self, node: str) -> Mapping[str, str]:
+        """Return the variables that the target gives to the programs of a node."""
+        return self._servers[self.index[node]].environment
+
+    def set_environment(self, node: str, environment: Mapping[str, str]) -> None:
+        """Replace those variables for the programs that start from now on."""
+        servers, index = [*self._servers], self.index[node]
+        servers[index] = replace(servers[index], environment=environment)
+        self._servers = servers
