@@ -16,7 +16,7 @@ from demi.debugger import python_process
 from demi.debugger.native import last_stack
 from demi.debugger.visits import Visit
 from demi.interpose.processes.launch import missing
-from demi.scheduler.execute import Subject, record
+from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver, replay
 from demi.trace.locations import locations_in
 
