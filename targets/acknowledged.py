@@ -1,7 +1,7 @@
-"""Servers that tell a client what they have stored: none of it may be missing later.
+"""A template for targets that check that a storage server never loses an acknowledged write.
 
-A target of this form is its servers and `client.py HOSTS add VALUE`, `client.py HOSTS read`,
-which lies beside it and prints all values as a list.  Client c1 adds, and c2 reads at the end.
+Such a target has a `client.py` in its folder, with the commands `HOSTS add VALUE` and `HOSTS read`.
+Client c1 adds values, and c2 reads them all at the end.
 """
 
 from __future__ import annotations
@@ -33,11 +33,16 @@ def acknowledged(
     wait: Wait | None = None,
     **options: Any,
 ) -> TargetBuilder:
-    """The target.  file, doc: of its module.  faults: what may happen -> to whom.
+    """Build a target that checks that no acknowledged value is lost.
 
-    loses: a bug: its name, what it is, and settings that have it.  client: None, or a `Server` without a
-    command, with an environment.  others: nodes that clients do not ask.  wait: until it is read; by default
-    half of the steps.  options: those of `demi.processes`.
+    Args:
+        file, doc: The file and the docstring of the target's module.
+        faults: The nodes that each kind of fault may hit.
+        loses: A named bug, as its name, description and settings.
+        client: None, or a `Server` without a command that gives the clients' environment.
+        others: Further nodes, which clients do not contact.
+        wait: How long to wait before the final read; by default, half of the steps.
+        options: Passed on to `demi.processes`.
     """
     bug, what, settings = loses
     hosts = ",".join(f"{{{server}}}" for server in servers)

@@ -1,10 +1,7 @@
-"""The target `aiohttp_shop`: three unmodified aiohttp services, two published kinds of defect.
+"""The `aiohttp_shop` target: three unmodified aiohttp services, with two well-known kinds of bug.
 
-Both defects need nothing but an order of messages or one lost answer, which is what a
-test against real services never gets to choose.
-
-The services are in `services.py` and know nothing of demi.  Buyers live on one host, each with its own
-connection.  Not here: persistence, TLS.
+Each bug needs only a particular message order or one lost response. The services are in `services.py`,
+and do not depend on demi.
 """
 
 from __future__ import annotations
@@ -29,7 +26,7 @@ LIFE_SECONDS = 10.0  # before idle connections are closed: that is housekeeping,
 
 
 class SeenStock(NamedTuple):
-    """The stock: left, sold, and how much there was."""
+    """The observed state of the stock service: items left, items sold and the initial stock."""
 
     left: int
     sold: int
@@ -37,31 +34,31 @@ class SeenStock(NamedTuple):
 
 
 class SeenPayment(NamedTuple):
-    """Orders in the order in which they were charged."""
+    """The observed state of the payment service: the orders charged, in order."""
 
     charged: tuple[str, ...]
 
 
 class SeenShop(NamedTuple):
-    """Orders that were answered as bought."""
+    """The observed state of the shop: the orders that it confirmed."""
 
     bought: tuple[str, ...]
 
 
 PAYMENTS = ServiceModel(SeenPayment(()))
-"""What the payment service does to whoever calls it."""
+"""A model of the payment service, as its callers see it."""
 
 
 @PAYMENTS.answers("POST /charge")
 def _charge(paid: SeenPayment, request: Call) -> Iterator[tuple[int, Any, SeenPayment]]:
-    """A charge is made, unless its key says that it was made before."""
+    """Model `POST /charge`: charge the order, unless it has an idempotency key and was already charged."""
     order = request["order"]
     known = request["Idempotency-Key"] is not None and order in paid.charged
     yield 200, {"paid": order}, paid if known else SeenPayment((*paid.charged, order))
 
 
 def make(config: Config) -> World:
-    """The world.  Raises TargetError without aiohttp, or for an unknown variant."""
+    """Build the shop's world. Raises TargetError if aiohttp is missing or the variant is unknown."""
     variant, initial = config["variant"], config["stock"]
     if variant not in VARIANTS:
         raise TargetError(
@@ -76,21 +73,25 @@ def make(config: Config) -> World:
     from demi.targets.aiohttp_shop import services
 
     async def shop(host: Host) -> None:
+        """Start the shop service on its host."""
         host.state = made = services.Shop(variant, aiohttp.ClientSession())
         await services.serve(made.app())
 
     async def stock(host: Host) -> None:
+        """Start the stock service on its host."""
         host.state = services.Stock(initial)
         await services.serve(services.stock_app(host.state))
 
     async def payment(host: Host) -> None:
+        """Start the payment service on its host."""
         host.state = services.Payments()
         await services.serve(services.payment_app(host.state))
 
     async def buyers(host: Host) -> None:
-        """Nothing runs here but the requests that come from outside."""
+        """Start nothing: the buyers' host only runs the requests that inputs inject."""
 
     async def buy(host: Host, args: Any) -> None:
+        """Send one purchase request to the shop, and read the response."""
         async with aiohttp.ClientSession() as session:
             url = f"http://shop:{services.PORT}/buy"
             async with session.post(url, json={"order": args["order"]}) as answer:
@@ -115,6 +116,7 @@ def make(config: Config) -> World:
 
 
 def _oversold(view: View) -> Detail | None:
+    """Report a violation if more items were sold than were in stock."""
     seen: SeenStock | None = view.state(view.names.index("stock"))
     if seen is None or seen.sold <= seen.initial:
         return None
@@ -122,6 +124,7 @@ def _oversold(view: View) -> Detail | None:
 
 
 def _charged_twice(view: View) -> Detail | None:
+    """Report a violation if an order was charged more than once."""
     seen: SeenPayment | None = view.state(view.names.index("payment"))
     if seen is not None:
         for order in seen.charged:
@@ -133,9 +136,11 @@ def _charged_twice(view: View) -> Detail | None:
 
 
 def invariants(config: Config) -> Sequence[Invariant]:
-    """All, whatever the variant."""
+    """Return the shop's invariants, which are the same for every variant."""
     found: list[Invariant] = [
-        StateInvariant("NoOversell", "no more is sold than there was", _oversold, local=True),
+        StateInvariant(
+            "NoOversell", "no more items are sold than were in stock", _oversold, local=True
+        ),
         StateInvariant("ChargedOnce", "no order is charged twice", _charged_twice, local=True),
         ModelCovers("payment", PAYMENTS),
     ]
@@ -143,15 +148,17 @@ def invariants(config: Config) -> Sequence[Invariant]:
 
 
 def _buy(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate the input that buys the order with index `i`."""
     return [External(Kind.INJECT, ("buyers",), "buy", {"order": f"o{i + 1}"})]
 
 
 def _fault(label: str) -> Callable[[Draw, Sequence[str], int], list[External]]:
+    """Return a generator of the fault `label` on a call from the shop to the payment service."""
     return lambda draw, names, i: [External(Kind.INJECT, ("shop", "payment"), label)]
 
 
 def profile(config: Config) -> Profile:
-    """Buyers all at once; service faults where the variant retries."""
+    """Return the fuzzing profile: concurrent purchases, and payment faults for variants that retry."""
     faults = config["variant"] != "oversell"
     return Profile(
         choices=(
@@ -169,7 +176,7 @@ def profile(config: Config) -> Profile:
 
 TARGET = Target(
     name="aiohttp_shop",
-    doc="three unmodified aiohttp services: shop, stock and payment, over a network that demi owns",
+    doc="three unmodified aiohttp services (shop, stock and payment) on a simulated network",
     make=make,
     invariants=invariants,
     profile=profile,
@@ -179,13 +186,13 @@ TARGET = Target(
     bugs={
         "oversell": Bug(
             "oversell",
-            "two buyers pass the check before either takes",
+            "two buyers both pass the stock check before either takes the item",
             {"variant": "oversell"},
             "NoOversell",
         ),
         "double-charge": Bug(
             "double-charge",
-            "a charge whose answer was lost is made again",
+            "a charge is repeated because its response was lost",
             {"variant": "double-charge"},
             "ChargedOnce",
         ),

@@ -20,10 +20,11 @@ _READ = """
 answer=$(curl -s -m 30 -w ' %{http_code}' "$0")
 case $answer in *' 200') echo "${answer% *}" ;; *' 404') ;; *) exit 1 ;; esac
 """
-"""That there is no such key is an answer, too."""
+"""A shell script that reads a key, treating 404 as a successful empty read."""
 
 
 def _server(name: str) -> Server:
+    """Describe one Consul server of the three-node cluster."""
     return Server(
         f"consul agent -server -bootstrap-expect=3 -node={name} -bind={{{name}}} -client=0.0.0.0"
         f" -data-dir=data -config-file=consul.json {_JOIN}",
@@ -40,7 +41,7 @@ target = processes(
     bugs=[
         Bug(
             "stale_read",
-            "a stale read misses a write that is done: the documented difference",
+            "a stale read misses a completed write, as Consul documents",
             {"read": "stale"},
             "Linearizability",
         )

@@ -1,12 +1,11 @@
-"""etcd: three servers as Debian ships them, with clients of its locks (`etcd`) and of its keys (`etcd_kv`).
+"""etcd: three servers as Debian ships them, with clients of its locks (`etcd`) and keys (`etcd_kv`).
 
-A lock that a lease guards is free again when the lease has run out, whether its holder
-knows that or not; so a holder that was suspended for longer goes on as if it still had the lock (Jepsen:
-etcd 3.4.3, 2020).  What the lock guards is safe if each write asks, in one transaction, whether the client
-still has it (`--set writes=fenced`); without that question a late write gets through (`--set writes=plain`).
+A lock is released when its lease expires, so a holder that was paused for longer carries on as if it
+still had it (Jepsen: etcd 3.4.3, 2020). With `--set writes=fenced`, each write checks the lock in the
+same transaction, which is safe. With `--set writes=plain`, a late write gets through.
 
-Reads and writes of one key are linearizable, whatever is cut, paused or crashes.  A read that asks for less
-(`--consistency=s`) is answered by one server alone, which may not have the last write.
+Reads and writes of a key are linearizable under any partition, pause or crash. A serializable read
+(`--consistency=s`) is answered by one server, which may lack the latest write.
 
 Needs the programs `etcd` and `etcdctl` (Debian: etcd-server, etcd-client).
 """
@@ -34,6 +33,7 @@ _CLIENTS = ",".join(f"http://{{{name}}}:2379" for name in SERVERS)
 
 
 def _server(name: str) -> Server:
+    """Describe one etcd server of the three-node cluster."""
     peers, clients = f"http://{{{name}}}:2380", f"http://{{{name}}}:2379"
     return Server(
         f"etcd --name {name} --data-dir data --log-level error"
@@ -52,7 +52,7 @@ if [ $2 = fenced ]; then asked="create(\"$ETCD_LOCK_KEY\") > \"0\"\n"; fi
 set -- $(printf "$asked\nget x\nput x $ETCD_LOCK_REV\n\n\n" | etcdctl --endpoints $1 txn)
 if [ $1 = SUCCESS ]; then echo "x was ${3:-0} and is $ETCD_LOCK_REV"; fi
 """
-"""The value is the revision at which the client got the lock, so it must grow."""
+"""The script that a lock holder runs. It writes its lock's revision, so the value must only increase."""
 _CLUSTER_NODES = {name: _server(name) for name in SERVERS}
 target = processes(
     "etcd",
@@ -62,7 +62,7 @@ target = processes(
     bugs=[
         Bug(
             "late_write",
-            "a client that has lost its lock writes over what the next one has written",
+            "a client that has lost its lock overwrites the next holder's write",
             {"writes": "plain"},
             "no_late_write",
         )
@@ -77,14 +77,14 @@ target.fault("pause", "c1", "c2")
 
 @target.input("c1", "c2", weight=0.01)
 def lock(ttl: int, writes: str) -> str:
-    """A client takes the lock and keeps it, or writes what it guards."""
+    """Acquire the lock, and either keep it or write the value that it guards."""
     work = f" sh write.sh {_CLIENTS} {writes}" if writes else ""
     return f"etcdctl --endpoints {_CLIENTS} lock it --ttl {ttl}{work}"
 
 
 @target.observe("c1", "c2")
 def holds(log: list[str]) -> dict[str, Any]:
-    """A client prints the key of its lock when it has it, and what it wrote over."""
+    """Parse a client's output into the lock key that it holds and the (old, new) values that it wrote."""
     wrote = [tuple(map(int, re.findall(r"\d+", line))) for line in log if line.startswith("x was")]
     return {"holds": next((line for line in log if line.startswith("it/")), ""), "wrote": wrote}
 
@@ -106,19 +106,20 @@ def no_late_write(view: View) -> str | None:
     return f"the holder of revision {late[0][0]} wrote over revision {late[0][1]}" if late else None
 
 
-def _asks(server: str) -> Server:
+def _client_of(server: str) -> Server:
+    """Describe a client node whose `etcdctl` talks to the given server."""
     return Server(environment={"ETCDCTL_ENDPOINTS": f"http://{{{server}}}:2379"})
 
 
 keys = processes(
     "etcd_kv",
-    {**_CLUSTER_NODES, "c1": _asks("n1"), "c2": _asks("n2")},
+    {**_CLUSTER_NODES, "c1": _client_of("n1"), "c2": _client_of("n2")},
     framing={2380: Peers()},
     settings={"serializable": False},
     bugs=[
         Bug(
             "stale_read",
-            "a serializable read misses a write that is done: the documented difference",
+            "a serializable read misses a completed write, as etcd documents",
             {"serializable": True},
             "Linearizability",
         )
@@ -135,7 +136,7 @@ keys.check(Linearizable(Register()))
 
 @keys.external
 def cut_off(draw: Draw) -> list[External]:
-    """A server reaches its clients alone, for the rest of the run."""
+    """Partition one server from the other servers for the rest of the run."""
     one = draw.choice(SERVERS[:2])
     return [cut(one, other) for other in SERVERS if other != one]
 

@@ -1,10 +1,7 @@
-"""What etcd's servers say to one another: the messages of Raft, which travel in answers that never end.
+"""Decode the Raft messages that etcd servers exchange in streaming HTTP responses.
 
-Each piece of such an answer is one message of Raft with its type in front, so an event can
-be called `heartbeat` or `append` and needs no reading of bytes.
-
-Sources: etcd 3.4, `server/etcdserver/api/rafthttp` (streams `message` and `msgapp`) and `raftpb/raft.proto`.
-Not here: the protocol of clients, which is gRPC and recognized by itself.
+Each chunk is one Raft message, so events get labels such as `heartbeat` or `append`. The format is that
+of etcd 3.4: `server/etcdserver/api/rafthttp` (streams `message` and `msgapp`) and `raftpb/raft.proto`.
 """
 
 from __future__ import annotations
@@ -30,43 +27,50 @@ ALIVE = "link alive"
 
 
 class Peers(WireProtocol):
-    """HTTP/1.1 whose streams are cut into messages of Raft."""
+    """etcd's peer protocol: HTTP/1.1 whose streamed responses are split into Raft messages."""
 
     def pair(self) -> Pair:
+        """Return new decoders for the request and response directions of a connection."""
         exchange = http1.Exchange()
         return http1.Direction(exchange, False), _Streams(http1.Direction(exchange, True))
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes of a connection are an HTTP request."""
         return not answers and http1.START.match(data) is not None
 
 
 class _Streams:
-    """A direction whose pieces are named by their content."""
+    """An HTTP response decoder that labels each stream chunk with its Raft message type."""
 
     def __init__(self, decoder: http1.Direction) -> None:
         self._decoder = decoder
         self.rest, self.pause = decoder.rest, decoder.pause
 
     def feed(self, data: bytes) -> list[Frame]:
-        return [_renamed(frame) for frame in self._decoder.feed(data)]
+        """Decode more bytes, and return the frames that are now complete."""
+        return [_relabel(frame) for frame in self._decoder.feed(data)]
 
     def whole(self, data: bytes) -> Frame | None:
+        """Return the frame if `data` is exactly one complete message, or else None."""
         frame = self._decoder.whole(data)
-        return frame and _renamed(frame)
+        return frame and _relabel(frame)
 
 
-def _renamed(frame: Frame) -> Frame:
+def _relabel(frame: Frame) -> Frame:
+    """Label a frame by its Raft message type, if it is a chunk of a Raft stream."""
     label, data = frame
-    return _named(data, "/msgapp" in label) if label.startswith(_STREAM) else frame
+    return _raft_frame(data, "/msgapp" in label) if label.startswith(_STREAM) else frame
 
 
 @lru_cache(64)  # heartbeats come again and again
-def _named(piece: bytes, appends: bool) -> Frame:
+def _raft_frame(piece: bytes, appends: bool) -> Frame:
+    """Build the frame for a chunk of a Raft stream. `appends` means the `msgapp` stream."""
     return Frame(_label(piece, appends), FramedMessage(piece, _READ[appends]))
 
 
 def _label(piece: bytes, appends: bool) -> str:
-    kind, messages = _parts(piece, appends)
+    """Return the Raft message type of a stream chunk, or "link alive" for a keep-alive."""
+    kind, messages = _split_chunk(piece, appends)
     if kind == _ENTRIES:
         return "append"
     message = messages[0] if messages else b""
@@ -75,8 +79,8 @@ def _label(piece: bytes, appends: bool) -> str:
     return ALIVE
 
 
-def _parts(piece: bytes, appends: bool) -> tuple[int, list[bytes]]:
-    """(what a piece of a stream holds, its messages or entries).  appends: of the stream `msgapp`."""
+def _split_chunk(piece: bytes, appends: bool) -> tuple[int, list[bytes]]:
+    """Split a stream chunk into its kind and its encoded messages or entries."""
     body = http1.dechunked(piece)
     if not appends:
         return _WHOLE, [body[_WORD:]]
@@ -90,10 +94,11 @@ def _parts(piece: bytes, appends: bool) -> tuple[int, list[bytes]]:
 
 
 def _reader(appends: bool) -> Callable[[bytes], Any]:
-    """How the pieces of a stream read: each message by the numbers of its fields."""
+    """Return the function that decodes a stream's chunks for display."""
 
     def read(data: bytes) -> Any:
-        found = [read_protobuf(one) for one in _parts(data, appends)[1]]
+        """Decode a chunk's protobuf messages, keyed by field number."""
+        found = [read_protobuf(one) for one in _split_chunk(data, appends)[1]]
         return found[0] if len(found) == 1 else found
 
     return read

@@ -1,12 +1,9 @@
-"""Maelstrom: nodes in any language that speak its lines of JSON, under its workloads, by demi's choice.
+"""Test nodes in any language that speak Maelstrom's JSON protocol, with demi choosing the schedule.
 
     demi fuzz maelstrom --command "python3 node.py" --workload broadcast
 
-What a workload says is what clients ask and what must hold of the answers; the nodes are
-the user's program, three times, and know nothing of demi.
-
-Without a command the nodes are `node.py` beside this file, which loses messages and reads old values.
-Workloads, as in Maelstrom: echo, broadcast, lin-kv.
+The workloads are Maelstrom's echo, broadcast and lin-kv. Three copies of the user's program are the
+nodes. The default is `node.py` in this folder, which loses messages and serves stale reads.
 """
 
 from __future__ import annotations
@@ -33,9 +30,11 @@ NODES, CLIENTS = ("n1", "n2", "n3"), ("c1", "c2", "c3")
 
 
 def node(command: str, topology: bool) -> Server:
-    """command: files that it names are looked for in the folder where demi runs.
+    """Describe a Maelstrom node.
 
-    topology: it is told its neighbours.
+    Args:
+        command: Its command line; files in it are resolved against the current folder.
+        topology: Whether it is sent a list of its neighbours.
     """
     given = f"{sys.executable} -S {Path(__file__).with_name(OURS)}"
     words = split_command(command.replace(OURS, given, 1) if command.startswith(OURS) else command)
@@ -44,11 +43,12 @@ def node(command: str, topology: bool) -> Server:
 
 
 def client(name: str, to: str) -> Server:
+    """Describe the client process `name`, which sends its requests to the node `to`."""
     return Server([sys.executable, "-S", "client.py", name, to], maelstrom=True)
 
 
 def workload(name: str, **options: Any) -> TargetBuilder:
-    """Three nodes and a client of each."""
+    """Begin the target for a Maelstrom workload, with three nodes and one client for each."""
     clients = {one: client(one, to) for one, to in zip(CLIENTS, NODES, strict=True)}
     made = processes(
         "maelstrom",
@@ -67,13 +67,13 @@ echo = workload("echo", items=(2, 6))
 
 @echo.input(*CLIENTS, echo=range(100))
 def say(echo: int) -> dict[str, Any]:
-    """A node says what it is told."""
+    """Send an echo request to a node."""
     return {"body": {"type": "echo", "echo": echo}, "gives": "echo"}
 
 
 @echo.history
 def echoes(operations: Sequence[Operation]) -> str | None:
-    """Each answer is what was said."""
+    """Each echo response equals its request."""
     wrong = (one for one in operations if one.status == OK and one.result != one.argument)
     return next((f"{one.text}" for one in wrong), None)
 
@@ -84,13 +84,13 @@ broadcast = workload("broadcast", items=(2, 6), steps=600, postfix=[Wait(), *_RE
 
 @broadcast.input(*CLIENTS, weight=2, message=lambda draw: draw.number)
 def tell(message: int) -> dict[str, Any]:
-    """A node is told a message, which all are to have."""
+    """Ask a node to broadcast a message to all nodes."""
     return {"body": {"type": "broadcast", "message": message}}
 
 
 @broadcast.input(*CLIENTS, last=[False])
 def read(last: bool) -> dict[str, Any]:
-    """The messages that a node has.  last: nothing more can happen by itself."""
+    """Read the messages that a node has. `last` marks the final read, after quiescence."""
     return {"body": {"type": "read"}, "gives": "messages"}
 
 
@@ -112,17 +112,18 @@ KEYS = range(2)
 
 @kv.input(*CLIENTS, key=KEYS, value=range(5))
 def write(key: int, value: int) -> dict[str, Any]:
+    """Write a value under a key."""
     return {"body": {"type": "write", "key": key, "value": value}}
 
 
 @kv.input(*CLIENTS, key=KEYS, old=range(5), new=range(5))
 def cas(key: int, old: int, new: int) -> dict[str, Any]:
-    """Another value, if the old one is this."""
+    """Set a key to `new` if its value is `old`."""
     return {"body": {"type": "cas", "key": key, "from": old, "to": new}}
 
 
 def _read_key(key: int) -> dict[str, Any]:
-    """The value under a key."""
+    """Read the value of a key."""
     return {"body": {"type": "read", "key": key}, "gives": "value"}
 
 
@@ -133,7 +134,7 @@ WORKLOADS = {"echo": echo.target, "broadcast": broadcast.target, "lin-kv": kv.ta
 
 
 def _of(config: Config) -> Any:
-    """The target of a workload.  Raises TargetError for an unknown one."""
+    """Return the target of the configured workload. Raises TargetError for an unknown one."""
     name = str(config["workload"])
     if name not in WORKLOADS:
         raise TargetError(f"no workload {name!r}", remedy=nearest(name, WORKLOADS))
@@ -141,13 +142,17 @@ def _of(config: Config) -> Any:
 
 
 def _settings(config: Config) -> Config:
-    """Neighbours are named in one workload only."""
+    """Return the configuration with `topology` enabled only for the broadcast workload."""
     return {**config, "topology": config["topology"] and config["workload"] == "broadcast"}
 
 
 _BUGS = {
-    "lost_message": ("broadcast", "a message is told to the others once", "everybody_knows"),
-    "old_read": ("lin-kv", "a node answers from its own copy", "Linearizability"),
+    "lost_message": (
+        "broadcast",
+        "a broadcast message is sent to the other nodes once, without retries",
+        "everybody_knows",
+    ),
+    "old_read": ("lin-kv", "a node answers reads from its own stale copy", "Linearizability"),
 }
 target = replace(
     broadcast.target,

@@ -1,7 +1,7 @@
-"""A client of one node: `client.py NAME NODE`.
+"""A Maelstrom client for one node: `client.py NAME NODE`.
 
-A line on its standard input is a message, or an operation, {"body": REQUEST, "gives": FIELD}, which is
-answered when the message that answers the request has come.
+Each input line is either a message or an operation, {"body": REQUEST, "gives": FIELD}. The client sends
+the request, and prints the operation's result when the reply arrives.
 """
 
 import json
@@ -20,7 +20,7 @@ lines: list[Any] = []
 
 
 def next_line(until: float | None = None) -> Any:
-    """A line, or None when the time is up."""
+    """Return the next JSON line of standard input, or None if the deadline `until` passes first."""
     global rest
     while not lines:
         left = None if until is None else until - time.monotonic()
@@ -35,7 +35,7 @@ def next_line(until: float | None = None) -> Any:
 
 
 def answer_to(number: int, waiting: list[Any]) -> Any:
-    """What came back for a request; operations that come meanwhile have to wait."""
+    """Wait for the reply to request `number`, or return None on timeout. New operations go to `waiting`."""
     until = time.monotonic() + TIMEOUT
     while (line := next_line(until)) is not None:
         if "src" not in line:

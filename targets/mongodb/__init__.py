@@ -1,11 +1,10 @@
-"""MongoDB: one server (`mongodb`) or a replica set (`mongodb_set`), and a client that stores documents.
+"""MongoDB: one server (`mongodb`) or a replica set (`mongodb_set`), with a client that stores documents.
 
-With write concern `w: 1` a server acknowledges a document when it is in memory, and writes its journal
-ten times a second; so a loss of power takes what a client was told is stored.  With `journal=true` the client
-asks it to wait for the journal (`j: true`), and nothing is lost.
+With write concern `w: 1`, a server acknowledges a document before it writes its journal, so a power
+loss can lose it. With `journal=true` (`j: true`), nothing is lost.
 
-In a replica set `w: 1` loses what the next primary was not yet sent; with `majority=true` a write waits for
-two of three, and a read makes sure that its server is still the primary.
+In a replica set, `w: 1` loses what the next primary has not received. With `majority=true`, a write
+waits for two of three members, and a read confirms that its server is still the primary.
 """
 
 from __future__ import annotations
@@ -25,6 +24,7 @@ _SHOWS = {"ready": "Waiting for connections"}
 
 
 def _client(**concern: Any) -> Server:
+    """Describe a client node that uses the given write concern."""
     return Server(environment={"WRITE_CONCERN": json.dumps(concern)})
 
 
@@ -34,7 +34,7 @@ target = acknowledged(
     __doc__,
     {"m1": Server("mongod --dbpath . --bind_ip_all", shows=_SHOWS, isolation_arguments=_NO_SOCKET)},
     faults={"power_loss": ["m1"]},
-    loses=("lost_write", "a loss of power takes an acknowledged document", {"journal": False}),
+    loses=("lost_write", "a power loss destroys an acknowledged document", {"journal": False}),
     client=lambda journal: _client(w=1, j=journal),
     settings={"journal": False},
     items=(4, 8),
@@ -68,5 +68,5 @@ replica_set = acknowledged(
 
 @replica_set.external
 def cut_off(draw: Draw) -> list[External]:
-    """The first primary reaches its clients alone."""
+    """Partition the first primary from the other members."""
     return [cut("m1", "m2"), cut("m1", "m3")]

@@ -14,7 +14,7 @@ from typing import Any
 
 
 def document(value: dict[str, Any]) -> bytes:
-    """As BSON."""
+    """Encode a dictionary as a BSON document."""
     fields = b""
     for name, one in value.items():
         kind, body = encoded(one)
@@ -23,7 +23,7 @@ def document(value: dict[str, Any]) -> bytes:
 
 
 def encoded(value: Any) -> tuple[int, bytes]:
-    """(its type, the value)."""
+    """Return the BSON type code and the encoded bytes of a value."""
     if isinstance(value, bool):
         return 8, bytes([value])
     if isinstance(value, int):
@@ -39,7 +39,7 @@ SIZES = {1: 8, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8}
 
 
 def decoded(data: bytes, at: int) -> dict[str, Any]:
-    """The document at `at`: its numbers, texts, truths and documents."""
+    """Decode the BSON document at offset `at`, with its numbers, strings, booleans and subdocuments."""
     found: dict[str, Any] = {}
     at += 4
     while data[at]:
@@ -63,13 +63,13 @@ def decoded(data: bytes, at: int) -> dict[str, Any]:
 
 
 class Connection:
-    """One to a server."""
+    """A connection to one MongoDB server."""
 
     def __init__(self, host: str) -> None:
         self.socket = socket.create_connection((host, 27017), 10)
 
     def ask(self, database: str = "demi", **command: Any) -> dict[str, Any]:
-        """The answer.  The end of the program where the server could not do it, so that nobody knows."""
+        """Send a command and return the reply. On an error, exit the program, leaving the outcome unknown."""
         body = bytes(5) + document({**command, "$db": database})
         self.socket.sendall(struct.pack("<4i", 16 + len(body), 1, 0, 2013) + body)
         answers = self.socket.makefile("rb")
@@ -83,7 +83,7 @@ class Connection:
 
 
 def started(host: str) -> Connection:
-    """A connection to a server, once it listens."""
+    """Connect to a server, retrying until it listens."""
     while True:
         try:
             return Connection(host)
@@ -92,7 +92,7 @@ def started(host: str) -> Connection:
 
 
 def initiated(first: Connection, config: dict[str, Any]) -> bool:
-    """Is there such a set now?  Not while a member cannot be reached, which is no failure of anybody."""
+    """Try to initiate the replica set, and return whether it now exists."""
     try:
         first.ask(database="admin", replSetInitiate=config)
     except (OSError, SystemExit) as why:
@@ -101,7 +101,7 @@ def initiated(first: Connection, config: dict[str, Any]) -> bool:
 
 
 def primary(hosts: list[str]) -> Connection:
-    """A connection to the one that takes writes, once there is one."""
+    """Poll the hosts until one is the writable primary, and return a connection to it."""
     while True:
         for host in hosts:
             try:

@@ -22,7 +22,7 @@ connection.sendall(f'CONNECT {{"verbose":false}}\r\nSUB {inbox} 1\r\n'.encode())
 
 
 def ask(subject: str, body: str) -> dict[str, Any]:
-    """What the server answers.  The end of the program where it could not do it, so that nobody knows."""
+    """Send a request and return the reply. On an error, exit the program, leaving the outcome unknown."""
     connection.sendall(f"PUB {subject} {inbox} {len(body)}\r\n{body}\r\n".encode())
     while True:
         words = lines.readline().split()

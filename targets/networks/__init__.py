@@ -1,5 +1,5 @@
-"""Mechanisms of networks from research papers, each as a small target: routing and boxes that keep state.
+"""Small actor models of networking mechanisms from research papers.
 
-Each module is one mechanism with the mistakes that its paper guards against, as named bugs.  Packets, tables
-and processors are reduced to what decides the order of events, so nothing here says how fast a mechanism is.
+Each module has one mechanism, with the mistakes that its paper guards against as named bugs. The models
+keep only what determines the order of events, and say nothing about performance.
 """

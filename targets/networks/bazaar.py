@@ -25,20 +25,20 @@ from demi.core.target import Bug
 from demi.interpose.actors.node import Context, Node
 
 NEEDS = {"ann": ("west", "east"), "bob": ("east",)}
-"""The path that each buyer composes."""
+"""The sellers whose paths each buyer combines."""
 SELLERS = ("west", "east")
 COPIES = ("log1", "log2", "log3")
 
 
 class Offer(NamedTuple):
-    """The nth offer of a seller."""
+    """The `nth` offer of a path by a seller."""
 
     seller: str
     nth: int
 
 
 class Claim(NamedTuple):
-    """Somebody wants these offers.  nth: of this claimant."""
+    """A request by `who` to reserve these offers in the log. `nth` numbers that claimant's claims."""
 
     who: str
     nth: int
@@ -46,46 +46,48 @@ class Claim(NamedTuple):
 
 
 class Vote(NamedTuple):
-    """A copy of the log gives the offers to the claim, or not."""
+    """A log replica's response to a claim: accepted or rejected."""
 
     claim: Claim
     accepted: bool
 
 
 class Sealed(NamedTuple):
-    """Most copies have accepted the claim."""
+    """The announcement that a claim has won, and is now a contract."""
 
     claim: Claim
 
 
 class Released(NamedTuple):
-    """Most copies have not accepted the claim."""
+    """The announcement that a claim has lost, so its offers are free again."""
 
     claim: Claim
 
 
 class Ready(NamedTuple):
-    """The seller has the contract, and forwards."""
+    """A seller's confirmation that it knows the contract and will forward packets."""
 
     claim: Claim
 
 
 class Packet(NamedTuple):
-    """Measures the path of a contract."""
+    """A probe packet that tests the path of a contract."""
 
     claim: Claim
 
 
 class Report(NamedTuple):
-    """A packet came through the path of a contract."""
+    """The report that a probe packet has crossed the path of a contract."""
 
     claim: Claim
 
 
 class Claimant(Node):
-    """Claims offers in the log, one claim at a time.
+    """A node that claims offers in the replicated log, one claim at a time.
 
-    votes: of each copy on the open claim.  majority: do most copies decide, or the first that answers?
+    Attributes:
+        votes: Each replica's vote on the open claim.
+        majority: Whether a claim needs a majority, rather than one acceptance.
     """
 
     def __init__(self, copies: int, majority: bool) -> None:
@@ -95,6 +97,7 @@ class Claimant(Node):
         self.votes: dict[str, bool] = {}
 
     def claim(self, ctx: Context, offers: tuple[Offer, ...]) -> None:
+        """Send a new claim for these offers to every log replica, unless a claim is still open."""
         if not self.open:
             self.claims += 1
             self.open, self.votes = Claim(ctx.name, self.claims, offers), {}
@@ -102,7 +105,7 @@ class Claimant(Node):
                 ctx.send(copy, self.open)
 
     def count(self, ctx: Context, sender: str, vote: Vote) -> bool:
-        """Has the open claim won with this vote?"""
+        """Count a replica's vote, announce the result once it is known, and return whether the claim won."""
         if vote.claim != self.open:
             return False
         self.votes = {**self.votes, sender: vote.accepted}
@@ -116,9 +119,13 @@ class Claimant(Node):
 
 
 class Seller(Claimant):
-    """asks_log: is an offer taken back through the log, or by a word to the buyers?
+    """A network that sells a path.
 
-    offer: the number of the one that stands.  sold: to whom.  fails: it forwards nothing any more.
+    Attributes:
+        asks_log: Whether it withdraws an offer through the log, rather than just telling the buyers.
+        offer: The number of its current offer.
+        sold: Its contract, if any.
+        fails: Whether it has stopped forwarding.
     """
 
     def __init__(self, copies: int, majority: bool, asks_log: bool) -> None:
@@ -129,6 +136,7 @@ class Seller(Claimant):
         self.fails = False
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Handle a withdrawal, a vote, a new contract, a probe packet or a failure."""
         if msg == "withdraw":
             if self.sold:
                 return
@@ -150,6 +158,7 @@ class Seller(Claimant):
             self.fails = True
 
     def renew(self, ctx: Context) -> None:
+        """Replace the current offer with a new one, and tell the interested buyers."""
         self.offer += 1
         for buyer, path in NEEDS.items():
             if ctx.name in path:
@@ -157,8 +166,13 @@ class Seller(Claimant):
 
 
 class Buyer(Claimant):
-    """measures: does it pay when a packet has come through?  offers: those it knows of.  has: its
-    contract."""
+    """A customer that buys an end-to-end path.
+
+    Attributes:
+        measures: Whether it pays only after a probe packet has crossed the path.
+        offers: The latest known offer of each seller.
+        has: Its contract, if any.
+    """
 
     def __init__(self, copies: int, majority: bool, measures: bool) -> None:
         super().__init__(copies, majority)
@@ -169,6 +183,7 @@ class Buyer(Claimant):
         self.paid = False
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Advance the purchase: claim the offers, seal the contract, probe the path and pay."""
         path = NEEDS[ctx.name]
         if msg == "buy":
             if not self.has:
@@ -190,9 +205,11 @@ class Buyer(Claimant):
 
 
 class Log(Node):
-    """A copy.  given: offer -> the claim that has it.
+    """A replica of the public log.
 
-    reports: paths that forwarded, which is what the reputation of their sellers rests on.
+    Attributes:
+        given: The claim that holds each offer.
+        reports: The contracts whose paths have delivered a packet.
     """
 
     def __init__(self) -> None:
@@ -200,6 +217,7 @@ class Log(Node):
         self.reports: tuple[Claim, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Vote on a claim, apply its outcome, or record a delivery report."""
         if isinstance(msg, Claim):
             accepted = not any(offer in self.given for offer in msg.offers)
             if accepted:
@@ -215,13 +233,14 @@ class Log(Node):
 
 
 class Far(Node):
-    """The far end of all paths.  arrived: contracts whose packet came."""
+    """The far end of all paths. `arrived` lists the contracts whose probe packet it received."""
 
     def __init__(self, copies: int) -> None:
         self.copies = COPIES[:copies]
         self.arrived: tuple[Claim, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Packet) -> None:
+        """Record a probe packet, and report it to every log replica."""
         self.arrived = (*self.arrived, msg.claim)
         for copy in self.copies:
             ctx.send(copy, Report(msg.claim))
@@ -230,38 +249,53 @@ class Far(Node):
 bazaar = actors(
     "bazaar",
     {
-        **dict.fromkeys(NEEDS, Buyer), **dict.fromkeys(COPIES, Log),
-        **dict.fromkeys(SELLERS, Seller), "far": Far,
+        **dict.fromkeys(NEEDS, Buyer),
+        **dict.fromkeys(COPIES, Log),
+        **dict.fromkeys(SELLERS, Seller),
+        "far": Far,
     },
     settings={"copies": 3, "majority": True, "asks_log": True, "measures": True},
     allowed={"copies": range(1, len(COPIES) + 1)},
     bugs=[
         Bug(
-            "withdrawn-by-word", "an offer is accepted after it was taken back",
-            {"asks_log": False}, "sold_once",
+            "withdrawn-by-word",
+            "an offer is accepted after it was taken back",
+            {"asks_log": False},
+            "sold_once",
         ),
-        Bug("one-copy", "the first copy of the log to answer is believed", {"majority": False}, "sold_once"),
-        Bug("pays-first", "the report comes after the payment", {"measures": False}, "paid_for_delivery"),
+        Bug(
+            "one-copy",
+            "a buyer trusts the first log replica that accepts its claim",
+            {"majority": False},
+            "sold_once",
+        ),
+        Bug(
+            "pays-first",
+            "a buyer pays before the delivery is reported",
+            {"measures": False},
+            "paid_for_delivery",
+        ),
     ],
     prefix=[put("ann", "buy"), put("bob", "buy")],
     items=(0, 4),
-)  # fmt: skip
+)
 
 
 @bazaar.input(*NEEDS, weight=3.0)
 def buy() -> str:
+    """Make a buyer try to buy its path."""
     return "buy"
 
 
 @bazaar.input(*SELLERS)
 def withdraw() -> str:
-    """The seller takes its offer back and makes another one."""
+    """Make a seller withdraw its offer and publish a new one."""
     return "withdraw"
 
 
 @bazaar.input(*SELLERS, weight=0.5)
 def fail() -> str:
-    """The seller forwards nothing any more."""
+    """Make a seller stop forwarding packets."""
     return "fail"
 
 

@@ -26,49 +26,49 @@ from demi.interpose.actors.node import Context, Node
 
 CORES = ("core1", "core2")
 FLOWS = {"g1": "gold", "g2": "gold", "p1": "plain"}
-"""The class of each flow."""
+"""The traffic class of each flow."""
 PRICE = {"gold": 1, "plain": 2}
-"""What a packet takes from the share of its class: on a full wire, gold sends two for each one of plain."""
+"""The cost of one packet per traffic class. On a saturated wire, gold sends twice as many as plain."""
 
 
 class Packet(NamedTuple):
-    """The nth of its flow."""
+    """A packet, identified by its flow and its position `nth` in that flow."""
 
     flow: str
     nth: int
 
 
 class Mark(NamedTuple):
-    """Stands behind the last packet of a flow that moves."""
+    """A marker that follows the last packet of a flow on its old core."""
 
     flow: str
 
 
 class Batch(NamedTuple):
-    """What leaves a core at once."""
+    """The packets and markers that a core sends to the wire together."""
 
     items: tuple[Packet | Mark, ...]
 
 
 class Room(NamedTuple):
-    """The wire takes so many packets more."""
+    """A flow-control credit: the wire can take this many more packets."""
 
     packets: int
 
 
 class Move(NamedTuple):
-    """A flow goes to the other core."""
+    """A command to move a flow to the other core."""
 
     flow: str
 
 
 def packets_in(items: tuple[Packet | Mark, ...]) -> tuple[Packet, ...]:
-    """Without the marks."""
+    """Return the packets among the items, without the markers."""
     return tuple(one for one in items if isinstance(one, Packet))
 
 
 def first(items: tuple[Packet | Mark, ...], most: int) -> tuple[Packet | Mark, ...]:
-    """The first packets, at most so many, with all marks that stand between and right behind them."""
+    """Return the longest prefix of the items that has at most `most` packets."""
     for at, one in enumerate(items):
         if isinstance(one, Packet):
             if not most:
@@ -78,9 +78,12 @@ def first(items: tuple[Packet | Mark, ...], most: int) -> tuple[Packet | Mark, .
 
 
 class Card(Node):
-    """waits_for: what must a mark have passed before its flow goes on: the wire, the core, or nobody?
+    """The network card, which assigns flows to cores.
 
-    taken: packets of each flow that came in.  held: what came while their flow was moving.
+    Attributes:
+        waits_for: What a marker must pass before a moved flow resumes: "wire", "core" or "nobody".
+        taken: How many packets of each flow have arrived.
+        held: The packets held back while their flow moves.
     """
 
     def __init__(self, waits_for: str) -> None:
@@ -90,6 +93,7 @@ class Card(Node):
         self.held: dict[str, tuple[Packet, ...]] = {}
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Start or finish moving a flow, or pass a new packet to its flow's core."""
         if isinstance(msg, Move):
             if msg.flow not in self.held:
                 if self.waits_for == "nobody":
@@ -111,15 +115,19 @@ class Card(Node):
                 ctx.send(self.core[msg], packet)
 
     def turn(self, flow: str) -> None:
+        """Assign a flow to the other core."""
         self.core[flow] = next(one for one in CORES if one != self.core[flow])
 
 
 class Core(Node):
-    """keeps_rest: does a packet of a batch for which the wire has no room go back to its queue?
+    """A CPU core with one queue per traffic class and weighted fair scheduling.
 
-    counts_part: does a class pay for a batch of which only a part has left?  spent: what the classes have
-    had of their shares since both began to wait, as the core counts; had: as it is.  unfair: a class that
-    was served before one that had had less.
+    Attributes:
+        keeps_rest: Whether packets of a batch that do not fit on the wire stay queued.
+        counts_part: Whether a class is charged for a partly sent batch.
+        spent: Each class's usage of its share, as the core counts it.
+        had: Each class's true usage of its share.
+        unfair: A class that was served ahead of one with less usage.
     """
 
     def __init__(
@@ -134,6 +142,7 @@ class Core(Node):
         self.unfair = ""
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Take a credit, packet or marker, and send as many batches as possible."""
         if isinstance(msg, Room):
             self.room += msg.packets
         else:
@@ -142,6 +151,7 @@ class Core(Node):
             pass
 
     def put(self, item: Packet | Mark) -> None:
+        """Queue a packet or marker in its traffic class, or drop the packet if that queue is full."""
         kind = FLOWS[item.flow]
         if isinstance(item, Packet) and len(packets_in(self.waiting[kind])) == self.queue:
             self.dropped = (*self.dropped, item)
@@ -157,7 +167,7 @@ class Core(Node):
         self.waiting[kind] = (*self.waiting[kind], item)
 
     def serve(self, ctx: Context) -> bool:
-        """Sends one batch, if there is one that can leave."""
+        """Send one batch from the class with the least usage, and return whether there was one."""
         ready = [kind for kind, items in self.waiting.items() if first(items, self.room)]
         if not ready:
             return False
@@ -182,13 +192,14 @@ class Core(Node):
 
 
 class Wire(Node):
-    """sent: all packets, in the order in which they left."""
+    """The outgoing link. `sent` lists all packets in the order in which they left."""
 
     def __init__(self, waits_for: str) -> None:
         self.waits_for = waits_for
         self.sent: tuple[Packet, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Batch) -> None:
+        """Transmit a batch, return its credit to the core, and pass markers back to the card."""
         packets = packets_in(msg.items)
         self.sent = (*self.sent, *packets)
         if packets:
@@ -203,23 +214,43 @@ bess = actors(
     "bess",
     {"card": Card, **dict.fromkeys(CORES, Core), "wire": Wire},
     settings={
-        "batch": 2, "room": 1, "queue": 4,
-        "waits_for": "wire", "keeps_rest": True, "counts_part": True,
+        "batch": 2,
+        "room": 1,
+        "queue": 4,
+        "waits_for": "wire",
+        "keeps_rest": True,
+        "counts_part": True,
     },
     allowed={
-        "batch": range(1, 33), "room": range(1, 33), "queue": range(1, 1025),
+        "batch": range(1, 33),
+        "room": range(1, 33),
+        "queue": range(1, 1025),
         "waits_for": ["wire", "core", "nobody"],
     },
     bugs=[
-        Bug("moves-at-once", "a flow moves while its packets wait", {"waits_for": "nobody"}, "in_order"),
         Bug(
-            "mark-turns-early", "a flow moves while its packets are on their way to the wire",
-            {"waits_for": "core"}, "in_order",
+            "moves-at-once",
+            "a flow moves to another core while its packets are still queued",
+            {"waits_for": "nobody"},
+            "in_order",
         ),
-        Bug("half-sent", "what the wire has no room for is gone", {"keeps_rest": False}, "all_accounted"),
         Bug(
-            "half-counted", "a class does not pay for a batch of which only a part has left",
-            {"counts_part": False}, "fair_shares",
+            "mark-turns-early",
+            "a flow moves to another core while its packets are in flight to the wire",
+            {"waits_for": "core"},
+            "in_order",
+        ),
+        Bug(
+            "half-sent",
+            "packets of a batch that do not fit on the wire are lost",
+            {"keeps_rest": False},
+            "all_accounted",
+        ),
+        Bug(
+            "half-counted",
+            "a traffic class is not charged for a partly sent batch",
+            {"counts_part": False},
+            "fair_shares",
         ),
     ],
     prefix=[
@@ -230,16 +261,18 @@ bess = actors(
     ],
     items=(0, 8),
     spacing=(0, 2),
-)  # fmt: skip
+)
 
 
 @bess.input("card", weight=6.0, flow=list(FLOWS))
 def packet(flow: str) -> str:
+    """Inject one packet of a flow."""
     return flow
 
 
 @bess.input("card", flow=list(FLOWS))
 def move(flow: str) -> Move:
+    """Move a flow to the other core."""
     return Move(flow)
 
 

@@ -29,16 +29,15 @@ from demi.interpose.actors.node import Context, Node
 
 MACHINES = ("m1", "m2")
 STRATA = {"rare": (40, 10), "common": (160, 80)}
-"""Rows at the beginning, and how many of them are hits."""
+"""The initial number of rows in each stratum, and how many of them match the query."""
 MORE = 40
-"""Rows that come in at once."""
+"""How many rows one insert adds."""
 SURE = 95
-"""Of 100 answers, so many hold."""
+"""The confidence level of an answer, in percent."""
 
 
 class Half(NamedTuple):
-    """A half of the nth sample, with `size` of the rows that there were.  hits: only invariants look at
-    it."""
+    """One machine's half of the `nth` sample: `size` rows out of `rows`. Only invariants read `hits`."""
 
     nth: int
     rows: int
@@ -47,37 +46,41 @@ class Half(NamedTuple):
 
 
 class Keep(NamedTuple):
-    """The half of a new sample."""
+    """A message that gives a machine its half of a new sample."""
 
     stratum: str
     half: Half
 
 
 class Ask(NamedTuple):
-    """What do you have of this stratum?"""
+    """A query for a machine's half of a stratum's sample."""
 
     question: int
     stratum: str
 
 
 class Have(NamedTuple):
-    """The answer of a machine; None after a crash, until the next sample comes."""
+    """A machine's response to a query: its half of the sample, or None if a crash has lost it."""
 
     question: int
     half: Half | None
 
 
 class Rows(NamedTuple):
-    """New rows, all of them hits, or none."""
+    """An insert of new rows into a stratum, which either all match the query or all do not."""
 
     stratum: str
     hits: bool
 
 
 class Answer(NamedTuple):
-    """halves: what was counted.  size: of the sample, as the answer took it.  later: rows that came after it.
+    """The basis of one approximate answer.
 
-    least, most: hits when the question came, and when it was answered.
+    Attributes:
+        halves: The sample halves that were counted.
+        size: The sample size that the answer assumed.
+        later: How many rows were inserted after the sample.
+        least, most: The true number of matches when the query arrived and when it was answered.
     """
 
     stratum: str
@@ -90,15 +93,15 @@ class Answer(NamedTuple):
 
 @lru_cache(maxsize=100_000)
 def chances(rows: int, hits: int, size: int) -> tuple[int, ...]:
-    """Of all samples of this size, how many have 0, 1, 2... hits."""
+    """Count the possible samples of this size that contain 0, 1, 2... matching rows."""
     return tuple(comb(hits, seen) * comb(rows - hits, size - seen) for seen in range(size + 1))
 
 
 @lru_cache(maxsize=10_000)
 def between(rows: int, size: int, seen: int) -> tuple[int, int]:
-    """How many of the rows may be hits if a sample has `seen`: right in at least 95 of 100 samples.
+    """Return the 95% confidence interval for the matching rows, if a sample of `size` has `seen` matches.
 
-    Left out is each number for which so few hits, or so many, are seen in 1 of 40 samples or less.
+    It excludes each number for which so few, or so many, matches occur in at most 1 of 40 samples.
     """
     all_ = comb(rows, size)
     fitting = [
@@ -112,7 +115,7 @@ def between(rows: int, size: int, seen: int) -> tuple[int, int]:
 
 @lru_cache(maxsize=10_000)
 def holds(answer: Answer) -> float:
-    """In how many of 100 cases the answer holds the true number at some moment while it was asked."""
+    """Return the percentage of possible samples for which the answer's interval contains the true count."""
     if not answer.halves:
         return 100.0  # it says "between none and all"
     newest = max(answer.halves)
@@ -121,7 +124,7 @@ def holds(answer: Answer) -> float:
         samples[half] += half.size
     seen = Counter({0: 1})
     for half, size in samples.items():
-        seen = _added(seen, chances(half.rows, half.hits, size))
+        seen = _convolve(seen, chances(half.rows, half.hits, size))
     right = sum(
         count
         for hits, count in seen.items()
@@ -131,8 +134,8 @@ def holds(answer: Answer) -> float:
     return 100 * right / seen.total()
 
 
-def _added(seen: Counter[int], more: tuple[int, ...]) -> Counter[int]:
-    """Hits in two samples together, and in how many pairs of samples."""
+def _convolve(seen: Counter[int], more: tuple[int, ...]) -> Counter[int]:
+    """Combine the distributions of matches of two independent samples."""
     both: Counter[int] = Counter()
     for hits, count in seen.items():
         for others, its in enumerate(more):
@@ -141,10 +144,13 @@ def _added(seen: Counter[int], more: tuple[int, ...]) -> Counter[int]:
 
 
 class Head(Node):
-    """Has the table, and answers one question at a time.
+    """The coordinator, which owns the table and answers one query at a time.
 
-    one_sample: are halves of two samples kept apart?  shrinks: is a sample smaller if a half is missing?
-    widens: may rows that came after the sample be hits?  in_time: does the answer come without the last half?
+    Attributes:
+        one_sample: Whether it avoids mixing halves of different samples.
+        shrinks: Whether it reduces the sample size when a half is missing.
+        widens: Whether it allows for rows inserted after the sample.
+        in_time: Whether it answers at a deadline, even without the last half.
     """
 
     def __init__(
@@ -165,6 +171,7 @@ class Head(Node):
         self.answers: tuple[Answer, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Handle a machine's response, an insert, a refresh or a new query."""
         if isinstance(msg, Have):
             if self.asked and msg.question == self.questions:
                 self.halves = {**self.halves, sender: msg.half}
@@ -181,11 +188,13 @@ class Head(Node):
             self.ask(ctx, msg[1])
 
     def refresh(self, ctx: Context, stratum: str) -> None:
+        """Draw a new sample of a stratum, and send it to the first machine."""
         self.samples[stratum] += 1
         half = Half(self.samples[stratum], *self.table[stratum], self.sample // 2)
         ctx.send(MACHINES[0], Keep(stratum, half))
 
     def ask(self, ctx: Context, stratum: str) -> None:
+        """Start a query by asking every machine for its half of the sample."""
         self.questions += 1
         self.asked, self.halves = (stratum, self.table[stratum][1]), {}
         for machine in MACHINES:
@@ -194,9 +203,11 @@ class Head(Node):
             ctx.set_timer("deadline", after=1.0)
 
     def on_timer(self, ctx: Context, name: str) -> None:
+        """Answer the open query at its deadline, with the halves received so far."""
         self.answer()
 
     def answer(self) -> None:
+        """Finish the open query, and record its answer."""
         assert self.asked
         stratum, least = self.asked
         self.asked = None
@@ -210,7 +221,7 @@ class Head(Node):
 
 
 class Machine(Node):
-    """Keeps halves of samples in memory.  The first one passes a new sample on to the second."""
+    """A worker that keeps sample halves in memory. The first one forwards new samples to the second."""
 
     def __init__(self, sample: int) -> None:
         self.halves = {
@@ -218,9 +229,11 @@ class Machine(Node):
         }
 
     def on_restart(self, ctx: Context) -> None:
+        """Lose all samples in a crash."""
         self.halves = {}
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Store a new sample half, or respond to a query with the stored one."""
         if isinstance(msg, Keep):
             self.halves = {**self.halves, msg.stratum: msg.half}
             if ctx.name != MACHINES[-1]:
@@ -233,24 +246,39 @@ blinkdb = actors(
     "blinkdb",
     {"head": Head, **dict.fromkeys(MACHINES, Machine)},
     settings={
-        "strata": 2, "sample": 20,
-        "one_sample": True, "shrinks": True, "widens": True, "in_time": True,
+        "strata": 2,
+        "sample": 20,
+        "one_sample": True,
+        "shrinks": True,
+        "widens": True,
+        "in_time": True,
     },
     allowed={"strata": range(1, len(STRATA) + 1), "sample": range(2, 41, 2)},
     bugs=[
         Bug(
-            "half-refreshed", "halves of two samples are counted as one",
-            {"one_sample": False}, "error_is_true",
+            "half-refreshed",
+            "halves of two samples are counted as one",
+            {"one_sample": False},
+            "error_is_true",
         ),
         Bug(
-            "lost-is-zero", "a half that is missing counts as one without hits",
-            {"shrinks": False}, "error_is_true",
+            "lost-is-zero",
+            "a missing half of a sample counts as one without matches",
+            {"shrinks": False},
+            "error_is_true",
         ),
         Bug(
-            "new-rows-forgotten", "rows that came after the sample are left out",
-            {"widens": False}, "error_is_true",
+            "new-rows-forgotten",
+            "rows inserted after the sample are ignored",
+            {"widens": False},
+            "error_is_true",
         ),
-        Bug("waits-for-all", "there is no answer without the last half", {"in_time": False}, "answered"),
+        Bug(
+            "waits-for-all",
+            "a query is never answered if a half of the sample is missing",
+            {"in_time": False},
+            "answered",
+        ),
     ],
     prefix=[
         put("head", "insert", {"stratum": "rare", "hits": True}),
@@ -259,24 +287,25 @@ blinkdb = actors(
     ],
     items=(0, 5),
     spacing=(0, 3),
-)  # fmt: skip
+)
 blinkdb.fault("crash", *MACHINES, weight=0.5)
 
 
 @blinkdb.input("head", weight=2.0, stratum=list(STRATA))
 def question(stratum: str) -> tuple[str, str]:
-    """How many rows of the stratum are hits?"""
+    """Ask how many rows of a stratum match."""
     return "question", stratum
 
 
 @blinkdb.input("head", stratum=list(STRATA), hits=[True, False])
 def insert(stratum: str, hits: bool) -> Rows:
+    """Insert rows into a stratum."""
     return Rows(stratum, hits)
 
 
 @blinkdb.input("head", stratum=list(STRATA))
 def refresh(stratum: str) -> tuple[str, str]:
-    """A new sample is drawn."""
+    """Draw a new sample of a stratum."""
     return "refresh", stratum
 
 

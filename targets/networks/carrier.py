@@ -28,7 +28,7 @@ ADDRESSES = ("x", "y", "z")
 
 
 class Packet(NamedTuple):
-    """of: who had the address when the packet came in.  Only invariants look at it."""
+    """A packet for a slot of the box. `of` is the address's owner at ingress; only invariants read it."""
 
     address: str
     slot: int
@@ -36,27 +36,27 @@ class Packet(NamedTuple):
 
 
 class Change(NamedTuple):
-    """An address goes to a party."""
+    """A request to lease an address to another party."""
 
     address: str
     party: str
 
 
 class Install(NamedTuple):
-    """Put the party's function into the slot."""
+    """A command to install a party's network function in a slot."""
 
     slot: int
     party: str
 
 
 class Remove(NamedTuple):
-    """Take the function out of the slot."""
+    """A command to remove the network function from a slot."""
 
     slot: int
 
 
 class Steer(NamedTuple):
-    """From now on, packets for the address belong to the party and go to the slot."""
+    """A command to the edge: send this address's packets to the slot, on behalf of the party."""
 
     address: str
     slot: int
@@ -64,11 +64,12 @@ class Steer(NamedTuple):
 
 
 class Carrier(Node):
-    """Makes one change at a time.
+    """The carrier's controller, which changes the owner of one address at a time.
 
-    marks: does the old function stay until the mark behind its packets has passed?
-    installs_first: does the edge learn of the slot only when the function is in it?
-    in_place: does the new function take the slot of the old one?
+    Attributes:
+        marks: Whether the old function stays until a marker behind its packets has passed.
+        installs_first: Whether the edge is updated only after the new function is installed.
+        in_place: Whether the new function overwrites the old one's slot.
     """
 
     def __init__(self, addresses: int, marks: bool, installs_first: bool, in_place: bool) -> None:
@@ -78,6 +79,7 @@ class Carrier(Node):
         self.changes: tuple[Change, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Queue a change of owner, or advance the current one when a step is acknowledged."""
         if isinstance(msg, Change):
             if msg.address in self.slots:
                 self.changes = (*self.changes, msg)
@@ -89,16 +91,19 @@ class Carrier(Node):
             self.end(ctx)
 
     def begin(self, ctx: Context) -> None:
+        """Begin the oldest pending change by installing the new owner's function."""
         address, party = self.changes[0]
         ctx.send("box", Install(self.slots[address] if self.in_place else self.free, party))
         if not self.installs_first:
             self.steer(ctx)
 
     def steer(self, ctx: Context) -> None:
+        """Tell the edge to send the address's packets to the new function."""
         address, party = self.changes[0]
         ctx.send("edge", Steer(address, self.slots[address] if self.in_place else self.free, party))
 
     def end(self, ctx: Context) -> None:
+        """Remove the old function, and begin the next pending change."""
         address = self.changes[0].address
         if not self.in_place:
             old, self.slots[address] = self.slots[address], self.free
@@ -110,7 +115,7 @@ class Carrier(Node):
 
 
 class Edge(Node):
-    """rules: address -> slot and owner."""
+    """The carrier's edge router. `rules` maps each address to its slot and owner."""
 
     def __init__(self, addresses: int) -> None:
         self.rules = {
@@ -118,6 +123,7 @@ class Edge(Node):
         }
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Update a steering rule, or forward a packet to its slot in the box."""
         if isinstance(msg, Steer):
             self.rules[msg.address] = (msg.slot, msg.party)
             ctx.send("box", "mark")
@@ -128,8 +134,13 @@ class Edge(Node):
 
 
 class Box(Node):
-    """functions: slot -> whose.  strays: (owner of a packet, whose function saw it).  bare: owners of
-    packets that met no function."""
+    """The box that runs the parties' network functions.
+
+    Attributes:
+        functions: The owner of the function in each slot.
+        strays: The (packet owner, function owner) pairs of packets seen by the wrong party.
+        bare: The owners of packets that met no function.
+    """
 
     def __init__(self, addresses: int) -> None:
         self.functions = dict.fromkeys(range(addresses), PARTIES[0])
@@ -137,6 +148,7 @@ class Box(Node):
         self.bare: tuple[str, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Install or remove a function, process a packet, or acknowledge a marker."""
         if isinstance(msg, Install):
             self.functions[msg.slot] = msg.party
             ctx.send("carrier", "installed")
@@ -158,14 +170,23 @@ carrier = actors(
     settings={"addresses": 2, "marks": True, "installs_first": True, "in_place": False},
     allowed={"addresses": range(1, len(ADDRESSES) + 1)},
     bugs=[
-        Bug("no-mark", "a function leaves while its packets are on their way", {"marks": False}, "served"),
         Bug(
-            "rule-before-function", "packets are sent to a slot that has no function yet",
-            {"installs_first": False}, "served",
+            "no-mark",
+            "a network function is removed while its packets are in flight",
+            {"marks": False},
+            "served",
         ),
         Bug(
-            "replaced-in-place", "an address changes its owner with packets on their way",
-            {"in_place": True}, "own_packets",
+            "rule-before-function",
+            "packets are sent to a slot that has no function yet",
+            {"installs_first": False},
+            "served",
+        ),
+        Bug(
+            "replaced-in-place",
+            "an address changes its owner while packets for it are in flight",
+            {"in_place": True},
+            "own_packets",
         ),
     ],
     prefix=[
@@ -174,16 +195,18 @@ carrier = actors(
         put("carrier", "lease", {"address": "x", "party": "cat"}),
     ],
     items=(0, 4),
-)  # fmt: skip
+)
 
 
 @carrier.input("edge", weight=3.0, address=list(ADDRESSES))
 def packet(address: str) -> str:
+    """Send a packet to an address."""
     return address
 
 
 @carrier.input("carrier", address=list(ADDRESSES), party=list(PARTIES))
 def lease(address: str, party: str) -> Change:
+    """Lease an address to a party."""
     return Change(address, party)
 
 

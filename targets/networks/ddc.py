@@ -25,23 +25,30 @@ from demi.core.target import Bug
 from demi.interpose.actors.node import Context, Node
 
 GRAPHS = {
-    "triangle": "01 02 12", "ring4": "01 12 23 03", "ring5": "01 12 23 34 04",
-    "diamond": "01 02 13 23 12", "k4": "01 02 03 12 13 23", "house": "01 12 23 03 24 34",
-}  # fmt: skip
+    "triangle": "01 02 12",
+    "ring4": "01 12 23 03",
+    "ring5": "01 12 23 34 04",
+    "diamond": "01 02 13 23 12",
+    "k4": "01 02 03 12 13 23",
+    "house": "01 12 23 03 24 34",
+}
 NODES = [f"s{number}" for number in range(5)]
 
 
 class Packet(NamedTuple):
-    """seq: the sender's bit of the link."""
+    """A data packet. `seq` is the sender's one-bit sequence number for the link."""
 
     seq: int
 
 
 @dataclass(slots=True)
 class Link:
-    """out: does it point away from us?  sent, heard: our bit and the neighbour's.  turn: is it turned next?
+    """One switch's state for a link.
 
-    The bits say how often each end has turned the link round.
+    Attributes:
+        out: Whether the link points away from this switch.
+        sent, heard: The parity of this switch's and the neighbour's reversals.
+        turn: Whether the next partial reversal includes it.
     """
 
     out: bool
@@ -51,7 +58,7 @@ class Link:
 
 
 def ends(graph: str, failed: str) -> list[tuple[str, str]]:
-    """The links of a graph that are up.  Raises TargetError for an unknown one."""
+    """Return the working links of a named graph, as pairs of switches. Raises TargetError if unknown."""
     if graph not in GRAPHS:
         raise TargetError(f"no graph {graph!r}", remedy=nearest(graph, GRAPHS))
     for link in failed.split():
@@ -62,7 +69,7 @@ def ends(graph: str, failed: str) -> list[tuple[str, str]]:
 
 
 def distances(graph: str) -> dict[str, int]:
-    """Links between s0 and each switch, with nothing down: what the links point by at first."""
+    """Return each switch's hop distance to s0 in the intact graph, which sets the initial link directions."""
     found, todo = {"s0": 0}, ["s0"]
     for here in todo:
         for a, b in sorted(ends(graph, "")):
@@ -74,10 +81,13 @@ def distances(graph: str) -> dict[str, int]:
 
 
 class Switch(Node):
-    """links: to neighbours, also those that are down.  queue: packets that wait to leave.
+    """A switch that routes by link reversal.
 
-    alone: neighbours behind links that failed.  begun, arrived, lost: packets that entered the network here,
-    that s0 got, and that came over a link after its end here had failed.
+    Attributes:
+        links: The state of the link to each neighbour, including failed ones.
+        queue: How many packets wait to leave.
+        alone: The neighbours behind failed links.
+        begun, arrived, lost: The packets that started here, reached s0, or came over a failed link.
     """
 
     def __init__(
@@ -97,6 +107,7 @@ class Switch(Node):
         self.queue = self.begun = self.arrived = self.lost = 0
 
     def on_start(self, ctx: Context) -> None:
+        """Point the links towards s0, schedule later link failures and queue the initial packets."""
         far, up = distances(self.graph), ends(self.graph, self.failed)
         ends(self.graph, self.later)  # raises for a link that is not there
         for number in self.packets.split():
@@ -119,6 +130,7 @@ class Switch(Node):
         self.offer(ctx)
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Receive a packet: deliver it, bounce it back or queue it for forwarding."""
         if sender in self.alone:
             self.lost += 1
             return
@@ -131,7 +143,7 @@ class Switch(Node):
         self.offer(ctx)
 
     def comes_back(self, link: Link, seq: int) -> bool:
-        """Learn from the bit of a packet; True if its sender has not heard yet that we turned the link."""
+        """Update a link from a packet's bit, and return whether the packet must be bounced to its sender."""
         if not link.out:
             assert seq == link.heard, "a packet says that we missed a turn of the link"
         elif seq != link.heard:
@@ -139,6 +151,7 @@ class Switch(Node):
         return link.out and self.bounce
 
     def on_timer(self, ctx: Context, name: str) -> None:
+        """Notice a link failure, or forward a packet to the neighbour that the timer names."""
         if name.startswith("lose "):
             self.alone.append(name.removeprefix("lose "))
         else:
@@ -149,19 +162,16 @@ class Switch(Node):
         self.offer(ctx)
 
     def ways(self, out: bool) -> list[str]:
-        """Neighbours behind links that are up and point out, or in."""
+        """Return the neighbours behind working links that point outwards if `out`, or else inwards."""
         return [to for to, link in self.links.items() if link.out == out and to not in self.alone]
 
     def next_turned(self) -> list[str]:
-        """Links that are turned round when none points out: those that were not turned by the last turn.
-
-        With full reversal, all.
-        """
+        """Return the links that the next reversal turns around: some for partial reversal, else all."""
         back = self.ways(out=False)
         return [to for to in back if self.links[to].turn or not self.partial] or back
 
     def turn_round(self) -> None:
-        """Partial or full reversal."""
+        """Reverse incoming links, because this switch has no outgoing link left."""
         turned = self.next_turned()
         for to in self.ways(out=False):
             link = self.links[to]
@@ -170,7 +180,7 @@ class Switch(Node):
             link.turn = not link.out
 
     def offer(self, ctx: Context) -> None:
-        """One timer for each link by which a waiting packet may leave."""
+        """Set one timer for each link by which a queued packet may leave, so that the scheduler chooses."""
         ways = (self.ways(out=True) or self.next_turned()) if self.queue else []
         for to in self.links:
             if to in ways:
@@ -195,11 +205,16 @@ ddc = actors(
     bugs=[
         Bug(
             "no-bounce",
-            "a packet that has not heard of a turned link goes on",
+            "a packet sent over a reversed link is forwarded instead of bounced",
             {"bounce": False},
             "arrive",
         ),
-        Bug("no-sequence", "packets do not say that a link was turned", {"bits": False}, "arrive"),
+        Bug(
+            "no-sequence",
+            "packets do not signal that a link was reversed",
+            {"bits": False},
+            "arrive",
+        ),
     ],
     items=(0, 0),
     steps=300,
@@ -208,6 +223,7 @@ ddc = actors(
 
 @ddc.observe
 def switch(node: Switch) -> dict[str, Any]:
+    """Return the fields of a switch that traces show: its outgoing links and packet counts."""
     out = "".join(to[1:] for to, link in node.links.items() if link.out)
     ended = {"begun": node.begun, "arrived": node.arrived, "lost": node.lost}
     return {"out": out, "waiting": node.queue, **ended}

@@ -23,43 +23,44 @@ OLD, NEW, HOLD = "old", "new", ""
 
 
 class Packet(NamedTuple):
-    """opens: the first one of its flow."""
+    """A packet of a flow. `opens` marks the flow's first packet."""
 
     flow: str
     opens: bool
 
 
 class Flows(NamedTuple):
-    """Known to the old half."""
+    """The list of flows for which the old firewall instance has state."""
 
     names: tuple[str, ...]
 
 
 class Rule(NamedTuple):
-    """Where flows without an exception go; HOLD: nowhere yet."""
+    """The switch's default rule: the firewall instance for flows without an exception, or HOLD."""
 
     to: str
 
 
 class Exceptions(NamedTuple):
-    """These flows go to the old half."""
+    """The flows that the switch must keep sending to the old firewall instance."""
 
     flows: tuple[str, ...]
 
 
 class Client(Node):
-    """Sends packets of its flows."""
+    """A client that sends packets, marking the first one of each flow."""
 
     def __init__(self) -> None:
         self.opened: tuple[str, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: str) -> None:
+        """Send one packet of the named flow to the switch."""
         ctx.send("switch", Packet(msg, msg not in self.opened))
         self.opened = (*self.opened, msg)
 
 
 class Switch(Node):
-    """expires: do exceptions end when a flow is silent?"""
+    """The switch in front of both firewall instances. With `expires`, exceptions time out."""
 
     def __init__(self, expires: bool) -> None:
         self.expires = expires
@@ -68,6 +69,7 @@ class Switch(Node):
         self.held: tuple[Packet, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Take a packet, a new default rule or a list of exceptions, and forward what can be forwarded."""
         if isinstance(msg, Packet):
             self.held = (*self.held, msg)
         elif isinstance(msg, Rule):
@@ -81,9 +83,11 @@ class Switch(Node):
         self.forward(ctx)
 
     def on_timer(self, ctx: Context, name: str) -> None:
+        """Remove the exception of a flow whose idle timer has fired."""
         self.exceptions = tuple([flow for flow in self.exceptions if not name.endswith(f" {flow}")])
 
     def forward(self, ctx: Context) -> None:
+        """Forward the held packets by exception or default rule, keeping those that must still wait."""
         left = []
         for packet in self.held:
             to = OLD if packet.flow in self.exceptions else self.rule
@@ -95,13 +99,14 @@ class Switch(Node):
 
 
 class Firewall(Node):
-    """flows: those that it has state of.  strays: packets of others."""
+    """A stateful firewall instance. `flows` are those it knows, and `strays` those it wrongly received."""
 
     def __init__(self) -> None:
         self.flows: tuple[str, ...] = ()
         self.strays: tuple[str, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Track a packet's flow, or report the known flows to the controller."""
         if not isinstance(msg, Packet):
             ctx.send("controller", Flows(self.flows))
         elif msg.opens:
@@ -111,13 +116,19 @@ class Firewall(Node):
 
 
 class Controller(Node):
-    """exceptions_first, marks: what the two bugs of the order leave out."""
+    """The controller that splits the firewall.
+
+    Attributes:
+        exceptions_first: Whether it installs the exceptions before the new default rule.
+        marks: Whether it drains the packets in flight before listing the flows.
+    """
 
     def __init__(self, exceptions_first: bool, marks: bool) -> None:
         self.exceptions_first, self.marks = exceptions_first, marks
         self.begun = False
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Start the split or, once the old instance has listed its flows, reprogram the switch."""
         if isinstance(msg, Flows):
             steps = [Exceptions(msg.names), Rule(NEW)]
             for step in steps if self.exceptions_first else reversed(steps):
@@ -136,26 +147,34 @@ e2 = actors(
     settings={"exceptions_first": True, "marks": True, "expires": False},
     bugs=[
         Bug(
-            "rule-before-exception", "new flows are moved before old ones have their exceptions",
-            {"exceptions_first": False}, "affinity",
+            "rule-before-exception",
+            "new flows are moved before old ones have their exceptions",
+            {"exceptions_first": False},
+            "affinity",
         ),
         Bug(
-            "no-mark", "the old half lists its flows while packets are on their way",
-            {"marks": False}, "affinity",
+            "no-mark",
+            "the old instance lists its flows while packets are still in flight",
+            {"marks": False},
+            "affinity",
         ),
-        Bug("idle-timeout", "the exception of a silent flow ends", {"expires": True}, "affinity"),
+        Bug(
+            "idle-timeout", "the exception for an idle flow expires", {"expires": True}, "affinity"
+        ),
     ],
     items=(3, 6),
-)  # fmt: skip
+)
 
 
 @e2.input("client", weight=4.0, flow=["a", "b"])
 def packet(flow: str) -> str:
+    """Send one packet of a flow."""
     return flow
 
 
 @e2.input("controller")
 def split() -> str:
+    """Split the firewall into two instances."""
     return "split"
 
 

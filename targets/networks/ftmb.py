@@ -28,18 +28,18 @@ from demi.interpose.actors.node import Context, Node
 THREADS = 2
 FIRST_PORT = 1
 Clock = tuple[int, ...]
-"""For each thread, how many of its records."""
+"""A vector clock: the number of log records of each thread."""
 
 
 class Packet(NamedTuple):
-    """The number-th packet that came in."""
+    """An incoming packet, numbered in order of arrival."""
 
     number: int
     flow: str
 
 
 class Record(NamedTuple):
-    """A thread's nth access of the table was the turn-th of all, for that packet."""
+    """A log record: the `nth` table access of a thread, which was access `turn` overall, for `packet`."""
 
     thread: int
     nth: int
@@ -48,7 +48,7 @@ class Record(NamedTuple):
 
 
 class Out(NamedTuple):
-    """A packet on its way out.  needs: records that must be in the log first."""
+    """An outgoing packet. `needs` is the vector clock of records that must be logged before its release."""
 
     packet: Packet
     port: int
@@ -57,40 +57,42 @@ class Out(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """The table after these packets, which are listed by number in the order of their turns."""
+    """A snapshot of the NAT table, with the numbers of the packets that it includes, in access order."""
 
     packets: tuple[int, ...] = ()
     ports: tuple[tuple[str, int], ...] = ()
 
 
 class Ask(NamedTuple):
-    """The backup takes over, and needs what the loggers have."""
+    """The backup's request for the loggers' contents, when it takes over."""
 
 
 class Kept(NamedTuple):
-    """The answer of a logger: packets, or records."""
+    """A logger's response to the backup: its packets or its records."""
 
     items: tuple[Any, ...]
 
 
 class Table:
-    """The ports of flows, in the order of first use."""
+    """The NAT table, which assigns ports to flows in order of first use."""
 
     def __init__(self) -> None:
         self.ports: dict[str, int] = {}
 
     def port(self, flow: str) -> int:
+        """Return a flow's port, assigning the next free one to a new flow."""
         return self.ports.setdefault(flow, len(self.ports) + FIRST_PORT)
 
 
 class Input(Node):
-    """Numbers packets, keeps them, and hands them to whoever is in charge."""
+    """The input logger, which numbers and stores packets and forwards them to the active NAT."""
 
     def __init__(self) -> None:
         self.kept: tuple[Packet, ...] = ()
         self.to = "master"
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Log and forward a packet, or hand the log to the backup that takes over."""
         if isinstance(msg, Ask):
             self.to = sender
             ctx.send(sender, Kept(self.kept))
@@ -101,9 +103,11 @@ class Input(Node):
 
 
 class Master(Node):
-    """merges: does a thread learn what the last one to use the table depended on?
+    """The active NAT, with two threads that share one table.
 
-    at_once: do the threads wait while a snapshot is taken?
+    Attributes:
+        merges: Whether a thread inherits the dependencies of the table's previous user.
+        at_once: Whether the threads pause while a snapshot is taken.
     """
 
     def __init__(self, merges: bool, at_once: bool) -> None:
@@ -115,6 +119,7 @@ class Master(Node):
         self.last: Clock = (0,) * THREADS  # of the last access
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Translate a packet and log the table access, or take a snapshot."""
         if isinstance(msg, Snapshot):
             self.snapshot(ctx)
             return
@@ -129,7 +134,7 @@ class Master(Node):
         self.turns = (*self.turns, msg.number)
 
     def snapshot(self, ctx: Context) -> None:
-        """The table, and then which packets it contains."""
+        """Copy the table, and send the snapshot now or, in the buggy version, after a delay."""
         self.copied = tuple(self.table.ports.items())
         if self.at_once:
             self.on_timer(ctx, "copied")
@@ -137,11 +142,12 @@ class Master(Node):
             ctx.set_timer("copied", after=0.1)
 
     def on_timer(self, ctx: Context, name: str) -> None:
+        """Send the copied table to the backup, with the list of packets processed by now."""
         ctx.send("backup", Snapshot(self.turns, self.copied))
 
 
 class Output(Node):
-    """Releases packets.  waits: for all records, for those of the packet's own thread, or for none."""
+    """The output logger. `waits` says whose records a packet waits for: "all", "own" or "none"."""
 
     def __init__(self, waits: str) -> None:
         self.waits = waits
@@ -151,6 +157,7 @@ class Output(Node):
         self.hears = "master"
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Store a record or packet, or answer the backup; then release the packets that are ready."""
         if isinstance(msg, Ask):
             self.hears, self.held = sender, frozenset()  # what the old master still says is ignored
             ctx.send(sender, Kept(tuple(sorted(self.records))))
@@ -163,14 +170,14 @@ class Output(Node):
         self.released |= {(out.packet.flow, out.port) for out in ready}
 
     def ready(self, out: Out) -> bool:
-        """Is everything in the log that the packet depends on?"""
+        """Return whether all records that a packet depends on are logged."""
         known = [{one.nth for one in self.records if one.thread == t} for t in range(THREADS)]
         threads = {"all": range(THREADS), "own": (out.thread,), "none": ()}[self.waits]
         return all(known[t] >= set(range(1, out.needs[t] + 1)) for t in threads)
 
 
 class Backup(Node):
-    """in_turn: does it replay packets in the order in which they used the table?"""
+    """The standby NAT. With `in_turn`, it replays packets in the order in which they used the table."""
 
     def __init__(self, in_turn: bool) -> None:
         self.in_turn = in_turn
@@ -181,6 +188,7 @@ class Backup(Node):
         self.asked = False
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Store a snapshot, start or continue a takeover, or translate a packet after it."""
         if isinstance(msg, Ask):
             if not self.asked:  # one failure: it takes over once
                 self.asked = True
@@ -199,7 +207,9 @@ class Backup(Node):
                 self.recover(ctx)
 
     def recover(self, ctx: Context) -> None:
-        """Replay by turns from the snapshot to the first gap, then go on with the rest as it came."""
+        """Restore the snapshot, replay logged packets up to the first gap, and process the rest as
+        they came.
+        """
         self.table.ports = dict(self.snapshot.ports)
         known = self.snapshot.packets
         packets = {one.number: one for one in self.got["input"] if one.number not in known}
@@ -212,6 +222,7 @@ class Backup(Node):
             self.forward(ctx, packet)
 
     def forward(self, ctx: Context, packet: Packet) -> None:
+        """Translate a packet, and send it to the output logger."""
         none = (0,) * THREADS
         ctx.send("output", Out(packet, self.table.port(packet.flow), 0, none))
 
@@ -223,11 +234,36 @@ ftmb = actors(
     settings={"merges": True, "waits": "all", "in_turn": True, "at_once": True},
     allowed={"waits": ["all", "own", "none"]},
     bugs=[
-        Bug("early-release", "packets leave before anything is logged", {"waits": "none"}, "same_port"),
-        Bug("replay-order", "the backup replays packets as they arrived", {"in_turn": False}, "same_port"),
-        Bug("own-thread-only", "packets wait for records of their own thread", {"waits": "own"}, "same_port"),
-        Bug("missing-dependency", "a thread forgets what the other one did", {"merges": False}, "same_port"),
-        Bug("snapshot-torn", "threads go on while a snapshot is taken", {"at_once": False}, "same_port"),
+        Bug(
+            "early-release",
+            "packets leave before anything is logged",
+            {"waits": "none"},
+            "same_port",
+        ),
+        Bug(
+            "replay-order",
+            "the backup replays packets as they arrived",
+            {"in_turn": False},
+            "same_port",
+        ),
+        Bug(
+            "own-thread-only",
+            "a packet waits only for the log records of its own thread",
+            {"waits": "own"},
+            "same_port",
+        ),
+        Bug(
+            "missing-dependency",
+            "a thread does not inherit the other thread's dependencies",
+            {"merges": False},
+            "same_port",
+        ),
+        Bug(
+            "snapshot-torn",
+            "the threads keep running while a snapshot is taken",
+            {"at_once": False},
+            "same_port",
+        ),
     ],
     prefix=[
         put("master", "snapshot"),
@@ -237,21 +273,24 @@ ftmb = actors(
     ],
     items=(0, 2),
     steps=100,
-)  # fmt: skip
+)
 
 
 @ftmb.input("input", flow=["a", "b", "c", "d"])
 def packet(flow: str) -> str:
+    """Send one packet of a flow."""
     return flow
 
 
 @ftmb.input("master", weight=0.2)
 def snapshot() -> Snapshot:
+    """Make the master take a snapshot."""
     return Snapshot()
 
 
 @ftmb.input("backup", weight=0.2)
 def takeover() -> Ask:
+    """Make the backup take over."""
     return Ask()
 
 

@@ -29,14 +29,14 @@ NOBODY = ""
 
 
 def number(text: str, salt: str) -> int:
-    """A hash that is the same everywhere."""
+    """Return a salted hash of a string that is the same in every process."""
     return int.from_bytes(blake2b(f"{salt}:{text}".encode(), digest_size=8).digest(), "big")
 
 
 def populate(servers: Sequence[str], size: int) -> tuple[str, ...]:
-    """The lookup table: servers take turns, each claims the next free entry of its own permutation.
+    """Build Maglev's lookup table: servers take turns claiming the next free entry of their permutation.
 
-    size: a prime number, else a permutation does not reach every entry, and some stay empty.
+    `size` must be prime, or else some entries stay empty.
     """
     table = [NOBODY] * size
     skips = [number(name, "skip") % (size - 1) + 1 for name in servers]
@@ -57,20 +57,21 @@ def populate(servers: Sequence[str], size: int) -> tuple[str, ...]:
 
 
 class Packet(NamedTuple):
-    """opens: the first one of its connection."""
+    """A packet of a connection. `opens` marks its first packet."""
 
     connection: int
     opens: bool
 
 
 class Router(Node):
-    """Spreads connections over the balancers, in one way or, after `rehash`, in the other."""
+    """The router, which spreads connections over the balancers and swaps them on `rehash`."""
 
     def __init__(self) -> None:
         self.turn = 0
         self.opened: tuple[int, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Forward a connection's packet to its balancer, or change the assignment."""
         if msg == "rehash":
             self.turn += 1
         elif isinstance(msg, int):
@@ -80,7 +81,12 @@ class Router(Node):
 
 
 class Balancer(Node):
-    """remembers: does it keep the server of each connection?  sorts: does it sort the list of servers?"""
+    """A Maglev load balancer.
+
+    Attributes:
+        remembers: Whether it tracks the server of each connection.
+        sorts: Whether it sorts the server list before building its table.
+    """
 
     def __init__(self, size: int, remembers: bool, sorts: bool) -> None:
         self.size, self.remembers, self.sorts = size, remembers, sorts
@@ -88,19 +94,23 @@ class Balancer(Node):
         self.table: tuple[str, ...] = ()
 
     def on_start(self, ctx: Context) -> None:
+        """Build the initial table. The two balancers list the servers in opposite orders."""
         names = [name for name in SERVERS if name != SPARE]
         self.fill(names if ctx.name == BALANCERS[0] else names[::-1])
 
     def fill(self, names: list[str]) -> None:
+        """Build the lookup table for these servers."""
         self.table = populate(sorted(names) if self.sorts else names, self.size)
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Add the spare server to the table, or forward a packet."""
         if msg == "join":
             self.fill(list(SERVERS))
         elif isinstance(msg, Packet):
             self.forward(ctx, msg)
 
     def forward(self, ctx: Context, msg: Packet) -> None:
+        """Send a packet to its connection's remembered server, or else to the one in the table."""
         server = (
             self.known.get(msg.connection)
             or self.table[number(str(msg.connection), "connection") % self.size]
@@ -112,13 +122,14 @@ class Balancer(Node):
 
 
 class Server(Node):
-    """has: its connections.  strays: packets of connections that it does not have."""
+    """A backend server. `has` lists its connections, and `strays` the packets of unknown ones."""
 
     def __init__(self) -> None:
         self.has: tuple[int, ...] = ()
         self.strays: tuple[int, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Packet) -> None:
+        """Accept a new connection, or record a packet of an unknown one."""
         if msg.opens:
             self.has = (*self.has, msg.connection)
         elif msg.connection not in self.has:
@@ -131,31 +142,46 @@ maglev = actors(
     settings={"size": 13, "remembers": True, "sorts": True, "moves": True, "grows": False},
     allowed={"size": range(2, 100_000)},
     bugs=[
-        Bug("unsorted", "balancers list the same servers in another order", {"sorts": False}, "affinity"),
         Bug(
-            "no-connection-table", "connections move when a server joins",
-            {"remembers": False, "moves": False, "grows": True}, "affinity",
+            "unsorted",
+            "the balancers list the same servers in different orders",
+            {"sorts": False},
+            "affinity",
+        ),
+        Bug(
+            "no-connection-table",
+            "connections move when a server joins",
+            {"remembers": False, "moves": False, "grows": True},
+            "affinity",
         ),
         Bug("table-size-not-prime", "entries of the table stay empty", {"size": 8}, "served"),
-        Bug("both-at-once", "a server joins while a connection moves: a limit", {"grows": True}, "affinity"),
+        Bug(
+            "both-at-once",
+            "a server joins while a connection changes its balancer, which is a limit of the design",
+            {"grows": True},
+            "affinity",
+        ),
     ],
     items=(2, 8),
     steps=200,
-)  # fmt: skip
+)
 
 
 @maglev.input("router", weight=6.0, connection=CONNECTIONS)
 def packet(connection: int) -> int:
+    """Send one packet of a connection."""
     return connection
 
 
 @maglev.input("router")
 def rehash(moves: bool) -> str:
+    """Swap the connections between the balancers, if the setting `moves` allows it."""
     return "rehash" if moves else "nothing"
 
 
 @maglev.input(*BALANCERS)
 def join(grows: bool) -> str:
+    """Tell a balancer about the spare server, if the setting `grows` allows it."""
     return "join" if grows else "nothing"
 
 

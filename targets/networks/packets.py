@@ -17,7 +17,7 @@ from demi.interpose.actors.node import Context, Node
 
 
 class Count(Node):
-    """Numbers packets.  keeps: does it number a packet again that it has sent?"""
+    """A stage that numbers packets. With `keeps`, it modifies a packet that it has already sent."""
 
     def __init__(self, keeps: bool) -> None:
         self.keeps = keeps
@@ -25,6 +25,7 @@ class Count(Node):
         self.seen = 0
 
     def on_message(self, ctx: Context, sender: str, msg: dict[str, Any]) -> None:
+        """Number a packet, and pass it to the log stage."""
         self.seen += 1
         if self.keeps and self.last:
             self.last["number"] = self.seen
@@ -33,12 +34,13 @@ class Count(Node):
 
 
 class Log(Node):
-    """The last stage."""
+    """The last stage, which records the packet numbers."""
 
     def __init__(self) -> None:
         self.numbers: tuple[int, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: dict[str, Any]) -> None:
+        """Record the number of a packet."""
         self.numbers = (*self.numbers, msg["number"])
 
 
@@ -46,15 +48,12 @@ packets = actors(
     "packets",
     {"count": Count, "log": Log},
     settings={"keeps": False},
-    bugs=[
-        Bug(
-            "use-after-send", "a stage changes a packet that it has given away", {"keeps": True}, ""
-        )
-    ],
+    bugs=[Bug("use-after-send", "a stage modifies a packet after sending it", {"keeps": True}, "")],
     items=(2, 4),
 )
 
 
 @packets.input("count", size=[64, 1500])
 def packet(size: int) -> dict[str, int]:
+    """Inject a packet of the given size."""
     return {"size": size}

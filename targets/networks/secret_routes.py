@@ -32,21 +32,21 @@ from demi.interpose.actors.node import Context, Node
 NETWORKS, PARTIES = ("a", "b"), ("left", "right")
 ZERO = "0"
 Terms = frozenset[frozenset[str]]
-"""A formula: the products that are added up, each as the set of its names."""
+"""A Boolean formula as an exclusive-or of products, each a set of variable names."""
 
 
 def terms(formula: str) -> Terms:
-    """What a text stands for."""
+    """Parse a formula such as `a*b+c` into its set of products."""
     return frozenset(frozenset(one.split("*")) for one in formula.split("+") if one != ZERO)
 
 
 def text(formula: Terms) -> str:
-    """The one way to write a formula."""
+    """Format a formula in its canonical form."""
     return "+".join(sorted("*".join(sorted(one)) for one in formula)) or ZERO
 
 
 def add(*formulas: str) -> str:
-    """Exclusive or: what stands twice goes."""
+    """Return the exclusive-or of the formulas."""
     found: Terms = frozenset()
     for one in formulas:
         found ^= terms(one)
@@ -54,7 +54,7 @@ def add(*formulas: str) -> str:
 
 
 def multiply(one: str, other: str) -> str:
-    """And, of formulas."""
+    """Return the logical AND of two formulas."""
     found: Terms = frozenset()
     for mine, its in product(terms(one), terms(other)):
         found ^= {mine | its}
@@ -62,17 +62,16 @@ def multiply(one: str, other: str) -> str:
 
 
 def is_policy(name: str) -> bool:
-    """The name of a secret, and not of a coin."""
+    """Return whether a variable is a secret policy bit rather than a random coin."""
     return name[0] in NETWORKS and name[1:].isdigit()
 
 
 @lru_cache(maxsize=50_000)
 def learned(seen: tuple[str, ...]) -> tuple[str, ...]:
-    """What formulas over policies and coins tell of the policies, as formulas; nothing for a secret kept.
+    """Return the formulas by which these observed values leak the policies, or () if they leak nothing.
 
-    A coin that only ever stands alone hides the formula in which it stands: that one is added to the others
-    that have the coin, and goes.  Coins that are left stand in products.  Then every value of every bit is
-    tried, and if each policy gives the same answers equally often, nothing is learned.
+    A coin that only occurs alone masks one formula, and is eliminated with it. For the remaining
+    formulas, all assignments are tried: nothing leaks if every policy gives the same distribution.
     """
     left = [terms(one) for one in seen]
     hidden = True
@@ -95,7 +94,7 @@ def learned(seen: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def depends(formulas: Sequence[str]) -> bool:
-    """Do the values of the formulas, over all coins, depend on the policies?"""
+    """Return whether the formulas' distribution over all coins depends on the policies."""
     parts = [terms(one) for one in formulas]
     names = sorted({name for one in parts for term in one for name in term}, key=is_policy)
     coins = sum(not is_policy(name) for name in names)
@@ -110,14 +109,14 @@ def depends(formulas: Sequence[str]) -> bool:
 
 
 class Half(NamedTuple):
-    """One party's half of a network's policy."""
+    """One party's secret share of a network's policy bit."""
 
     round: int
     value: str
 
 
 class Triple(NamedTuple):
-    """One party's halves of two random numbers and of their product."""
+    """One party's shares of a Beaver triple: two random bits and their product."""
 
     round: int
     u: str
@@ -126,7 +125,7 @@ class Triple(NamedTuple):
 
 
 class Opened(NamedTuple):
-    """One party's halves of both policies, masked by a triple."""
+    """One party's shares of both policies, masked by the triple and sent to the other party."""
 
     round: int
     d: str
@@ -134,14 +133,19 @@ class Opened(NamedTuple):
 
 
 class Hop(NamedTuple):
-    """One party's half of the next hop of a network."""
+    """One party's share of a network's next hop."""
 
     round: int
     value: str
 
 
 class Network(Node):
-    """seen: what the parties said.  hops: round -> 1 if the next hop is the other network."""
+    """A network with a secret routing policy.
+
+    Attributes:
+        seen: The shares received from the parties.
+        hops: Each round's result, which is 1 if the next hop is the other network.
+    """
 
     def __init__(self) -> None:
         self.round = 0
@@ -150,10 +154,11 @@ class Network(Node):
         self.hops: dict[int, str] = {}
 
     def on_start(self, ctx: Context) -> None:
+        """Submit the policy of the first round."""
         self.submit(ctx, 1)
 
     def submit(self, ctx: Context, round_: int) -> None:
-        """Give the policy of a round to the parties, and let the others know that it has begun."""
+        """Send shares of a round's policy to both parties, and announce the round to the other nodes."""
         if round_ <= self.round:
             return
         self.round = round_
@@ -166,6 +171,7 @@ class Network(Node):
                     ctx.send(other, round_)
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Combine the shares of a next hop, or start a new round."""
         if isinstance(msg, Hop):
             self.seen = (*self.seen, msg.value)
             if msg.round in self.halves:
@@ -177,18 +183,21 @@ class Network(Node):
 
 
 class Dealer(Node):
-    """Gives out a triple for each round, and learns nothing."""
+    """The trusted dealer, which hands out a Beaver triple for each round."""
 
     def __init__(self) -> None:
         self.round = 0
 
     def on_start(self, ctx: Context) -> None:
+        """Deal the triple of the first round."""
         self.deal(ctx, 1)
 
     def on_message(self, ctx: Context, sender: str, msg: int) -> None:
+        """Deal the triple of the round that a network announces."""
         self.deal(ctx, msg)
 
     def deal(self, ctx: Context, round_: int) -> None:
+        """Send each party its shares of a new triple, once per round."""
         if round_ <= self.round:
             return
         self.round = round_
@@ -201,10 +210,13 @@ class Dealer(Node):
 
 
 class Party(Node):
-    """seen: all that it was sent.
+    """One of the two parties that compute the routes on secret shares.
 
-    fresh: does each round take its own triple?  masks: does it wait for the triple before it opens anything?
-    numbered: does it look at the round of what the other party has opened?
+    Attributes:
+        seen: Every value that it has received.
+        fresh: Whether each round uses its own triple.
+        masks: Whether it waits for the triple before opening its shares.
+        numbered: Whether it checks the round of the other party's opened shares.
     """
 
     def __init__(self, fresh: bool, masks: bool, numbered: bool) -> None:
@@ -217,6 +229,7 @@ class Party(Node):
         self.done: tuple[int, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Store a share, a triple or an opened value, and advance every round that can proceed."""
         self.seen = (*self.seen, *msg[1:])
         if isinstance(msg, Half):
             self.halves[sender, msg.round] = msg.value
@@ -229,12 +242,13 @@ class Party(Node):
             self.finish(ctx, round_)
 
     def triple(self, round_: int) -> Triple | None:
+        """Return the triple to use for a round, or None if it has not arrived."""
         if self.fresh:
             return self.triples.get(round_)
         return self.triples.get(min(self.triples, default=round_))
 
     def open(self, ctx: Context, round_: int) -> None:
-        """Show the other party both policies behind a mask."""
+        """Send the masked shares of both policies to the other party, once they are available."""
         triple = self.triple(round_)
         if triple is None and not self.masks:
             triple = Triple(round_, ZERO, ZERO, ZERO)
@@ -246,7 +260,7 @@ class Party(Node):
         ctx.send(PARTIES[ctx.name == "left"], opened)
 
     def finish(self, ctx: Context, round_: int) -> None:
-        """Tell each network its half of the next hop."""
+        """Send each network its share of the next hop, once both parties have opened theirs."""
         mine, triple = self.mine.get(round_), self.triple(round_)
         its = self.other.get(round_ if self.numbered else 0)
         if mine is None or its is None or triple is None or round_ in self.done:
@@ -265,26 +279,38 @@ secret_routes = actors(
     {**dict.fromkeys(NETWORKS, Network), "dealer": Dealer, **dict.fromkeys(PARTIES, Party)},
     settings={"fresh": True, "masks": True, "numbered": True},
     bugs=[
-        Bug("used-twice", "the mask of one round is used in the next", {"fresh": False}, "secret"),
-        Bug("opened-too-early", "policies are opened before their mask is there", {"masks": False}, "secret"),
         Bug(
-            "rounds-mixed", "halves of two rounds are put together",
-            {"numbered": False}, "as_computed_plainly",
+            "used-twice",
+            "the random mask of one round is reused in the next",
+            {"fresh": False},
+            "secret",
+        ),
+        Bug(
+            "opened-too-early",
+            "policy shares are revealed before their mask has arrived",
+            {"masks": False},
+            "secret",
+        ),
+        Bug(
+            "rounds-mixed",
+            "shares from two different rounds are combined",
+            {"numbered": False},
+            "as_computed_plainly",
         ),
     ],
     items=(0, 2),
     steps=200,
-)  # fmt: skip
+)
 
 
 @secret_routes.input("a")
 def change() -> str:
-    """A network has a new policy, so the next round begins."""
+    """Change a network's policy, which starts the next round."""
     return "change"
 
 
 def expected(network: str, round_: int) -> str:
-    """The next hop that the plain computation gives."""
+    """Return the formula of the next hop that the non-secret computation gives."""
     mine, first = f"{network}{round_}", f"a{round_}"
     return mine if network == "a" else add(mine, multiply(mine, first))
 
@@ -316,4 +342,5 @@ def secret(view: View) -> str | None:
 
 
 def _listed(formulas: Iterable[str]) -> str:
+    """Join formulas with "and", for a message."""
     return " and ".join(formulas)

@@ -1,8 +1,8 @@
-"""nginx before two services, and a client who pays.
+"""nginx as a proxy in front of two payment services, and a client that pays.
 
-By default nginx asks the other service only where a request may be made twice.  With `non_idempotent`
-(`retry=true`) it does so for payments, too, when one service does not answer in time, though that one may
-have taken the money; so the client pays twice.
+By default, nginx retries only idempotent requests on the other service. With `non_idempotent`
+(`retry=true`), it also retries a payment that timed out but may have succeeded, so the client pays
+twice.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ http {
 
 
 def _proxy(retry: bool) -> Server:
+    """Describe the nginx server. With `retry`, it also retries non-idempotent requests."""
     conf = _CONF % ("non_idempotent" if retry else "")
     return Server("nginx -p . -c nginx.conf", files={"nginx.conf": conf})
 
@@ -44,7 +45,7 @@ _SERVICE = Server([sys.executable, "-S", "service.py"], shows={"paid": r"paid (\
 
 
 def paying(name: str, proxy: Command, **options: Any) -> TargetBuilder:
-    """A proxy before the services `a` and `b`, and a client who pays through it."""
+    """Build a target with this proxy in front of the services `a` and `b`, and a paying client."""
     target = processes_in(
         Path(__file__).parent,
         name,
@@ -57,6 +58,7 @@ def paying(name: str, proxy: Command, **options: Any) -> TargetBuilder:
 
     @target.input("c1", weight=4)
     def pay() -> str:
+        """Make one payment through the proxy."""
         return "curl -s -f -m 30 -X POST -d 1 http://{proxy}/"
 
     @target.invariant
@@ -75,6 +77,11 @@ target = paying(
     doc=__doc__,
     settings={"retry": True},
     bugs=[
-        Bug("paid_twice", "a payment is tried again, and taken twice", {"retry": True}, "paid_once")
+        Bug(
+            "paid_twice",
+            "a payment that timed out is retried, and taken twice",
+            {"retry": True},
+            "paid_once",
+        )
     ],
 )

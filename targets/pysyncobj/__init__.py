@@ -1,10 +1,8 @@
-"""The target `pysyncobj`: a real Raft library from PyPI, unmodified and intercepted.
+"""The `pysyncobj` target: an unmodified Raft library from PyPI.
 
-An installed release is the configuration, so a published defect is looked for in a release that has it and
-its trace is replayed on one that has not.  What a crashed node has sent does not arrive here.
-
-Nothing of the library is imported before a world is made.  Not here: how it is intercepted (`library.py`,
-`world.py`).
+The installed release is what gets tested, so a trace of a bug found in one release can be replayed on a
+fixed one. Messages from a crashed node are not delivered. The library is imported only when a world is
+built.
 """
 
 from __future__ import annotations
@@ -26,6 +24,7 @@ BATCH = 2**16  # bytes, as in the library; traces of earlier releases name no ot
 
 
 def _make(config: Config) -> World:
+    """Build the world of PySyncObj nodes. Raises TargetError if the library is not installed."""
     try:
         import pysyncobj  # noqa: F401
     except ImportError as error:
@@ -36,12 +35,14 @@ def _make(config: Config) -> World:
 
 
 def _invariants(config: Config) -> Sequence[Invariant]:
+    """Return the Raft invariants and the one on the commit index."""
     from demi.targets.pysyncobj.invariants import invariants
 
     return invariants()
 
 
 def _version(config: Config) -> str:
+    """Return the installed version of pysyncobj, or ""."""
     try:
         return metadata.version("pysyncobj")
     except metadata.PackageNotFoundError:
@@ -49,13 +50,15 @@ def _version(config: Config) -> str:
 
 
 def _command(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate the `i`-th client command, for a random node."""
     return [External(Kind.INJECT, (names[draw(len(names))],), "command", {"value": i + 1})]
 
 
 def _command_of(size: int) -> Callable[[Draw, Sequence[str], int], list[External]]:
-    """A command that carries up to so many bytes."""
+    """Return a generator of commands with a random payload of up to `size` bytes."""
 
     def command(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate a client command with a payload of random size."""
         (plain,) = _command(draw, names, i)
         return [replace(plain, args={"value": i + 1, "size": draw(size + 1)})]
 
@@ -63,11 +66,13 @@ def _command_of(size: int) -> Callable[[Draw, Sequence[str], int], list[External
 
 
 def _crash(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate the crash of a random node, and its restart."""
     node = (names[draw(len(names))],)
     return [External(Kind.CRASH, node), External(Kind.RESTART, node)]
 
 
 def _link(draw: Draw, names: Sequence[str], one_way: bool) -> list[External]:
+    """Generate the cut and the healing of a random link, in one or both directions."""
     a = draw(len(names))
     b = (a + 1 + draw(len(names) - 1)) % len(names)
     ends = (names[a], names[b]) if one_way else (names[min(a, b)], names[max(a, b)])
@@ -75,14 +80,17 @@ def _link(draw: Draw, names: Sequence[str], one_way: bool) -> list[External]:
 
 
 def _cut(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate a partition between two random nodes, and its healing."""
     return _link(draw, names, False)
 
 
 def _stall(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate a temporary stall of one direction of a random link."""
     return _link(draw, names, True)
 
 
 def _profile(config: Config) -> Profile:
+    """Return the fuzzing profile: client commands, crashes, partitions and stalls."""
     links, size = config["nodes"] > 1, config.get("size", 0)
     return Profile(
         choices=(
@@ -113,7 +121,10 @@ TARGET = Target(
         ),
         "166": Bug(
             "166",
-            "a follower takes the leader's commit index even if it is lower; in releases up to 0.3.11",
+            (
+                "a follower adopts the leader's commit index even if it is lower; in releases up "
+                "to 0.3.11"
+            ),
             {},
             "CommitMonotonic",
         ),

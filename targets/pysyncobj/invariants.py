@@ -1,9 +1,6 @@
-"""What must hold of pysyncobj nodes: the properties of any Raft, and one of its own.
+"""The invariants of pysyncobj nodes: those of any Raft, and a monotonic commit index.
 
-A commit index that goes back says in one step, at one node, what the end-to-end
-properties show only after a second leader has used it.
-
-Not here: the four properties of any Raft (`targets/raft/invariants.py`); reading nodes (`observe.py`).
+A commit index that decreases shows in one step what the other invariants show only much later.
 """
 
 from __future__ import annotations
@@ -18,7 +15,7 @@ Commits = dict[int, int | None]
 
 
 class CommitMonotonic:
-    """Memory: the last commit index of each node, None while it is down; replaced, never changed."""
+    """The invariant that a running node's commit index never decreases."""
 
     name = "CommitMonotonic"
     doc = "the commit index of a node never goes back while it is up"
@@ -27,6 +24,7 @@ class CommitMonotonic:
         return {}
 
     def check(self, view: View, memory: Commits) -> tuple[Commits, Detail | None]:
+        """Compare each changed node's commit index with the previous one, which `memory` holds."""
         for node in view.touched:
             seen: Seen | None = view.state(node)
             before, now = memory.get(node), None if seen is None else seen.commit
@@ -40,4 +38,5 @@ class CommitMonotonic:
 
 
 def invariants() -> Sequence[Invariant]:
+    """Return the Raft invariants together with `CommitMonotonic`."""
     return (*raft_invariants(), CommitMonotonic())

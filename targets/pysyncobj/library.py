@@ -1,12 +1,8 @@
-"""Holding the library still: time, randomness, files and polling of unmodified pysyncobj.
+"""Replace the time, randomness, files and polling of an unmodified pysyncobj.
 
-The library takes all of these from names in its own modules, bound by `from x import y`
-when it was imported, so replacing them means rebinding the name in *every* loaded module that holds it;
-the fakes then ask `HOST`, which the world points at the node about to run.
-
-Files live in memory and survive a crash of the process that wrote them: every write is kept, as by the
-page cache of a real machine.  Power loss (only what was flushed) is not modelled.
-Not here: messages between nodes (`links.py`), nodes (`machine.py`).
+The library binds these by `from x import y`, so they are rebound in each of its loaded modules. The
+stubs consult `HOST`, which the world points at the node about to run. Files are in memory and survive a
+process crash; power loss is not modelled.
 """
 
 from __future__ import annotations
@@ -36,7 +32,7 @@ Files = dict[str, Any]
 
 
 class Host:
-    """The node that runs now: its clock, its random stream, the files it sees, what it logs."""
+    """The environment of the running node: its clock, random stream, files and log."""
 
     __slots__ = ("draw", "files", "log", "now")
 
@@ -51,48 +47,52 @@ HOST = Host()
 
 
 def _now() -> float:
+    """Return the running node's virtual time."""
     return HOST.now
 
 
 class _Time:
-    """Stands for the module `time`; anything unforeseen is an error, not a silent real clock."""
+    """A stub for the `time` module that serves virtual time and rejects everything else."""
 
     time = monotonic = perf_counter = staticmethod(_now)
 
     def __getattr__(self, name: str) -> Any:
+        """Raise ContractError for a `time` function that is not simulated."""
         raise ContractError(
             f"pysyncobj uses time.{name}, which is not supported", remedy="report the release"
         )
 
 
 class _Random:
-    """Stands for the module `random`."""
+    """A stub for the `random` module that uses the running node's seeded stream."""
 
     @staticmethod
     def random() -> float:
+        """Return the next number of the running node's random stream."""
         return HOST.draw()
 
     def __getattr__(self, name: str) -> Any:
+        """Raise ContractError for a `random` function that is not simulated."""
         raise ContractError(
             f"pysyncobj uses random.{name}, which is not supported", remedy="report the release"
         )
 
 
 class _Poller:
-    """Nothing to poll: messages arrive when the scheduler says so."""
+    """A stub for the library's poller. It does nothing, because the scheduler delivers the messages."""
 
     def subscribe(self, descr: int, callback: object, mask: int) -> None:
-        """Never called back."""
+        """Ignore a subscription; the callback is never called."""
 
     def unsubscribe(self, descr: int) -> None:
-        """Nothing was subscribed."""
+        """Do nothing, since no subscription is kept."""
 
     def poll(self, timeout: float) -> None:
-        """Returns at once."""
+        """Return immediately, without polling."""
 
 
 class _File:
-    """The library's memory-mapped journal file, as bytes."""
+    """An in-memory replacement for the library's memory-mapped journal file."""
 
     __slots__ = ("_data",)
 
@@ -110,14 +110,14 @@ class _File:
         return bytes(self._data[offset : offset + size])
 
     def flush(self) -> None:
-        """Every write is already kept."""
+        """Do nothing: every write is already stored."""
 
     def _destroy(self) -> None:
-        """A crash closes nothing."""
+        """Do nothing: the file's contents must survive."""
 
 
 class _Meta:
-    """The library's small file of metadata, replaced as a whole."""
+    """An in-memory replacement for the library's metadata file (`MetaStorer`)."""
 
     __slots__ = ("_path",)
 
@@ -125,9 +125,11 @@ class _Meta:
         self._path = path
 
     def getMeta(self) -> dict[str, Any]:
+        """Return a copy of the stored metadata."""
         return dict(HOST.files.get(self._path, ()))
 
     def storeMeta(self, meta: dict[str, Any]) -> None:
+        """Replace the stored metadata."""
         HOST.files[self._path] = dict(meta)
 
     def getPath(self) -> str:
@@ -135,7 +137,7 @@ class _Meta:
 
 
 class _Log(logging.Handler):
-    """What the library logs becomes lines of the step."""
+    """A logging handler that adds the library's log messages to the current step."""
 
     def emit(self, record: logging.LogRecord) -> None:
         HOST.log.append(record.getMessage())
@@ -156,7 +158,7 @@ _holders: list[None] = []
 
 
 def hold() -> None:
-    """Take the library over, in all its loaded modules; worlds may nest."""
+    """Install the stubs in all loaded pysyncobj modules. Calls may be nested."""
     _holders.append(None)
     if len(_holders) == 1:
         _rebind(_REAL, _FAKE)
@@ -165,7 +167,7 @@ def hold() -> None:
 
 
 def release() -> None:
-    """Undo one `hold`; the last one gives the library its real surroundings back."""
+    """Undo one `hold`. The last call restores the library's real dependencies."""
     _holders.pop()
     if not _holders:
         _rebind(_FAKE, _REAL)
@@ -174,6 +176,7 @@ def release() -> None:
 
 
 def _rebind(old: tuple[Any, ...], new: tuple[Any, ...]) -> None:
+    """Replace each object of `old` by its counterpart in `new`, in all loaded pysyncobj modules."""
     for name, module in sorted(sys.modules.copy().items()):
         if name == "pysyncobj" or name.startswith("pysyncobj."):
             for attribute, value in list(vars(module).items()):

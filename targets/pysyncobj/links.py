@@ -1,10 +1,8 @@
-"""Connections between nodes: who believes in which, and what their loss takes along.
+"""Simulated connections between pysyncobj nodes.
 
-A connection is made and lost at its two ends one after the other, so each end learns of
-it from a *notice* that travels in the channel like a message; one event still touches one node.
-
-Losing a connection (crash, cut) loses what is in flight both ways, as a TCP reset does.  Holding a
-direction loses nothing: its messages wait.  Not here: what crashes a node.
+Each end learns of a connect or disconnect from a notice that travels in the channel, so an event still
+affects only one node. Losing a connection drops its messages in flight, like a TCP reset. Stalling a
+direction only delays them.
 """
 
 from __future__ import annotations
@@ -25,11 +23,14 @@ Pair = tuple[int, int]
 
 
 class Connections:
-    """All connections of a run, each made and lost at its two ends.
+    """The connections between all nodes of a run.
 
-    step: where sends and losses are noted.  held: directions (src, dst) whose messages wait.
-    told: (node, peer) whose node was told of a connection and not of its end.  open: those whose
-    connection is still the current one, so that what the node sends travels.  cut: pairs, low first.
+    Attributes:
+        step: The step in which sends and losses are recorded.
+        held: The stalled (source, destination) directions.
+        told: The (node, peer) pairs in which the node considers itself connected.
+        open: Those of them whose connection really exists.
+        cut: The partitioned pairs, lower index first.
     """
 
     def __init__(self, enabled: list[Event], nodes: int) -> None:
@@ -43,7 +44,7 @@ class Connections:
         self.cut: set[Pair] = set()
 
     def push(self, src: int, dst: int, packet: object) -> None:
-        """A message enters."""
+        """Put a packet in flight, and record it in the current step."""
         event = self.network.push(src, dst, packet)
         if self.held and (src, dst) in self.held:
             remove_sorted(self._enabled, event)
@@ -54,7 +55,7 @@ class Connections:
             step.sent = [event]
 
     def drop(self, event: Event) -> None:
-        """A message is lost."""
+        """Drop a message in flight, and record the loss in the current step."""
         self.network.drop(event)
         step = self.step
         if event in step.sent:  # sent and lost in one step: it never was
@@ -63,25 +64,25 @@ class Connections:
             step.lost = [*step.lost, event]
 
     def hold(self, src: int, dst: int) -> None:
-        """Messages of this direction wait, in order."""
+        """Stall delivery from `src` to `dst`."""
         self.held.add((src, dst))
         for event in self.network.channel(dst, src)[:1]:
             remove_sorted(self._enabled, event)
 
     def unhold(self, src: int, dst: int) -> None:
-        """They may arrive again."""
+        """Resume delivery from `src` to `dst`."""
         if (src, dst) in self.held:
             self.held.discard((src, dst))
             for event in self.network.channel(dst, src)[:1]:
                 insort(self._enabled, event)
 
     def post(self, src: int, dst: int, message: dict[str, Any]) -> None:
-        """Put a message in flight; it vanishes when the sender's connection is already gone."""
+        """Send a library message, or drop it if the sender's connection no longer exists."""
         if (src, dst) in self.open:
             self.push(src, dst, pack(message))
 
     def connect(self, a: int, b: int) -> None:
-        """A new connection, of which both ends, alive, have yet to be told."""
+        """Connect two nodes unless they are partitioned, and queue a notice for each."""
         pair = (a, b) if a < b else (b, a)
         if pair not in self.cut and pair not in self.up:
             self.up.add(pair)
@@ -89,7 +90,7 @@ class Connections:
             self.push(a, b, _UP)
 
     def disconnect(self, a: int, b: int) -> None:
-        """The connection is gone, with all it carried; each end that believes in it will be told."""
+        """Close the connection between two nodes, dropping its messages and queueing notices."""
         pair = (a, b) if a < b else (b, a)
         if pair in self.up:
             self.up.discard(pair)
@@ -97,6 +98,7 @@ class Connections:
             self._end(b, a)
 
     def _end(self, src: int, dst: int) -> None:
+        """Drop one direction's messages, and queue a disconnect notice if the receiver needs one."""
         self.open.discard((dst, src))
         pending = False
         for event in self.network.channel(dst, src):
@@ -108,7 +110,7 @@ class Connections:
             self.push(src, dst, _DOWN)
 
     def died(self, node: int, others: list[int]) -> None:
-        """A node is gone: its connections are, and nothing travels to it any more."""
+        """Close all connections of a crashed node, and drop everything in flight to it."""
         for other in others:
             self.disconnect(node, other)
             self.told.discard((node, other))
@@ -116,7 +118,7 @@ class Connections:
                 self.drop(event)
 
     def sever(self, a: int, b: int, one_way: bool) -> None:
-        """End the connection of a pair for as long as it is cut, or hold the direction from a to b."""
+        """Partition two nodes or, with `one_way`, stall the direction from `a` to `b`."""
         if one_way:
             self.hold(a, b)
         else:
@@ -124,14 +126,14 @@ class Connections:
             self.disconnect(a, b)
 
     def mend(self, a: int, b: int, one_way: bool) -> None:
-        """Release the messages that waited; the pair may connect again."""
+        """Undo `sever`: release the stalled messages, and allow the pair to reconnect."""
         self.unhold(a, b)
         if not one_way:
             self.unhold(b, a)
             self.cut.discard((min(a, b), max(a, b)))
 
     def save(self) -> list[Any]:
-        """What the digest of the whole world covers besides messages."""
+        """Return the connection state as sorted lists, for the world's digest."""
         return [
             sorted(self.up),
             sorted(self.open),

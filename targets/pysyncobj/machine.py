@@ -1,10 +1,7 @@
-"""One node: an unmodified `SyncObj` behind a transport of ours.
+"""One pysyncobj node: an unmodified `SyncObj` with a simulated transport.
 
-The library's own transport hook is the only door of a node, so a message that is
-turned to bytes there can be intercepted, and no two nodes ever share an object.
-
-Nodes are named by objects that hash by position, because the library keeps its peers in sets: their
-order, hence the order of sends, must not follow `PYTHONHASHSEED`.  Not here: when anything happens.
+Messages are serialized at the transport, so nodes never share objects. Peers hash by index, because the
+library keeps them in sets, whose order must not depend on `PYTHONHASHSEED`.
 """
 
 from __future__ import annotations
@@ -19,7 +16,7 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 Packet = tuple[str, Any, Callable[[Any], Any]]
-"""(message type, bytes, how to read them)."""
+"""A serialized message: its type, its bytes and the function that decodes them."""
 
 NEVER = (
     10**9
@@ -29,7 +26,7 @@ _PLAIN = 2  # the marshal version without references: equal messages, equal byte
 
 
 def pack(message: dict[str, Any]) -> Packet:
-    """Freeze a message at the send; equal messages give equal packets in any process."""
+    """Serialize a message when it is sent. Equal messages give equal bytes in any process."""
     try:
         return message["type"], marshal.dumps(message, _PLAIN), marshal.loads
     except ValueError:  # something else than plain values inside
@@ -37,7 +34,7 @@ def pack(message: dict[str, Any]) -> Packet:
 
 
 class Peer(Node):  # type: ignore[misc]
-    """A node's name in the library: equal by id, ordered in sets by position."""
+    """The library's identity of a node, which hashes by index so that set order is deterministic."""
 
     def __init__(self, name: str, index: int) -> None:
         super().__init__(name)
@@ -51,22 +48,20 @@ class Peer(Node):  # type: ignore[misc]
 
 
 class Machine(pysyncobj.SyncObj):  # type: ignore[misc]
-    """The replicated object: one command, whose effect is its place in the log.
-
-    The library finds replicated methods by calling `dir` on each new node; this `dir` is short.
-    """
+    """The replicated object under test, with a single command that has no side effect."""
 
     def __dir__(self) -> list[str]:
+        """List only the replicated methods, which speeds up the library's scan of each new node."""
         return _REPLICATED
 
     @pysyncobj.replicated  # type: ignore[untyped-decorator, unused-ignore]
     def command(self, value: Any, more: bytes = b"") -> Any:
-        """Applied on every node in log order.  more: makes the entry larger."""
+        """Return `value`, when applied in log order on each node. `more` only pads the log entry."""
         return value
 
 
 class Door(Transport):  # type: ignore[misc]
-    """What a node sends goes to `post(src, dst, message)`."""
+    """A pysyncobj transport that hands a node's outgoing messages to `post(src, dst, message)`."""
 
     def __init__(self, node: int, post: Callable[[int, int, dict[str, Any]], None]) -> None:
         super().__init__(None, None, ())
@@ -80,14 +75,12 @@ class Door(Transport):  # type: ignore[misc]
         return True
 
     def setOnMessageReceivedCallback(self, callback: Callable[[Peer, Any], None]) -> None:
+        """Store the library's callback for incoming messages."""
         self.receive = callback
 
 
 def build(node: int, peers: Sequence[Peer], door: Door, batch: int) -> Machine:
-    """A node as its process would start it, on whatever journal its files hold.
-
-    batch: bytes that a message with log entries has; a larger entry is sent in pieces.
-    """
+    """Start a node on its existing journal. `batch` is the most bytes of log entries per message."""
     conf = pysyncobj.SyncObjConf(
         autoTick=False,
         journalFile=peers[node].id,

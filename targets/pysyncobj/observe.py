@@ -1,10 +1,7 @@
-"""What invariants and readers see of a node, read from the library's private attributes.
+"""Read a pysyncobj node's state from the library's private attributes, for invariants and traces.
 
-The library only appends to its log or cuts its tail, and each entry is a new tuple, so
-the identity of the last entry says whether what was read before still stands; a step costs what it
-changed.
-
-These names are private to pysyncobj: a new release is first tried against the tests.
+The library only appends to its log or truncates it, so the identity of the last entry shows whether the
+log has changed. Since the attributes are private, run the tests against each new release.
 """
 
 from __future__ import annotations
@@ -33,7 +30,7 @@ _LEADS = _ROLES.index(LEADER)
 
 
 class Entry(NamedTuple):
-    """One log entry; command: a command's value, or a word for the library's own entries."""
+    """A log entry. `command` is the client's value, or a word for one of the library's own entries."""
 
     command: Any
     term: int
@@ -41,10 +38,11 @@ class Entry(NamedTuple):
 
 
 class Seen(NamedTuple):
-    """An observed node, as `demi.targets.raft.invariants` wants it and more.
+    """The observed state of a pysyncobj node, compatible with `demi.targets.raft.invariants`.
 
-    commit, applied: log indexes, from 1.  match: by node, up to which index a leader knows its log to be the
-    same; None elsewhere.  The log is never compacted, so log[0] has index 1.
+    Attributes:
+        commit, applied: Log indexes, starting at 1.
+        match: A leader's match index for each node; None for other roles.
     """
 
     role: str
@@ -58,18 +56,18 @@ class Seen(NamedTuple):
 
     @property
     def first(self) -> int:
-        """The index of log[0]."""
+        """The index of `log[0]`, which is always 1 because the log is never compacted."""
         return 1
 
 
 def election_deadline(machine: Any) -> float:
-    """When the node stands for election, on its own clock."""
+    """Return the time, on the node's own clock, at which its election timeout expires."""
     deadline: float = machine._SyncObj__raftElectionDeadline
     return deadline
 
 
 class ClusterView(View):
-    """The View of a run, read after each step; a node counts as touched only if what is seen changed."""
+    """The invariants' view of a pysyncobj cluster. A node is touched only if its observed state changed."""
 
     __slots__ = ("_logs", "_machines", "_match", "_raw", "_seen", "names", "touched")
 
@@ -83,20 +81,21 @@ class ClusterView(View):
         self._match = _record("Match", names)  # a field for each node
 
     def state(self, node: int) -> Seen | None:
+        """Return a node's last observed state, or None while it is down."""
         return self._seen[node]
 
     def update_all(self) -> None:
-        """Read every node."""
+        """Observe every node again."""
         for node in range(len(self.names)):
             self.update(node)
         self.touched = range(len(self.names))
 
     def update(self, node: int) -> None:
-        """Read a node that may have changed."""
+        """Observe one node again, after it may have changed."""
         self.look(node, self._machines[node])
 
     def look(self, node: int, machine: Any) -> Seen | None:
-        """The same, given its machine; the hot path of a run.  Returns its state."""
+        """Observe a node through its `SyncObj`, and return its state. This runs after every step."""
         old = self._raw[node]
         if machine is None:
             self._raw[node] = self._seen[node] = None
@@ -121,6 +120,7 @@ class ClusterView(View):
         return found
 
     def _read(self, node: int, machine: Any, raw: tuple[Any, ...], journal: list[Any]) -> Seen:
+        """Build a node's observed state from its raw fields, reusing the unchanged part of its log."""
         role, term, vote, leader, commit, applied, _ = raw
         last = journal[-1]
         before, log = self._logs[node]
@@ -150,7 +150,7 @@ _ENTRIES_MAX = 10_000
 
 
 def entry_of(command: bytes, idx: int, term: int) -> Entry:
-    """A log entry for readers; equal ones are one object, so that comparing logs is fast."""
+    """Decode a log entry. Equal entries are one shared object, which makes comparing logs fast."""
     key = (command, idx, term)
     entry = _ENTRIES.get(key)
     if entry is None:
@@ -161,7 +161,7 @@ def entry_of(command: bytes, idx: int, term: int) -> Entry:
 
 
 def value_of(command: bytes) -> Any:
-    """What a command does: its value, or a word for the library's own commands."""
+    """Decode a log command into the client's value, or a word for one of the library's own commands."""
     word = {1: "no-op", 2: "membership", 3: "version"}.get(command[0])
     if word is not None:
         return word
@@ -170,7 +170,7 @@ def value_of(command: bytes) -> Any:
 
 
 def readable(message: dict[str, Any]) -> dict[str, Any]:
-    """A message with its log entries as index, term and value, and without what its label says."""
+    """Return a message for display, with its log entries decoded and without its type."""
     shown = {key: part for key, part in message.items() if key != "type"}
     if "entries" in shown:
         shown["entries"] = [entry_of(*entry) for entry in shown["entries"]]
@@ -180,24 +180,26 @@ def readable(message: dict[str, Any]) -> dict[str, Any]:
 
 
 def digest_text(machine: Any) -> str:
-    """The state of a node as text, equal in every process; clocks and time stamps are left out."""
+    """Return a node's state as text for hashing, without clocks and timestamps."""
     if machine is None:
         return "down"
     fields = machine.__dict__
     leader = fields["_SyncObj__raftLeader"]
     queue = fields["_SyncObj__commandsQueue"]._FastQueue__queue
-    return repr([
-        fields["_SyncObj__raftState"],
-        fields["_SyncObj__raftCurrentTerm"],
-        fields["_SyncObj__votedForNodeId"],
-        fields["_SyncObj__votesCount"],
-        None if leader is None else leader.id,
-        fields["_SyncObj__raftCommitIndex"],
-        fields["_SyncObj__leaderCommitIndex"],
-        fields["_SyncObj__raftLastApplied"],
-        fields["_SyncObj__raftLog"]._FileJournal__journal,
-        sorted((peer.id, n) for peer, n in fields["_SyncObj__raftNextIndex"].items()),
-        sorted((peer.id, n) for peer, n in fields["_SyncObj__raftMatchIndex"].items()),
-        sorted(peer.id for peer in fields["_SyncObj__connectedNodes"]),
-        [(data, who and (who[0].id, who[1])) for data, who in queue],
-    ])  # fmt: skip
+    return repr(
+        [
+            fields["_SyncObj__raftState"],
+            fields["_SyncObj__raftCurrentTerm"],
+            fields["_SyncObj__votedForNodeId"],
+            fields["_SyncObj__votesCount"],
+            None if leader is None else leader.id,
+            fields["_SyncObj__raftCommitIndex"],
+            fields["_SyncObj__leaderCommitIndex"],
+            fields["_SyncObj__raftLastApplied"],
+            fields["_SyncObj__raftLog"]._FileJournal__journal,
+            sorted((peer.id, n) for peer, n in fields["_SyncObj__raftNextIndex"].items()),
+            sorted((peer.id, n) for peer, n in fields["_SyncObj__raftMatchIndex"].items()),
+            sorted(peer.id for peer in fields["_SyncObj__connectedNodes"]),
+            [(data, who and (who[0].id, who[1])) for data, who in queue],
+        ]
+    )

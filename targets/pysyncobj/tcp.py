@@ -1,9 +1,7 @@
-"""The target `pysyncobj-tcp`: the same library over its own TCP transport and tick thread.
+"""The `pysyncobj-tcp` target: pysyncobj with its own TCP transport and tick thread.
 
-Nothing of the library is replaced but its two files, so what it does with threads,
-pollers and connections is under test as well; the price is more events for each message.
-
-Not here: how threads are intercepted (`demi/interpose/threads`), what must hold (`invariants.py`).
+Only its two files are replaced, so its threads, pollers and connections are tested too, at the cost of
+more events per message.
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ NODES_MAX = 99
 
 
 class _File:
-    """The library's memory-mapped journal file, as bytes of the node's disk."""
+    """A replacement for the library's journal file, stored on the node's simulated disk."""
 
     def __init__(
         self, name: str, initial_size: int = 0, factor: float = 2.0, defaultContent: bytes = b""
@@ -46,22 +44,24 @@ class _File:
         return bytes(self._data[offset : offset + size])
 
     def flush(self) -> None:
-        """Every write is already kept."""
+        """Do nothing: every write is already stored."""
 
     def _destroy(self) -> None:
-        """A crash closes nothing."""
+        """Do nothing: the file's contents must survive."""
 
 
 class _Meta:
-    """The library's small file of metadata, replaced as a whole."""
+    """A replacement for the library's metadata file, stored on the node's simulated disk."""
 
     def __init__(self, path: str) -> None:
         self._path = path
 
     def getMeta(self) -> dict[str, Any]:
+        """Return a copy of the stored metadata."""
         return dict(here().durable.get(self._path, ()))
 
     def storeMeta(self, meta: dict[str, Any]) -> None:
+        """Replace the stored metadata."""
         here().durable[self._path] = dict(meta)
 
     def getPath(self) -> str:
@@ -69,10 +69,10 @@ class _Meta:
 
 
 def _prepare(modules: Mapping[str, types.ModuleType]) -> None:
-    """The disk, and sets of nodes whose order does not follow the hash seed.
+    """Patch pysyncobj to use the simulated disk and to hash nodes deterministically.
 
-    And two short cuts with the same results: a zlib with a memory (heartbeats are alike, and setting up to
-    compress one costs more than all else that sending it does), and the clock without the library's detour.
+    For speed, this also caches zlib's results, since heartbeats are alike, and reads the clock
+    directly.
     """
     journal: Any = modules["pysyncobj.journal"]
     journal.ResizableFile, journal.MetaStorer = _File, _Meta
@@ -80,6 +80,7 @@ def _prepare(modules: Mapping[str, types.ModuleType]) -> None:
     plain = node.Node.__init__
 
     def init(self: Any, id: str, **kwargs: Any) -> None:
+        """Initialize a pysyncobj node identity, and give it a hash that is the same in every process."""
         plain(self, id, **kwargs)
         self._hash = zlib.crc32(id.encode()).__hash__
 
@@ -97,15 +98,18 @@ _decompress = lru_cache(maxsize=4096)(zlib.decompress)
 
 
 def _read(body: bytes) -> Any:
+    """Decompress and unpickle a message that one of the simulated nodes has sent."""
     return pickle.loads(_decompress(body))  # made by a node of this process
 
 
 def _label(body: bytes) -> str:
+    """Return a message's type, or "hello" for the handshake."""
     message = _read(body)
     return str(message["type"]) if isinstance(message, dict) and "type" in message else "hello"
 
 
 def _show(data: bytes) -> Any:
+    """Decode a length-prefixed message for display."""
     from demi.targets.pysyncobj.observe import readable
 
     message = _read(data[4:])
@@ -113,6 +117,7 @@ def _show(data: bytes) -> Any:
 
 
 def _make(config: Config) -> World:
+    """Build a world of threaded pysyncobj nodes. Raises TargetError for invalid options."""
     count, tick = config["nodes"], config["tick"]
     if not 1 <= count <= NODES_MAX or not 0 < tick <= 60:
         raise TargetError(
@@ -132,6 +137,7 @@ def _make(config: Config) -> World:
     view = ClusterView(names, [None] * count)
 
     def observe(threads: Mapping[str, str], modules: Mapping[str, Any]) -> Any:
+        """Return the observed Raft state of the current node."""
         kept = modules[_NODE].NODE
         return view.look(here().index, kept[0] if kept else None)
 
@@ -147,10 +153,12 @@ def _make(config: Config) -> World:
 
 
 def _profile(config: Config) -> Profile:
+    """Return the fuzzing profile of the `pysyncobj` target, with shorter runs and other weights."""
     return replace(TRANSPORT.profile(config), weights=_WEIGHTS, steps=500, items=(6, 20))
 
 
 def _invariants(config: Config) -> Sequence[Any]:
+    """Return the same invariants as the `pysyncobj` target."""
     return TRANSPORT.invariants(config)
 
 

@@ -1,7 +1,4 @@
-"""A process of the target `pysyncobj-tcp`: a `SyncObj` with its own TCP transport and tick thread.
-
-Written as any user of the library writes it; imported only with the substitutes in place.
-"""
+"""The program of one `pysyncobj-tcp` node, written as any user of the library would write it."""
 
 from __future__ import annotations
 
@@ -18,19 +15,20 @@ NODE: list[Any] = []
 
 
 class Machine(pysyncobj.SyncObj):  # type: ignore[misc]
-    """The replicated object: one command, whose effect is its place in the log."""
+    """The replicated object under test, with a single command that has no side effect."""
 
     def __dir__(self) -> list[str]:
+        """List only the replicated methods, which speeds up the library's scan of each new node."""
         return ["command", "command_v0"]  # the library looks for replicated methods; this is faster
 
     @pysyncobj.replicated  # type: ignore[untyped-decorator, unused-ignore]
     def command(self, value: Any) -> Any:
-        """Applied on every node in log order."""
+        """Return `value`, when applied in log order on each node."""
         return value
 
 
 def main(name: str) -> None:
-    """Start, and stay."""
+    """Start the node `name`, and block forever."""
     peers = [f"{peer}:{PORT}" for peer in os.environ["PEERS"].split(",") if peer != name]
     conf = pysyncobj.SyncObjConf(
         autoTick=True,
@@ -46,7 +44,7 @@ def main(name: str) -> None:
 
 
 def command(value: Any) -> None:
-    """A client of this process: as soon as it is up."""
+    """Submit a command to this process's node, waiting until it has started."""
     while not NODE:
         time.sleep(0.1)
     NODE[0].command(value)

@@ -1,14 +1,8 @@
-"""A world of unmodified pysyncobj nodes in one process, one library call per step.
+"""A world of unmodified pysyncobj nodes in one process, with one library call per step.
 
-With transport, clock, randomness and files in our hands the library does nothing by
-itself, so a delivery or a tick is one call that runs to its end, and a run repeats exactly.
-
-Time is free: each node has its own clock, which stands still except for its `tick` (a small step, never
-past the election deadline) and its `election` (a jump just past it), so that an election is always an
-event of its own; a message may take any time at all.  A crash drops the node without running its
-clean-up code; the journal and its metadata stay.
-Not here: connections (`links.py`), names and digests (`reading.py`), what invariants see
-(`observe.py`).
+Each node has its own clock. It moves only on the timer `tick` (a small step, never past the election
+deadline) and the timer `election` (a jump just past it), so an election is always its own event.
+Messages may take any time. A crash runs no clean-up code, and keeps the journal and its metadata.
 """
 
 from __future__ import annotations
@@ -40,12 +34,13 @@ TICK_SECONDS_MAX = 60.0
 
 
 class PySyncObjWorld(Reading):
-    """Nodes n1, n2, ... connected to one another.
+    """A cluster of connected pysyncobj nodes n1, n2 and so on.
 
-    tick: seconds by which a tick moves a clock.  batch: bytes of log entries in a message; a larger entry is
-    sent in pieces.
+    Raises TargetError if the installed release cannot be run this way.
 
-    Raises TargetError when the installed release cannot be built this way.
+    Attributes:
+        tick: The seconds by which one tick advances a node's clock.
+        batch: The most bytes of log entries per message.
     """
 
     def __init__(self, nodes: int, tick: float, batch: int = 2**16) -> None:
@@ -74,7 +69,7 @@ class PySyncObjWorld(Reading):
     # ---- the life of a run
 
     def reset(self, seed: int) -> Step:
-        """Start over, all nodes up and connected; returns the timers this armed."""
+        """Start a new run with all nodes up and connected, and return the boot step."""
         count = len(self.names)
         self.seed = seed
         self.events: list[Event] = []
@@ -110,19 +105,22 @@ class PySyncObjWorld(Reading):
         return step
 
     def enabled(self) -> Sequence[Event]:
+        """Return the events that can happen next, sorted."""
         return self.events
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event is currently enabled."""
         at = bisect_left(self.events, event)
         return at < len(self.events) and self.events[at] == event
 
     def step(self, event: Event) -> Step:
+        """Execute an event if it is enabled, and return the resulting step."""
         if not self.allowed(event):
             return Step(event, False)
         return self.take(event)
 
     def take(self, event: Event) -> Step:
-        """`step` for an event known to be enabled."""
+        """Execute an event that is known to be enabled."""
         self.current = self.links.step = step = Step(event)
         kind, node, peer, _ = event
         if kind == DELIVER:
@@ -140,10 +138,11 @@ class PySyncObjWorld(Reading):
         return step
 
     def observe(self) -> ClusterView:
+        """Return the read-only view of the cluster for invariants."""
         return self._view
 
     def close(self) -> None:
-        """Give the library its real surroundings back."""
+        """Remove the stubs from the library."""
         if not self._closed:
             self._closed = True
             release()
@@ -151,11 +150,13 @@ class PySyncObjWorld(Reading):
     # ---- one node runs
 
     def _enter(self, node: int) -> None:
+        """Point the library's stubs at this node's clock, random stream and files."""
         HOST.now = self._clocks[node]
         HOST.draw = self._streams[node].random
         HOST.files = self._files[node]
 
     def _deliver(self, node: int, src: int, packet: Packet) -> None:
+        """Deliver a message or a connection notice from `src` to a node."""
         door = self._doors[node]
         assert door is not None  # a crash loses what is in flight to the node
         label, data, read = packet
@@ -174,6 +175,7 @@ class PySyncObjWorld(Reading):
             self._fail(node, error)
 
     def _fire(self, node: int, slot: int, event: Event) -> None:
+        """Fire a node's tick or election timer: advance its clock, and run one library tick."""
         machine = self._machines[node]
         armings = self._armings[node]
         armings[slot] = n = armings[slot] + 1
@@ -194,7 +196,7 @@ class PySyncObjWorld(Reading):
             self._fail(node, error)
 
     def inject(self, node: int, external: External) -> None:
-        """A client hands a command to a node; the library queues it for its next tick."""
+        """Submit a client command to a node. The library queues it for its next tick."""
         self._enter(node)
         try:
             self._machines[node].command(*self.input(external))
@@ -204,6 +206,7 @@ class PySyncObjWorld(Reading):
     # ---- starting and stopping
 
     def _start(self, node: int) -> None:
+        """Create a node's `SyncObj` and transport, and arm its timers."""
         self._enter(node)
         self._doors[node] = door = Door(node, self.links.post)
         self._machines[node] = build(node, self._peers, door, self._batch)
@@ -213,7 +216,7 @@ class PySyncObjWorld(Reading):
             self.current.armed = [*self.current.armed, event]
 
     def boot(self, node: int) -> None:
-        """A new process on the old journal; it and its peers have yet to be told they are connected."""
+        """Restart a node on its old journal, and begin connecting it to its running peers."""
         try:
             self._start(node)
         except Exception as error:
@@ -224,7 +227,7 @@ class PySyncObjWorld(Reading):
                 self.links.connect(node, other)
 
     def stop(self, node: int) -> None:
-        """The process is gone, and with it all but its journal."""
+        """Crash a node: discard its state except for the journal, its timers and its connections."""
         self._graves.append(self._machines[node])
         self._machines[node] = self._doors[node] = None
         for slot, n in sorted(self._armings[node].items()):
@@ -235,7 +238,7 @@ class PySyncObjWorld(Reading):
         self.links.died(node, [other for other in range(len(self.names)) if other != node])
 
     def _fail(self, node: int, error: Exception) -> None:
-        """The library raised: the node is down."""
+        """Crash a node whose library call raised, and record the failure in the step."""
         if isinstance(error, DemiError):
             raise error
         self.stop(node)
@@ -243,34 +246,41 @@ class PySyncObjWorld(Reading):
         self.current.failure = failure_of(self.names[node], error)
 
     def alive(self, node: int) -> bool:
+        """Return whether a node is running."""
         return self._machines[node] is not None
 
     # ---- what the outside does
 
     @property
     def held(self) -> set[tuple[int, int]]:
+        """The stalled (source, destination) directions."""
         return self.links.held
 
     @property
     def cut(self) -> set[tuple[int, int]]:
+        """The pairs of nodes that are partitioned."""
         return self.links.cut
 
     def sever(self, a: int, b: int, one_way: bool) -> None:
+        """Partition two nodes or, with `one_way`, stall the direction from `a` to `b`."""
         self.links.sever(a, b, one_way)
 
     def mend(self, a: int, b: int, one_way: bool) -> None:
+        """Undo `sever`, and reconnect the two nodes if both are running."""
         self.links.mend(a, b, one_way)
         if not one_way and self.alive(a) and self.alive(b):
             self.links.connect(a, b)
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Offer external inputs, and return their events."""
         return self._outside.offer(externals)
 
     def withdraw(self, event: Event) -> None:
+        """Withdraw an external input that was offered and not yet executed."""
         self._outside.withdraw(event)
 
     def input(self, external: External) -> tuple[Any, ...]:
-        """The arguments of a command.  Raises TargetError for another input."""
+        """Return the arguments of a `command` input. Raises TargetError for any other input."""
         if external.label != "command":
             raise TargetError(
                 f"pysyncobj has no input {external.label!r}",
@@ -285,7 +295,13 @@ class PySyncObjWorld(Reading):
     # ---- no checkpoints: re-execution is exact, and a copy of foreign objects is not
 
     def checkpoint(self) -> object:
-        raise NotImplementedError("pysyncobj nodes cannot be copied; run the schedule again")
+        """Raise NotImplementedError: pysyncobj nodes cannot be checkpointed."""
+        raise NotImplementedError(
+            "pysyncobj nodes cannot be checkpointed; run the schedule again instead"
+        )
 
     def restore(self, saved: object) -> None:
-        raise NotImplementedError("pysyncobj nodes cannot be copied; run the schedule again")
+        """Raise NotImplementedError: pysyncobj nodes cannot be restored from a checkpoint."""
+        raise NotImplementedError(
+            "pysyncobj nodes cannot be checkpointed; run the schedule again instead"
+        )

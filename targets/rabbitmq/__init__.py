@@ -15,6 +15,7 @@ from demi.targets.acknowledged import acknowledged
 
 
 def _client(persistent: bool) -> Server:
+    """Describe a client node that publishes persistent or transient messages."""
     return Server(environment={"PERSISTENT": str(persistent)})
 
 
@@ -23,10 +24,11 @@ export RABBITMQ_MNESIA_BASE=$PWD/data RABBITMQ_CONFIG_FILE=$PWD/rabbit.conf
 exec "$0"
 """
 _DEBIAN = {"/usr/sbin/rabbitmq-server": "/usr/lib/rabbitmq/bin/rabbitmq-server"}
-"""What is in its PATH changes the user and the folder, and hides the log."""
+"""Debian's wrapper script changes the user and the folder and hides the log, so it is bypassed."""
 
 
 def _server() -> Server:
+    """Describe the RabbitMQ server, with its data in the node's own folder."""
     program = require_program("rabbitmq-server")
     program = _DEBIAN.get(program, program)
     return Server(
@@ -47,7 +49,7 @@ target = acknowledged(
     __doc__,
     {"m1": _server},
     faults={"crash": ["m1"]},
-    loses=("lost_message", "a crash takes a message that was confirmed", {"persistent": False}),
+    loses=("lost_message", "a crash destroys a message that was confirmed", {"persistent": False}),
     client=_client,
     settings={"persistent": False},
     prefix=[Wait(seconds=30)],

@@ -24,17 +24,17 @@ answers = connection.makefile("rb")
 
 
 def text(value: str) -> bytes:
-    """A short one, with its size in front."""
+    """Encode an AMQP short string, which has a one-byte length prefix."""
     return bytes([len(value)]) + value.encode()
 
 
 def frame(kind: int, channel: int, body: bytes) -> bytes:
-    """What all that is said consists of."""
+    """Encode an AMQP frame."""
     return struct.pack(">BHI", kind, channel, len(body)) + body + END
 
 
 def receive() -> tuple[int, bytes]:
-    """The type and content of the next frame.  The end of the program where there is none."""
+    """Read the next frame, and return its type and body. Exits if the connection is closed."""
     head = answers.read(7)
     if len(head) < 7:
         sys.exit("the connection is closed")
@@ -43,7 +43,7 @@ def receive() -> tuple[int, bytes]:
 
 
 def ask(family: int, method: int, arguments: bytes, more: bytes = b"") -> tuple[int, bytes]:
-    """The number and arguments of the method that answers.  more: frames behind the question."""
+    """Send an AMQP method followed by the frames `more`, and return the reply's method id and arguments."""
     channel = int(family != CONNECTION)
     asked = struct.pack(">HH", family, method) + arguments
     connection.sendall(frame(METHOD, channel, asked) + more)

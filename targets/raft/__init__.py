@@ -1,12 +1,8 @@
-"""akka-raft's node model, with the bugs of DEMi's case studies behind switches (NSDI'16, table 1).
+"""A model of akka-raft, with the bugs of DEMi's case studies as variants (NSDI'16, table 1).
 
-A bug is a named variant of one node, so the same profile, invariants and traces serve
-all of them and the fixed one.
-
-Four nodes start unconfigured; the outside bootstraps each and then sends commands to random ones.
-Channels are FIFO but may lose messages (`lossy`): a message that is taken out of turn loses what it
-overtakes, and order is kept.  raft-66 needs reordering and runs over a bag.  Timers fire at any time.
-Not here: crashes, restarts and partitions in the profile, which the published runs do not have.
+Four nodes start unconfigured. Inputs bootstrap each one, and then send commands to random nodes.
+Channels are FIFO and lossy, except that raft-66 needs reordering. Timers may fire at any time. As in
+the published runs, the profile has no crashes, restarts or partitions.
 """
 
 from __future__ import annotations
@@ -49,19 +45,24 @@ _BUGS = {
 }
 
 DEFAULTS = {
-    "variant": "fixed", "nodes": 4, "without": [], "network": "fifo", "lossy": True, "timers": "free",
-}  # fmt: skip
+    "variant": "fixed",
+    "nodes": 4,
+    "without": [],
+    "network": "fifo",
+    "lossy": True,
+    "timers": "free",
+}
 
 _tuple = tuple.__new__
 
 
 def observe(node: RaftNode) -> Seen:
-    """What invariants see of a node.  Made after every step: past NamedTuple's keyword handling."""
+    """Return the part of a node's state that invariants see. This runs after every step, so it is tuned."""
     return _tuple(Seen, (node.role, node.term, node.committed - node.first_match, node.log, 1))
 
 
 def make(config: Config) -> World:
-    """The world; every node waits for its bootstrap."""
+    """Build the world of unconfigured Raft nodes. Raises TargetError for invalid options."""
     count, variant = config["nodes"], config["variant"]
     if not 1 <= count <= 99:
         raise TargetError(f"raft needs 1 to 99 nodes, not {count}")
@@ -82,41 +83,53 @@ def make(config: Config) -> World:
 
 
 def portrait(config: Config) -> Portrait | None:
-    """Nodes are interchangeable unless commits follow the order of a table (raft-42's tie-breaks)."""
+    """Return the function for symmetry reduction, or None if the variant's commit rule depends on
+    node order.
+    """
     return picture if VARIANTS[config["variant"]].commit == "order" else None
 
 
 def picture(node: RaftNode) -> Any:
-    """All of a node's state; the order of members and of voters decides nothing."""
+    """Return a node's whole state, ignoring the order of members and voters, for symmetry reduction."""
     return (
-        node.role, node.term, frozenset(node.members), node.votes, dict(Counter(node.received)), node.log,
-        node.committed, node.next, node.match, node.leader,
-    )  # fmt: skip
+        node.role,
+        node.term,
+        frozenset(node.members),
+        node.votes,
+        dict(Counter(node.received)),
+        node.log,
+        node.committed,
+        node.next,
+        node.match,
+        node.leader,
+    )
 
 
 def _command(args: Any) -> ClientMessage:
+    """Convert the arguments of a `client` input to its message. Raises TargetError if they are invalid."""
     if not isinstance(args, dict) or not isinstance(args.get("cmd"), str):
         raise TargetError('input "client" needs {"cmd": "text"}')
     return ClientMessage(args["cmd"])
 
 
 def has_leader(view: View) -> bool:
-    """Some node is leader."""
-    return any(seen.role == LEADER for seen in _up(view))
+    """Return whether some node is a leader."""
+    return any(seen.role == LEADER for seen in _running_nodes(view))
 
 
 def has_commit(view: View) -> bool:
-    """Something is committed."""
-    return any(seen.commit > 0 for seen in _up(view))
+    """Return whether some node has committed an entry."""
+    return any(seen.commit > 0 for seen in _running_nodes(view))
 
 
-def _up(view: View) -> list[Seen]:
+def _running_nodes(view: View) -> list[Seen]:
+    """Return the observed states of the nodes that are running."""
     states = [view.state(node) for node in range(len(view.names))]
     return [seen for seen in states if seen is not None]
 
 
 def rival(world: World) -> Event | None:
-    """An election timer of a node other than the leader that has committed most."""
+    """Return an enabled election timer of a node other than the most advanced leader, or None."""
     view = world.observe()
     seen = [view.state(node) for node in range(len(world.names))]
     order = [(s.commit, s.term, n) for n, s in enumerate(seen) if s and s.role == LEADER]
@@ -128,7 +141,7 @@ def rival(world: World) -> Event | None:
 
 
 def invariants(config: Config) -> Sequence[Invariant]:
-    """Those that the study watches: a bug that breaks others too must not be found as another one."""
+    """Return the invariants of this variant's case study, so that its bug is not reported as another."""
     return raft_invariants(*_WATCHED.get(config["variant"], ()))
 
 

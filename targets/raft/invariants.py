@@ -1,12 +1,8 @@
-"""What must hold in any Raft, looking only at what a node shows of itself (`Seen`).
+"""The safety properties of Raft, for any implementation that exposes its state as `Seen`.
 
-All four properties are about the whole past (no two leaders of a term *ever*), so each
-keeps the little of the past that it needs as immutable values and compares it only when a role, a
-commit index or a log has changed.
-
-Election Safety, Log Matching, Leader Completeness, State Machine Safety: figure 3 of the Raft paper
-(Ongaro and Ousterhout, USENIX ATC'14).  Not here: Leader Append-Only, which no bug here breaks first;
-liveness; how a node is observed (each target's own).
+They are Election Safety, Log Matching, Leader Completeness and State Machine Safety, from figure 3 of
+Ongaro and Ousterhout (USENIX ATC'14). Each keeps the history that it needs as immutable memory. Leader
+Append-Only and liveness are not checked.
 """
 
 from __future__ import annotations
@@ -20,22 +16,32 @@ INIT, FOLLOWER, CANDIDATE, LEADER = "init", "follower", "candidate", "leader"
 
 
 class LogEntry(Protocol):
-    """An entry of a log; equal entries compare equal, and are best the same object."""
+    """The protocol of a Raft log entry. Comparison is fastest if equal entries are the same object."""
 
     @property
-    def command(self) -> Any: ...
+    def command(self) -> Any:
+        """The client command that the entry holds."""
+        ...
+
     @property
-    def term(self) -> int: ...
+    def term(self) -> int:
+        """The term in which the entry was created."""
+        ...
+
     @property
-    def idx(self) -> int: ...
+    def idx(self) -> int:
+        """The entry's index in the log."""
+        ...
 
 
 class Seen(NamedTuple):
-    """What a node shows.
+    """The observed state of a Raft node.
 
-    role: one of the four words above.  commit: how many entries, from the beginning of time, it has
-    committed and applied.  log: the entries it still holds; first: the place of log[0], counted from 1
-    by position (a compacted log starts later).  An unchanged log is best the same object.
+    Attributes:
+        role: INIT, FOLLOWER, CANDIDATE or LEADER.
+        commit: How many entries it has committed and applied in total.
+        log: The entries that it still holds; preferably the same object while unchanged.
+        first: The position of `log[0]`, which is above 1 after compaction.
     """
 
     role: str
@@ -46,7 +52,7 @@ class Seen(NamedTuple):
 
 
 class ElectionSafety:
-    """Memory: term -> leader, by node index; replaced, never changed."""
+    """The invariant that each term has at most one leader. Its memory maps each term to its leader."""
 
     name = "ElectionSafety"
     local = True
@@ -56,6 +62,7 @@ class ElectionSafety:
         return {}
 
     def check(self, view: View, memory: dict[int, int]) -> tuple[dict[int, int], Detail | None]:
+        """Record the leaders among the changed nodes, and report a second leader of a term."""
         for node in view.touched:
             seen: Seen | None = view.state(node)
             if seen is None or seen.role != LEADER:
@@ -69,6 +76,7 @@ class ElectionSafety:
         return memory, None
 
     def permuted(self, memory: dict[int, int], where: Sequence[int]) -> dict[int, int]:
+        """Return the memory with its node indexes renamed by `where`, for symmetry reduction."""
         return {term: where[node] for term, node in memory.items()}
 
 
@@ -76,7 +84,7 @@ Logs = tuple[tuple[tuple[Any, ...], int], ...]
 
 
 class LogMatching:
-    """Memory: every node's (log, first) when it last changed; a node that is down keeps its last."""
+    """The invariant that two logs with a common entry are equal up to it. Its memory has each node's log."""
 
     name = "LogMatching"
     doc = "two logs that share an entry (idx and term) are the same up to it"
@@ -85,6 +93,7 @@ class LogMatching:
         return ()
 
     def check(self, view: View, memory: Logs) -> tuple[Logs, Detail | None]:
+        """Compare each changed log with the logs of all other nodes."""
         for node in view.touched:
             seen: Seen | None = view.state(node)
             if seen is None or (memory and memory[node][0] is seen.log):
@@ -103,14 +112,15 @@ class LogMatching:
         return memory, None
 
     def permuted(self, memory: Logs, where: Sequence[int]) -> Logs:
-        return _moved(memory, where)
+        """Return the memory with its nodes reordered by `where`, for symmetry reduction."""
+        return _permute(memory, where)
 
 
 _Item = TypeVar("_Item")
 
 
-def _moved(memory: tuple[_Item, ...], where: Sequence[int]) -> tuple[_Item, ...]:
-    """One item per node, or none at all, for renamed nodes."""
+def _permute(memory: tuple[_Item, ...], where: Sequence[int]) -> tuple[_Item, ...]:
+    """Reorder a per-node tuple, so that the item of node i is at `where[i]`."""
     moved = list(memory)
     for node, item in enumerate(memory):
         moved[where[node]] = item
@@ -118,7 +128,7 @@ def _moved(memory: tuple[_Item, ...], where: Sequence[int]) -> tuple[_Item, ...]
 
 
 def logs_differ(a: tuple[Any, ...], first_a: int, b: tuple[Any, ...], first_b: int) -> str:
-    """How two logs that share an entry differ before it, by position; "" when they do not."""
+    """Describe how two logs differ before an entry that they share, or return "" if they do not."""
     start = max(first_a, first_b)  # before that, one of the two is compacted
     a, b = a[start - first_a :], b[start - first_b :]
     both = min(len(a), len(b))
@@ -135,8 +145,13 @@ def logs_differ(a: tuple[Any, ...], first_a: int, b: tuple[Any, ...], first_b: i
 
 
 class Completeness(NamedTuple):
-    """commits: per node, how much of its log was seen committed.  committed: entry -> the lowest term
-    in which it was.  leaders: term -> (node, its log and first when it was first seen as leader)."""
+    """The memory of `LeaderCompleteness`.
+
+    Attributes:
+        commits: How much of its log each node has committed.
+        committed: The lowest term in which each entry was committed.
+        leaders: For each term, its leader with the log and first position that it had when elected.
+    """
 
     commits: tuple[int, ...]
     committed: dict[Any, int]
@@ -144,10 +159,9 @@ class Completeness(NamedTuple):
 
 
 class LeaderCompleteness:
-    """An entry committed in a term is in the log of the leaders of all later terms.
+    """The invariant that an entry committed in one term is in the log of every later leader.
 
-    Judged by the log that a leader has when it is first seen as leader of its term, so that the
-    verdict does not depend on how often one looks.
+    It uses the log that a leader had when it was first observed as leader.
     """
 
     name = "LeaderCompleteness"
@@ -157,13 +171,14 @@ class LeaderCompleteness:
         return Completeness((), {}, {})
 
     def check(self, view: View, memory: Completeness) -> tuple[Completeness, Detail | None]:
+        """Check new commits against the known leaders, and new leaders against the known commits."""
         for node in view.touched:
             seen: Seen | None = view.state(node)
             if seen is None:
                 continue
             commits = memory.commits
             if seen.commit != (commits[node] if commits else 0):
-                memory, missing = self._committed(view, memory, node, seen)
+                memory, missing = self._record_commits(view, memory, node, seen)
                 if missing:
                     return memory, missing
             if seen.role == LEADER and seen.term not in memory.leaders:
@@ -175,14 +190,16 @@ class LeaderCompleteness:
         return memory, None
 
     def permuted(self, memory: Completeness, where: Sequence[int]) -> Completeness:
+        """Return the memory with its node indexes renamed by `where`, for symmetry reduction."""
         leaders = {
             term: (where[at], log, first) for term, (at, log, first) in memory.leaders.items()
         }
-        return Completeness(_moved(memory.commits, where), memory.committed, leaders)
+        return Completeness(_permute(memory.commits, where), memory.committed, leaders)
 
-    def _committed(
+    def _record_commits(
         self, view: View, memory: Completeness, node: int, seen: Seen
     ) -> tuple[Completeness, Detail | None]:
+        """Record a node's newly committed entries, and report a later leader that lacks one."""
         commits = memory.commits or (0,) * len(view.names)
         new = _between(seen, commits[node])
         commits = (*commits[:node], seen.commit, *commits[node + 1 :])
@@ -199,31 +216,32 @@ class LeaderCompleteness:
 
 
 def _between(seen: Seen, done: int) -> tuple[Any, ...]:
-    """The entries that a node has committed beyond the first `done`."""
+    """Return the entries that a node has committed beyond the first `done`."""
     return seen.log[max(0, done + 1 - seen.first) : max(0, seen.commit + 1 - seen.first)]
 
 
 def _lacks(elected: tuple[int, tuple[Any, ...], int], entry: Any) -> bool:
-    """A compacted log may have held the entry: only what it still says counts."""
+    """Return whether a leader's log lacks an entry that it cannot have compacted away."""
     _, log, first = elected
     return entry not in log and (first == 1 or entry.idx >= log[0].idx)
 
 
 def _incomplete(view: View, node: int, term: int, entry: Any, when: int) -> Detail:
+    """Describe a leader of `term` that lacks an entry committed in the term `when`."""
     name = view.names[node]
     text = f"{name}, leader of term {term}, lacks {tuple(entry)}, committed in term {when}"
     return Detail((name,), text)
 
 
 class Applied(NamedTuple):
-    """commits: per node, how much it has applied.  log: the first entry applied at each position."""
+    """The memory of `StateMachineSafety`: each node's applied count, and the first entry at each position."""
 
     commits: tuple[int, ...]
     log: tuple[Any, ...]
 
 
 class StateMachineSafety:
-    """Memory: see `Applied`; entries that a node holds in compacted form are not compared."""
+    """The invariant that no two nodes apply different entries at the same position."""
 
     name = "StateMachineSafety"
     doc = "no two nodes ever apply different entries at the same position"
@@ -232,6 +250,7 @@ class StateMachineSafety:
         return Applied((), ())
 
     def check(self, view: View, memory: Applied) -> tuple[Applied, Detail | None]:
+        """Compare each node's newly applied entries with those applied before at the same positions."""
         for node in view.touched:
             seen: Seen | None = view.state(node)
             if seen is None:
@@ -256,10 +275,11 @@ class StateMachineSafety:
         return memory, None
 
     def permuted(self, memory: Applied, where: Sequence[int]) -> Applied:
-        return Applied(_moved(memory.commits, where), memory.log)
+        """Return the memory with its nodes reordered by `where`, for symmetry reduction."""
+        return Applied(_permute(memory.commits, where), memory.log)
 
 
 def raft_invariants(*only: str) -> Sequence[Invariant]:
-    """All four, or those named, in the order in which they are reported when several break at once."""
+    """Return all four Raft invariants, or only the named ones, in order of reporting priority."""
     every = (ElectionSafety(), LogMatching(), StateMachineSafety(), LeaderCompleteness())
     return tuple([one for one in every if not only or one.name in only])

@@ -1,11 +1,7 @@
-"""The messages of akka-raft under their own type names, as tuples.
+"""The messages of akka-raft, under their original names, as immutable tuples that nodes can share.
 
-A NamedTuple of atoms and tuples is deeply immutable, so the world shares it between
-nodes instead of copying, and equal messages compare equal in every process.
-
-`ClientMessage` and `ChangeConfiguration` come from outside; `BeginElection` and `ElectedAsLeader` are
-sent by a node to itself.  Not here: answers to clients (`LeaderIs`), which leave the system and decide
-nothing, and membership change, log compaction and the state timeout, which take no part in the studies.
+Replies to clients, membership changes and log compaction are omitted, since the case studies do not
+involve them.
 """
 
 from __future__ import annotations
@@ -14,7 +10,7 @@ from typing import Any, NamedTuple
 
 
 class Entry(NamedTuple):
-    """One place of the log.  idx: as its leader counted it, from 1 (from 0 on the old branches)."""
+    """A log entry. `idx` is the index that its leader gave it, from 1 (from 0 in the old variants)."""
 
     command: str
     term: int
@@ -22,27 +18,27 @@ class Entry(NamedTuple):
 
 
 class ChangeConfiguration(NamedTuple):
-    """Bootstrap: the members of the cluster."""
+    """The bootstrap message, which tells a node the members of the cluster."""
 
     members: tuple[str, ...]
 
 
 class RequestConfiguration(NamedTuple):
-    """A node that is not configured yet asks whoever claims to lead it."""
+    """An unconfigured node's request for the configuration, sent to a leader that contacts it."""
 
 
 class ClientMessage(NamedTuple):
-    """Append this command."""
+    """A client's request to append a command to the log."""
 
     command: str
 
 
 class BeginElection(NamedTuple):
-    """To oneself, on becoming a candidate or starting over: ask for votes."""
+    """A candidate's message to itself, which makes it request votes."""
 
 
 class ElectedAsLeader(NamedTuple):
-    """To oneself, on winning: announce it."""
+    """A new leader's message to itself, which makes it start replicating."""
 
 
 class RequestVote(NamedTuple):
@@ -55,19 +51,19 @@ class RequestVote(NamedTuple):
 
 
 class VoteCandidate(NamedTuple):
-    """Yes."""
+    """A granted vote."""
 
     term: int
 
 
 class DeclineCandidate(NamedTuple):
-    """No."""
+    """A refused vote."""
 
     term: int
 
 
 class AppendEntries(NamedTuple):
-    """Entries after (prev_term, prev_index); without entries, a heartbeat."""
+    """A leader's entries to append after (prev_term, prev_index). Without entries, it is a heartbeat."""
 
     term: int
     prev_term: int
@@ -77,21 +73,21 @@ class AppendEntries(NamedTuple):
 
 
 class AppendSuccessful(NamedTuple):
-    """Accepted.  term: of the follower's *last entry*, as in akka-raft, not its current term."""
+    """A follower's acceptance of AppendEntries. As in akka-raft, `term` is that of its last entry."""
 
     term: int
     last_index: int
 
 
 class AppendRejected(NamedTuple):
-    """Refused.  last_index: read by leaders of the old branches only."""
+    """A follower's rejection of AppendEntries. Only the old variants read `last_index`."""
 
     term: int
     last_index: int
 
 
 def without_terms(label: str, message: Any) -> Any:
-    """A message less its terms: what stays when an election that led nowhere is cut from a run."""
+    """Return a message without its terms, so that it still matches after minimization removes an election."""
     if isinstance(message, AppendEntries):
         entries = tuple([entry.command for entry in message.entries])
         return label, message.prev_index, entries
@@ -105,6 +101,6 @@ def without_terms(label: str, message: Any) -> Any:
 
 
 def term_of(label: str, message: Any) -> int | None:
-    """The logical clock of a message: its term."""
+    """Return a message's term as its logical clock, or None if it has none."""
     term = getattr(message, "term", None)
     return term if isinstance(term, int) else None

@@ -1,17 +1,12 @@
-"""One node as akka-raft wrote it: roles and elections, with their self-sends and forwards.
+"""The roles and elections of a Raft node, modelled on akka-raft.
 
-Kept because the sizes of runs depend on it: a candidate and a new leader send themselves a message
-before they act, a message that changes the role is forwarded to itself and costs two deliveries, a
-leader that is voted down keeps its heartbeat timer, and timers are armed again as often as there.
+The model keeps what determines the size of runs: candidates and new leaders send themselves a message
+before acting, a message that changes the role is forwarded to the node itself, and timers are rearmed
+as often as in the original. Each role is a table from message type to handler. Nothing survives a
+crash.
 
-A role is a table from message type to handler, so what a role does not list it does
-not do, and the tables read like the paper's.
-
-Repaired beyond akka-raft: a term never goes down (there it becomes that of the last entry stored, issue
-52); a leader that is voted down keeps its votes; a follower commits no further than what it has just
-been shown to share.
-Not here: the log and the leader's tables (`replica.py`), and how the old branches numbered them
-(`old_log.py`); state that survives a crash (akka-raft has none: a restarted node waits to be configured).
+Unlike in akka-raft, a term never decreases, a deposed leader keeps its votes, and a follower commits
+only entries that it is known to share with the leader.
 """
 
 from __future__ import annotations
@@ -59,11 +54,11 @@ ROWS = {
         AppendSuccessful: "successful",
     },
 }
-"""role -> message -> handler.  A message without a row is consumed without effect."""
+"""The handler of each message type in each role. Messages without one are ignored."""
 
 
 def with_rows(cls: type[_Raft]) -> type[_Raft]:
-    """Look up the handlers of a class once, its own overrides included."""
+    """A class decorator that resolves the handler names in `ROWS` to the class's methods."""
     cls.rows = {
         role: {kind: getattr(cls, name) for kind, name in row.items()} for role, row in ROWS.items()
     }
@@ -72,16 +67,18 @@ def with_rows(cls: type[_Raft]) -> type[_Raft]:
 
 @with_rows
 class RaftNode(Replica):
-    """See the module."""
+    """A Raft node, which adds roles and elections to the log replication of `Replica`."""
 
     rows: ClassVar[dict[str, dict[type, Handler]]] = {}
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Dispatch a message to its handler for the current role, if there is one."""
         handle = self.rows[self.role].get(type(msg))
         if handle is not None:
             handle(self, ctx, sender, msg)
 
     def on_timer(self, ctx: Context, name: str) -> None:
+        """Send heartbeats as a leader, or start a new election on an election timeout."""
         if name == HEARTBEAT:
             ctx.set_timer(HEARTBEAT, HEARTBEAT_SECONDS)  # it repeats, whatever the role has become
             if self.role == LEADER:
@@ -98,6 +95,7 @@ class RaftNode(Replica):
     # ---- init
 
     def configured(self, ctx: Context, sender: str, msg: ChangeConfiguration) -> None:
+        """Handle the bootstrap message: store the members, and become a follower."""
         self.members = msg.members
         self.next = dict.fromkeys(msg.members, self.first_next)
         self.match = dict.fromkeys(msg.members, self.first_match)
@@ -105,17 +103,20 @@ class RaftNode(Replica):
         self.follow(ctx, self.term)
 
     def ask_configuration(self, ctx: Context, sender: str, msg: AppendEntries) -> None:
+        """Request the configuration from a leader, as a node that has none yet."""
         ctx.send(sender, RequestConfiguration())
 
     # ---- elections
 
     def candidacy(self, ctx: Context) -> None:
+        """Become a candidate in the next term."""
         self.role = CANDIDATE
         self.term += 1
         self.received = ()
         ctx.send(ctx.name, BeginElection())
 
     def begin_election(self, ctx: Context, sender: str, msg: BeginElection) -> None:
+        """Request votes from all other members, and vote for this node."""
         ask = RequestVote(self.term, ctx.name, self.last_term(), self.last_index())
         for member in self.members:
             if member != ctx.name:
@@ -125,15 +126,15 @@ class RaftNode(Replica):
             self.note_vote(self.term, ctx.name)
 
     def may_vote(self, ask: RequestVote) -> bool:
-        """No vote in that term yet, or for the same candidate."""
+        """Return whether this node has not voted for another candidate in the request's term."""
         return self.votes.get(ask.term, ask.candidate) == ask.candidate
 
     def note_vote(self, term: int, candidate: str) -> None:
-        """Votes of older terms decide nothing."""
+        """Record this node's vote in a term, discarding its votes in other terms."""
         self.votes = {term: candidate}
 
     def answer(self, ctx: Context, sender: str, ask: RequestVote) -> None:
-        """Vote, unless the candidate's log is older."""
+        """Grant a vote request, unless the candidate's log is less up to date."""
         mine = (self.last_term(), self.last_index())
         if (ask.last_term, ask.last_index) < mine and not self.rules.blind_votes:
             ctx.send(sender, DeclineCandidate(self.term))
@@ -142,6 +143,7 @@ class RaftNode(Replica):
             ctx.send(sender, VoteCandidate(self.term))
 
     def follower_asked(self, ctx: Context, sender: str, ask: RequestVote) -> None:
+        """Handle a vote request as a follower."""
         if ask.term > self.term:
             self.term = ask.term
             ctx.forward(sender, ask)
@@ -153,6 +155,7 @@ class RaftNode(Replica):
             ctx.send(sender, DeclineCandidate(self.term))
 
     def candidate_asked(self, ctx: Context, sender: str, ask: RequestVote) -> None:
+        """Handle a vote request as a candidate."""
         if ask.term < self.term:
             stale = self.rules.trusts_stale_terms
             ctx.send(sender, DeclineCandidate(ask.term if stale else self.term))
@@ -165,12 +168,13 @@ class RaftNode(Replica):
             self.step_down(ctx, ask.term)
 
     def step_down(self, ctx: Context, term: int) -> None:
-        """From candidate to follower."""
+        """Give up the candidacy, and become a follower in `term`."""
         if self.rules.forgets_votes:
             self.votes = {}
         self.follow(ctx, term)
 
     def vote(self, ctx: Context, sender: str, msg: VoteCandidate) -> None:
+        """Count a vote as a candidate, and become leader on reaching a majority."""
         if msg.term > self.term:
             self.step_down(ctx, msg.term)
         elif msg.term < self.term and not self.rules.trusts_stale_terms:
@@ -181,6 +185,7 @@ class RaftNode(Replica):
                 self.win(ctx)
 
     def win(self, ctx: Context) -> None:
+        """Become the leader, and stop the election timer."""
         if not self.rules.late_tables:
             self.make_tables(ctx)
         self.role = LEADER
@@ -188,15 +193,18 @@ class RaftNode(Replica):
         ctx.cancel_timer(ELECTION)
 
     def voted_down(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Become a follower if the message has a newer term."""
         if msg.term > self.term:
             self.follow(ctx, msg.term)  # the heartbeat timer goes on
 
     def candidate_append(self, ctx: Context, sender: str, msg: AppendEntries) -> None:
+        """Handle AppendEntries as a candidate: step down unless its term is older."""
         if msg.term >= self.term:
             ctx.forward(sender, msg)
             self.step_down(ctx, self.term)
 
     def elected(self, ctx: Context, sender: str, msg: ElectedAsLeader) -> None:
+        """Start replicating and sending heartbeats, as a newly elected leader."""
         if self.rules.late_tables:
             self.make_tables(ctx)
         self.replicate(ctx)

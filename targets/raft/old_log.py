@@ -1,10 +1,7 @@
-"""The log of the older branches: indices from 0, and little is checked (raft-58b).
+"""The zero-based log of akka-raft's older branches (raft-58b).
 
-The defect is arithmetic, since "nothing before", "after an empty log" and "the first
-entry" are one number, so only the arithmetic is here and the rest of the node is shared.
-
-A heartbeat without entries only postpones the election: it names (1, 1) as the previous entry, whatever
-the log holds.
+Index 0 ambiguously means "nothing before", "after an empty log" and "the first entry". An empty
+heartbeat only postpones the election, and always names (1, 1) as the previous entry.
 """
 
 from __future__ import annotations
@@ -23,13 +20,16 @@ class ZeroBasedNode(RaftNode):
     first_match = -1
 
     def last_index(self) -> int:
+        """Return the zero-based index of the last entry, which is also 0 for an empty log."""
         return max(0, len(self.log) - 1)
 
     def make_tables(self, ctx: Context) -> None:
+        """Initialize a leader's next and match indexes for all members."""
         self.next = dict.fromkeys(self.members, self.last_index())
         self.match = dict.fromkeys(self.members, -1)
 
     def batch(self, start: int) -> AppendEntries:
+        """Build the AppendEntries message for a member whose next index is `start`."""
         entries = one_term(self.log, start)
         if not entries:
             return AppendEntries(self.term, 1, 1, (), self.committed)
@@ -38,6 +38,7 @@ class ZeroBasedNode(RaftNode):
         return AppendEntries(self.term, term, before, entries, self.committed)
 
     def follower_append(self, ctx: Context, sender: str, msg: AppendEntries) -> None:
+        """Store a leader's entries without checking the previous entry, as the old code did."""
         self.leader = sender
         if msg.entries:
             if msg.term < self.term:
@@ -50,12 +51,15 @@ class ZeroBasedNode(RaftNode):
         self.reset(ctx)
 
     def commit(self, upto: int) -> None:
+        """Commit the entries up to the zero-based index `upto`, as far as the log goes."""
         super().commit(min(upto, len(self.log) - 1))  # an empty log has no entry 0 to commit
 
     def rejected(self, ctx: Context, sender: str, msg: AppendRejected) -> None:
+        """Handle a rejection as leader: resend from the follower's last index."""
         if not self.deposed(ctx, msg.term) and msg.term == self.term:
             self.next = {**self.next, sender: min(self.next[sender], msg.last_index)}
             ctx.send(sender, self.batch(self.next[sender]))
 
     def successful(self, ctx: Context, sender: str, msg: AppendSuccessful) -> None:
+        """Handle a follower's acknowledgement as leader, without checking its term."""
         self.register(sender, msg.last_index, msg.last_index)

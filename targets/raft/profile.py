@@ -1,15 +1,10 @@
-"""How each study is fuzzed: DEMi's published set-up, with event weights of our own.
+"""The fuzzing profile of each Raft case study: DEMi's published setup, with our own event weights.
 
-From the paper: the bootstrap of every node, the number of commands, the cap on steps, the strategy; in
-three studies a wait for some leader before the commands, fewer election timers, and after the first
-commit an election forced at a node other than the leader that committed.
-Ours: heartbeats are rarer than other events, because a timer that repeats is always there to be
-picked and would crowd out the deliveries; and what a study needs slow is slow (a new leader's message
-to itself, a candidate's; in raft-56 all that begins something, so that four nodes stay candidates of one
-term while one of them wins it).
+The paper gives the bootstrap, the number of commands, the step limit and the strategy. Three studies
+also wait for a leader, use fewer election timers and force an election after the first commit.
 
-A fair coin between timers and messages elects for ever and replicates nothing, so the
-relation of timers to messages decides what a run can show.
+The weights make heartbeats rare, since a repeating timer would crowd out deliveries, and slow down the
+messages that a study needs delayed. With equal weights, nodes would hold elections forever.
 """
 
 from __future__ import annotations
@@ -26,9 +21,11 @@ TIMERS = {"!election": 0.3, "!heartbeat": 0.1}
 
 @dataclass(frozen=True, slots=True)
 class Study:
-    """One set-up.  led: with the wait for a leader and the forced election.
+    """The fuzzing setup of one case study.
 
-    spacing: steps between commands; (0, 0) offers all at once, and the weights say how soon each goes.
+    Attributes:
+        led: Whether to wait for a leader first, and force an election after the first commit.
+        spacing: The range of steps between commands; (0, 0) offers all at once.
     """
 
     clients: int = 100
@@ -74,12 +71,12 @@ STUDIES["fixed"] = Study(led=True)
 
 
 def client(draw: Callable[[int], int], names: Sequence[str], i: int) -> Sequence[External]:
-    """The i-th command, to any node."""
+    """Generate the `i`-th client command, for a random node."""
     return (External(Kind.INJECT, (names[draw(len(names))],), "client", {"cmd": f"c{i + 1}"}),)
 
 
 def profile(config: Config) -> Profile:
-    """The set-up of a variant's study; raft-45 and 46 share the plain one."""
+    """Return the fuzzing profile of the configured variant's case study."""
     study = STUDIES.get(config["variant"], Study())
     names = names_of(config)
     prefix: list[Item] = [External(Kind.INJECT, (name,), "bootstrap") for name in names]

@@ -1,9 +1,6 @@
-"""The log of one node: what followers store, what leaders send, count and commit.
+"""Log replication in one Raft node: storing, sending, acknowledging and committing entries.
 
-State is numbers, tuples and dicts that are replaced and never changed, so a snapshot
-is one tuple of references.
-
-Not here: roles and elections (`node.py`).
+All fields are replaced rather than modified, so a snapshot is just a tuple of references.
 """
 
 from __future__ import annotations
@@ -29,12 +26,18 @@ Log = tuple[Entry, ...]
 
 
 class InconsistentIndex(Exception):
-    """A leader's tables disagree with its log."""
+    """A leader's next or match index lies beyond the end of its log."""
 
 
 class Replica(Node):
-    """term, votes (term -> candidate), received (who voted for this node), log, committed (index),
-    next and match (per member), leader (the last one heard of).
+    """The state and log replication of a Raft node.
+
+    Attributes:
+        votes: The candidate that it voted for, by term.
+        received: The members that voted for it.
+        committed: Its commit index.
+        next, match: A leader's indexes for each member.
+        leader: The last leader that it heard from.
     """
 
     first_next: ClassVar[int] = 1
@@ -54,21 +57,31 @@ class Replica(Node):
         self.leader = ""
 
     def snapshot(self) -> Any:
-        """All of it: the values are never changed in place.  In the order of `__init__`."""
+        """Return all fields as a tuple, in the order of `__init__`."""
         return (
-            self.rules, self.role, self.term, self.members, self.votes, self.received, self.log,
-            self.committed, self.next, self.match, self.leader,
-        )  # fmt: skip
+            self.rules,
+            self.role,
+            self.term,
+            self.members,
+            self.votes,
+            self.received,
+            self.log,
+            self.committed,
+            self.next,
+            self.match,
+            self.leader,
+        )
 
     def restore(self, saved: Any) -> None:
-        """The inverse, on an object without fields."""
+        """Set all fields from a `snapshot`."""
         self.__dict__.update(zip(_FIELDS, saved, strict=True))
 
     def reset(self, ctx: Context) -> None:
-        """Postpone the next election."""
+        """Restart the election timer."""
         ctx.set_timer(ELECTION, ELECTION_SECONDS)
 
     def follow(self, ctx: Context, term: int) -> None:
+        """Become a follower in `term`."""
         self.role = FOLLOWER
         self.term = term
         self.reset(ctx)
@@ -76,6 +89,7 @@ class Replica(Node):
     # ---- as a follower
 
     def follower_append(self, ctx: Context, sender: str, msg: AppendEntries) -> None:
+        """Handle AppendEntries as a follower: check the previous entry, store, acknowledge and commit."""
         log, before = self.log, msg.prev_index
         fits = not before or (before <= len(log) and log[before - 1].term == msg.prev_term)
         if not fits or msg.term < self.term:
@@ -90,7 +104,7 @@ class Replica(Node):
         self.reset(ctx)
 
     def store(self, entries: Log, at: int) -> None:
-        """Put entries at that position of the log."""
+        """Write entries into the log from position `at`, truncating it at the first conflict."""
         log = self.log
         if not self.rules.always_truncates:
             same = 0
@@ -104,24 +118,27 @@ class Replica(Node):
         self.log = log[:at] + entries
 
     def commit(self, upto: int) -> None:
-        """Commit and apply as far as the log goes."""
+        """Advance the commit index to `upto`, but not beyond the end of the log."""
         upto = min(upto, self.last_index())
         self.committed = max(self.committed, upto)
 
     def last_index(self) -> int:
+        """Return the one-based index of the last log entry, or 0 if the log is empty."""
         return len(self.log)
 
     def last_term(self) -> int:
+        """Return the term of the last log entry, or 0 if the log is empty."""
         return self.log[-1].term if self.log else 0
 
     def make_tables(self, ctx: Context) -> None:
+        """Initialize a leader's next and match indexes for all members."""
         self.next = dict.fromkeys(self.members, len(self.log) + 1)
         self.match = {**dict.fromkeys(self.members, 0), ctx.name: len(self.log)}
 
     # ---- as a leader
 
     def replicate(self, ctx: Context) -> None:
-        """AppendEntries to all others; those who are equally far get the same object."""
+        """Send AppendEntries to all other members."""
         made: dict[int, AppendEntries] = {}
         for member in self.members:
             if member != ctx.name:
@@ -131,7 +148,7 @@ class Replica(Node):
                 ctx.send(member, made[start])
 
     def batch(self, start: int) -> AppendEntries:
-        """What a member gets whose next index is `start`."""
+        """Build the AppendEntries message for a member whose next index is `start`."""
         log = self.log
         if start > len(log) + 1:
             raise InconsistentIndex(f"next index {start}, but the log ends at {len(log)}")
@@ -140,13 +157,14 @@ class Replica(Node):
         return AppendEntries(self.term, before, start - 1, entries, self.committed)
 
     def client(self, ctx: Context, sender: str, msg: ClientMessage) -> None:
+        """Append a client's command to the leader's log, and replicate it."""
         index = len(self.log) + self.first_next
         self.log += (Entry(msg.command, self.term, index),)
         self.match = {**self.match, ctx.name: index}
         self.replicate(ctx)
 
     def deposed(self, ctx: Context, term: int) -> bool:
-        """True, and a follower, when `term` is newer."""
+        """Step down to follower if `term` is newer, and return whether that happened."""
         if term > self.term:
             ctx.cancel_timer(HEARTBEAT)
             self.follow(ctx, term)
@@ -154,15 +172,18 @@ class Replica(Node):
         return False
 
     def rival_append(self, ctx: Context, sender: str, msg: AppendEntries) -> None:
+        """Handle another leader's AppendEntries: step down if its term is newer, or else send it ours."""
         if not self.deposed(ctx, msg.term):
             ctx.send(sender, self.batch(self.next[sender]))
 
     def rejected(self, ctx: Context, sender: str, msg: AppendRejected) -> None:
+        """Handle a rejection as leader: retry one entry earlier."""
         if not self.deposed(ctx, msg.term) and msg.term == self.term:
             self.next = {**self.next, sender: max(1, self.next[sender] - 1)}
             ctx.send(sender, self.batch(self.next[sender]))
 
     def successful(self, ctx: Context, sender: str, msg: AppendSuccessful) -> None:
+        """Handle a follower's acknowledgement as leader, and advance the commit index."""
         if self.deposed(ctx, msg.term) or msg.term < self.term:
             return
         if msg.last_index > len(self.log):
@@ -170,7 +191,7 @@ class Replica(Node):
         self.register(sender, msg.last_index, msg.last_index + 1)
 
     def register(self, member: str, index: int, following: int) -> None:
-        """A member stores up to `index`."""
+        """Record that a member has the log up to `index`, and advance the commit index."""
         self.next = {**self.next, member: following}
         self.match = {**self.match, member: max(index, self.match[member])}
         self.commit(commit_index(self.rules.commit, list(self.match.values())))
@@ -180,7 +201,7 @@ _FIELDS = tuple(Replica(Variant()).__dict__)
 
 
 def one_term(log: Log, at: int) -> Log:
-    """The next few entries from position `at` on, while their term is the same."""
+    """Return the next batch of entries from position `at` that all have the same term."""
     entries = log[at : at + BATCH_MAX]
     for place, entry in enumerate(entries):
         if entry.term != entries[0].term:

@@ -1,9 +1,6 @@
-"""Smaller clusters, for the minimizer: a node that a violation does not need never existed.
+"""Smaller Raft clusters, for the minimizer.
 
-The bootstrap names the members, so leaving a node out changes what the others count as a
-majority; the same bug in three nodes is another run than in four, and reads shorter.
-
-DEMi could mask a node in every bootstrap (shrinkSendContents); its published results did not use that.
+Removing a node also removes it from the bootstrap message, so the majority changes with it.
 """
 
 from __future__ import annotations
@@ -16,7 +13,7 @@ from demi.core.world import World
 
 
 def names_of(config: Config) -> list[str]:
-    """The nodes of a configuration: n1 to n`nodes`, less those in `without`."""
+    """Return the configured node names: n1 to n`nodes`, except those in `without`."""
     gone = config.get("without", ())  # older traces do not say
     names = [f"n{i}" for i in range(1, config["nodes"] + 1)]
     unknown = [name for name in gone if name not in names]
@@ -26,17 +23,20 @@ def names_of(config: Config) -> list[str]:
 
 
 def parts(config: Config, make: Callable[[Config], World]) -> Parts:
-    """Each node may be left out, as long as one stays."""
+    """Return the nodes as parts that the minimizer may remove."""
     names = names_of(config)
 
     def without(gone: Sequence[str]) -> Config:
+        """Return the configuration without these nodes. Raises TargetError if none would be left."""
         left = [name for name in names if name not in gone]
         every = [f"n{i}" for i in range(1, config["nodes"] + 1)]
         if not left:
-            raise TargetError("a cluster needs a node")
+            raise TargetError("a cluster must keep at least one node")
         count = every.index(left[-1]) + 1
         return {
-            **config, "nodes": count, "without": [n for n in every[:count] if n not in left],
-        }  # fmt: skip
+            **config,
+            "nodes": count,
+            "without": [n for n in every[:count] if n not in left],
+        }
 
     return Parts(tuple(names), without, lambda world, smaller: make(smaller))

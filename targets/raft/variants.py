@@ -1,9 +1,6 @@
-"""What differs between the branches of akka-raft on which DEMi's case studies were recorded.
+"""The behaviours that differ between the akka-raft branches of DEMi's case studies.
 
-Each known bug is a small set of behaviours that a branch had and a later one lost, so
-the node reads named behaviours and never the name of a bug, and "fixed" is simply all of them off.
-
-Not here: how a behaviour looks in code (`node.py`, `log.py`).
+Each bug is a small set of these flags, and the variant "fixed" has all of them off.
 """
 
 from __future__ import annotations
@@ -14,22 +11,21 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Variant:
-    """Behaviours that deviate from the repaired node; all off is "fixed".
+    """The deviations of a Raft node from the correct one.
 
-    zero_based: the old log.  Indices from 0, so that "before the first entry", "after an empty log"
-      and "the first entry" are all 0; a follower does not look at the previous entry; an empty
-      AppendEntries only postpones the election; a leader believes any success.
-    counts_every_vote: votes are counted, not voters (raft-45).
-    trusts_stale_terms: a candidate does not compare the term of a vote with its own (raft-46).
-    forgets_votes: a candidate that steps down forgets whom it voted for (raft-56).
-    candidate_votes: a candidate that has not voted votes and stays a candidate; later it steps down.
-    late_tables: the tables of a leader are made when ElectedAsLeader arrives, not when it wins (58a).
-    commit: "order": what a majority stores; "mode": the most frequent match index (raft-42), its
-      ties broken as Scala's hash map does; "mode-max": ties to the highest.
-    always_truncates: the log is cut behind what arrives even when nothing conflicts (raft-66).
-    blind_votes: a vote does not need an up-to-date log.
-    quiet_votes: granting a vote does not postpone the voter's own election.
-    restless: a candidate's timeout does not arm the timer again.
+    Attributes:
+        zero_based: Use the old log, which counts from 0 and checks little (raft-58b).
+        counts_every_vote: Count duplicate votes (raft-45).
+        trusts_stale_terms: Count votes of older terms (raft-46).
+        forgets_votes: Forget the own vote when a candidate steps down (raft-56).
+        candidate_votes: Let a candidate that has not voted grant a vote and stay a candidate.
+        late_tables: Initialize a leader's indexes only when ElectedAsLeader arrives (raft-58a).
+        commit: "order" commits what a majority stores. "mode" commits the most frequent match index
+            (raft-42), with ties broken like Scala's hash map, and "mode-max" with ties to the highest.
+        always_truncates: Truncate the log after new entries even without a conflict (raft-66).
+        blind_votes: Grant votes without comparing logs.
+        quiet_votes: Do not restart the election timer when granting a vote.
+        restless: Do not rearm the timer after a candidate's timeout.
     """
 
     zero_based: bool = False
@@ -71,7 +67,7 @@ VARIANTS = {
 
 
 def commit_index(rule: str, match: Sequence[int]) -> int:
-    """The index that the match indices of all members allow to commit."""
+    """Compute the commit index from all members' match indexes, by the variant's `rule`."""
     if rule == "order":
         return sorted(match)[(len(match) + 1) // 2 - 1]
     counts = {index: match.count(index) for index in match}

@@ -1,11 +1,8 @@
-"""The target `raftos`: a Raft library for asyncio from PyPI (0.2.6), unmodified, over UDP.
+"""The `raftos` target: an unmodified asyncio Raft library from PyPI (0.2.6), over UDP.
 
-The library keeps its leader in a class attribute, so each node needs its own copy of
-the package; with that, three nodes in one process are three processes.
-
-Its known defects: votes are counted whatever their term (`stale-vote`), and a node that restarts
-forgets whom it voted for (`vote-lost`).  Messages may arrive in any order; files are in memory.
-Not here: how it is made to run on a current Python (`compat.py`), what is observed (`observe.py`).
+The library keeps its leader in a class attribute, so each node gets its own copy of the package. Its
+known bugs are that votes count whatever their term (`stale-vote`), and that a restarted node forgets
+its vote (`vote-lost`). Messages may be reordered, and files are in memory.
 """
 
 from __future__ import annotations
@@ -28,7 +25,7 @@ NODES_MAX = 9
 
 
 def make(config: Config) -> World:
-    """Nodes n1, n2...  Raises TargetError without raftos or for a bad number of nodes."""
+    """Build a world of raftos nodes. Raises TargetError if raftos is missing or `nodes` is invalid."""
     if not 1 <= config["nodes"] <= NODES_MAX:
         raise TargetError(f"raftos needs 1 to {NODES_MAX} nodes, not {config['nodes']}")
     try:
@@ -44,6 +41,7 @@ def make(config: Config) -> World:
     names = [f"n{i + 1}" for i in range(config["nodes"])]
 
     async def main(host: Host) -> None:
+        """Start a raftos node on its host, and keep it running."""
         compat.after_import(host)
         host.state = await compat.start(host, names)
         await host.loop.create_future()  # a node runs until it crashes
@@ -60,29 +58,31 @@ def make(config: Config) -> World:
 
 
 async def _set(host: Host, args: Any) -> None:
-    """A client of this node sets a value; fails unless it is the leader."""
+    """Set a replicated value as a client of this node, which fails unless it is the leader."""
     raftos = host.module("raftos")
     await raftos.Replicated(args["name"]).set(args["value"])
 
 
 def invariants(config: Config) -> Sequence[Invariant]:
-    """The properties of any Raft."""
+    """Return Raft's Election Safety and Log Matching invariants."""
     from demi.targets.raft.invariants import raft_invariants
 
     return raft_invariants("ElectionSafety", "LogMatching")
 
 
 def _input(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate the `i`-th client write, for a random node."""
     return [External(Kind.INJECT, (names[draw(len(names))],), "set", {"name": "x", "value": i + 1})]
 
 
 def _crash(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate the crash of a random node, and its restart."""
     node = (names[draw(len(names))],)
     return [External(Kind.CRASH, node), External(Kind.RESTART, node)]
 
 
 def profile(config: Config) -> Profile:
-    """Clients and, where wanted, crashes, while elections go on."""
+    """Return the fuzzing profile: client writes and, if configured, crashes."""
     crash = (Choice("crash", 1.0, _crash),) if config["crashes"] else ()
     return Profile(
         choices=(Choice("set", 2.0, _input), *crash),
@@ -120,6 +120,7 @@ TARGET = Target(
 
 
 def _version() -> str:
+    """Return the installed version of raftos, or ""."""
     try:
         return metadata.version("raftos")
     except metadata.PackageNotFoundError:

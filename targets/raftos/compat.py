@@ -1,7 +1,7 @@
-"""What lets raftos 0.2.6 run on a current Python: hooks around its import, no change to its source.
+"""Import hooks that let raftos 0.2.6 run on a current Python without changing its source.
 
-The library is from the time of `asyncio.Queue(loop=)`, so its server module is given an
-`asyncio` that still takes the argument; encryption is off, so that messages can be read.
+It gets an `asyncio.Queue` that still accepts `loop=`, and encryption is disabled so that messages are
+readable.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _hidden: dict[str, Any] = {}
 
 
 def before_import(host: Host) -> None:
-    """The library falls back to no encryption when there is none."""
+    """Hide the `cryptography` package, so that raftos falls back to no encryption."""
     loaded: dict[str, Any] = sys.modules
     for name in _OFF:
         if loaded.get(name) is not None:
@@ -30,7 +30,7 @@ def before_import(host: Host) -> None:
 
 
 def after_import(host: Host) -> None:
-    """Undo the hook; shim what Python 3.10 removed."""
+    """Undo `before_import`, and give raftos the asyncio arguments that Python 3.10 removed."""
     for name in _OFF:
         del sys.modules[name]
     sys.modules.update(_hidden)
@@ -45,13 +45,15 @@ def after_import(host: Host) -> None:
 
 
 async def start(host: Host, names: list[str]) -> Any:
-    """Configure and register this host's node; returns it."""
+    """Configure and register this host's raftos node, and return it."""
     raftos = host.module("raftos")
-    raftos.configure({
-        "log_path": LOG_PATH,
-        "serializer": host.module("raftos.serializers").JSONSerializer,
-        "cryptor": host.module("raftos.cryptors").DummyCryptor,
-    })  # fmt: skip
+    raftos.configure(
+        {
+            "log_path": LOG_PATH,
+            "serializer": host.module("raftos.serializers").JSONSerializer,
+            "cryptor": host.module("raftos.cryptors").DummyCryptor,
+        }
+    )
     index = {name: position for position, name in enumerate(names)}
     cluster = [f"10.0.0.{index[name] + 1}:{PORT}" for name in names]
     await raftos.register(cluster[host.index], cluster=cluster)

@@ -20,7 +20,7 @@ class Entry(NamedTuple):
 
 
 class Seen(NamedTuple):
-    """An observed node, as `demi.targets.raft.invariants` wants it and more."""
+    """The observed state of a raftos node, compatible with `demi.targets.raft.invariants`."""
 
     role: str
     term: int
@@ -31,6 +31,7 @@ class Seen(NamedTuple):
 
 
 def seen(node: Any) -> Seen | None:
+    """Return the observed state of a raftos node, or None if it has not started."""
     if node is None:
         return None
     state = node.state
@@ -45,12 +46,12 @@ def seen(node: Any) -> Seen | None:
 
 
 def label(data: bytes) -> str:
-    """`request_vote`, `append_entries`..."""
+    """Return a datagram's message type, such as `request_vote`."""
     return str(json.loads(data)["type"])
 
 
 def read(data: bytes) -> Any:
-    """A message without what its label says."""
+    """Decode a datagram for display, without its type."""
     return {key: value for key, value in json.loads(data).items() if key != "type"}
 
 

@@ -1,9 +1,6 @@
-"""The target `redis_client`: unmodified redis-py (asyncio, with its connection pool) against a small redis.
+"""The `redis_client` target: unmodified asyncio redis-py against the small server in `server.py`.
 
-A client library with a pool is intercepted like any program, so a read-modify-write that is
-safe on one connection is caught losing an update over two.
-
-The server is in `server.py`.  Not here: RESP3, clusters, TLS.
+It shows a read-modify-write losing an update when two connections are involved.
 """
 
 from __future__ import annotations
@@ -25,19 +22,19 @@ CLIENTS_MAX = 20
 
 
 class SeenServer(NamedTuple):
-    """The server: the counter."""
+    """The observed state of the server: the value of the counter."""
 
     counter: int
 
 
 class SeenClient(NamedTuple):
-    """A client: additions that it was told have been made."""
+    """The observed state of a client: how many of its increments were acknowledged."""
 
     done: int
 
 
 class Adder:
-    """A program that counts in redis."""
+    """A client that increments a counter in Redis, atomically or by GET and SET."""
 
     def __init__(self, redis: Any, atomic: bool) -> None:
         self.redis = redis
@@ -45,6 +42,7 @@ class Adder:
         self._atomic = atomic
 
     async def add(self) -> None:
+        """Increment the counter once."""
         if self._atomic:
             await self.redis.incr("counter")
         else:
@@ -54,7 +52,7 @@ class Adder:
 
 
 def make(config: Config) -> World:
-    """A server and clients c1, c2...  Raises TargetError without redis."""
+    """Build a world with one server and several clients. Raises TargetError if redis-py is missing."""
     if not 1 <= config["clients"] <= CLIENTS_MAX:
         raise TargetError(f"redis_client needs 1 to {CLIENTS_MAX} clients, not {config['clients']}")
     try:
@@ -66,13 +64,16 @@ def make(config: Config) -> World:
     from demi.targets.redis_client import server
 
     async def redis(host: Host) -> None:
+        """Start the in-memory Redis server on its host."""
         host.state = server.Store()
         await server.serve(host.state)
 
     async def client(host: Host) -> None:
+        """Create a client with its own connection pool on its host."""
         host.state = Adder(Redis(host="redis", port=server.PORT, protocol=2), config["atomic"])
 
     async def add(host: Host, args: Any) -> None:
+        """Make this host's client increment the counter."""
         await host.state.add()
 
     clients = [f"c{i + 1}" for i in range(config["clients"])]
@@ -89,7 +90,8 @@ def make(config: Config) -> World:
     )
 
 
-def _lost(view: View) -> Detail | None:
+def _lost_update(view: View) -> Detail | None:
+    """Report a violation if the counter is lower than the number of acknowledged increments."""
     seen = [view.state(node) for node in range(len(view.names))]
     done = sum(one.done for one in seen if isinstance(one, SeenClient))
     for one in seen:
@@ -101,10 +103,14 @@ def _lost(view: View) -> Detail | None:
 
 
 def invariants(config: Config) -> Sequence[Invariant]:
-    return (StateInvariant("NoLostUpdate", "an acknowledged addition is in the counter", _lost),)
+    """Return the invariant that no acknowledged increment is lost."""
+    return (
+        StateInvariant("NoLostUpdate", "an acknowledged addition is in the counter", _lost_update),
+    )
 
 
 def _add(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate an increment by a random client."""
     return [External(Kind.INJECT, (names[1 + draw(len(names) - 1)],), "add")]
 
 

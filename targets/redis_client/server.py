@@ -11,18 +11,20 @@ PORT = 6379
 
 
 class Store:
-    """Keys and values."""
+    """An in-memory key-value store that speaks RESP2."""
 
     def __init__(self) -> None:
         self.values: dict[bytes, bytes] = {}
 
     async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve one client connection until it closes."""
         while (command := await read_command(reader)) is not None:
             writer.write(self.answer(command))
             await writer.drain()
         writer.close()
 
     def answer(self, command: list[bytes]) -> bytes:
+        """Execute one Redis command, and return its encoded reply."""
         name, args = command[0].upper(), command[1:]
         if name == b"GET":
             return bulk(self.values.get(args[0]))
@@ -43,12 +45,12 @@ class Store:
 
 
 def bulk(value: bytes | None) -> bytes:
-    """A bulk string, or the null one."""
+    """Encode a RESP bulk string, or the null bulk string for None."""
     return b"$-1\r\n" if value is None else b"$%d\r\n%s\r\n" % (len(value), value)
 
 
 async def read_command(reader: asyncio.StreamReader) -> list[bytes] | None:
-    """One array of bulk strings; None at the end of the stream."""
+    """Read one RESP command as a list of arguments, or return None at the end of the stream."""
     line = await reader.readline()
     if not line:
         return None
@@ -60,4 +62,5 @@ async def read_command(reader: asyncio.StreamReader) -> list[bytes] | None:
 
 
 async def serve(store: Store) -> None:
+    """Start serving a store on the Redis port."""
     await asyncio.start_server(store.handle, "0.0.0.0", PORT)

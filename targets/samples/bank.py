@@ -1,11 +1,9 @@
-"""W0 and W1: a server of accounts, clients that call it in turn, and chatters that only make noise.
+"""W0 and W1: benchmark workloads with an account server, clients and "chatters" that only add noise.
 
-A client is a list of calls, each of which awaits its reply, so a workload is data and
-the only choice is whose call is served next.
-
-W0 breaks in nearly every order, the plainest too: the question is how much of the noise a minimizer leaves.
-W1 holds in the plain order and breaks only if one client overtakes a dozen calls of another: the question
-is who finds it, and whether the answer names the two calls that were reversed.
+Each client makes a fixed list of calls, so the only choice is whose call is served next. W0 fails in
+nearly every order, and measures how much noise a minimizer leaves. W1 fails only if one client
+overtakes a dozen calls of another, and measures whether a search finds that and names the two reordered
+calls.
 """
 
 from __future__ import annotations
@@ -26,14 +24,14 @@ OPENING = 100
 
 @dataclass(frozen=True, slots=True)
 class Get:
-    """What is in an account?"""
+    """A call that reads an account's balance."""
 
     account: int
 
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Set an account to what the last `Get` told, plus `change`; `amount` is filled in by the client."""
+    """A call that sets an account to the last balance read plus `change`. The client fills in `amount`."""
 
     account: int
     change: int
@@ -42,7 +40,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Add:
-    """Change an account in one call."""
+    """A call that changes an account's balance atomically."""
 
     account: int
     change: int
@@ -50,12 +48,12 @@ class Add:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """Nothing."""
+    """A call that has no effect."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """The call was served; the amount of its account."""
+    """The server's reply to a call, with the account's balance."""
 
     amount: int = 0
 
@@ -64,12 +62,13 @@ Call = Get | Put | Add | Ping
 
 
 class Server(Node):
-    """The accounts."""
+    """The server that holds the account balances."""
 
     def __init__(self, accounts: int) -> None:
         self.amounts = [OPENING] * accounts
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Execute one call, and reply with the account's balance."""
         if isinstance(msg, Put):
             self.amounts[msg.account] = msg.amount
         elif isinstance(msg, Add):
@@ -79,7 +78,7 @@ class Server(Node):
 
 
 class Client(Node):
-    """Makes its calls one after another.  left: those without a reply."""
+    """A client that makes its calls sequentially. `left` counts those without a reply."""
 
     def __init__(self, calls: Sequence[Call]) -> None:
         self.calls = tuple(calls)
@@ -87,13 +86,16 @@ class Client(Node):
         self.left = len(self.calls)
 
     def on_start(self, ctx: Context) -> None:
+        """Make the first call."""
         self._call(ctx, 0)
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Take a reply, and make the next call."""
         self.left -= 1
         self._call(ctx, msg.amount)
 
     def _call(self, ctx: Context, told: int) -> None:
+        """Send the next call, if any. A `Put` is based on `told`, the balance in the last reply."""
         if self.made < len(self.calls):
             call = self.calls[self.made]
             self.made += 1
@@ -103,14 +105,16 @@ class Client(Node):
 
 
 class Seen(NamedTuple):
-    """amounts: the server's.  left: calls of a client that matter and have no reply."""
+    """The observed state of a node: the server's balances, or a client's unanswered calls other
+    than pings.
+    """
 
     amounts: tuple[int, ...] = ()
     left: int = 0
 
 
 def observe(node: Server | Client) -> Seen:
-    """Pings do not matter."""
+    """Return the observed state of the server or a client."""
     if isinstance(node, Server):
         return Seen(tuple(node.amounts))
     done = len(node.calls) - node.left
@@ -120,15 +124,17 @@ def observe(node: Server | Client) -> Seen:
 def target(
     name: str, doc: str, calls: Mapping[str, Sequence[Call]], accounts: int, total: int
 ) -> Target:
-    """A workload.  calls: by client, in order of start.  total: of all accounts in the end."""
+    """Build a workload from each client's calls. `total` is the expected final sum of all accounts."""
 
     def make(config: Config) -> World:
+        """Build the world of the server and its clients."""
         nodes: dict[str, Any] = {SERVER: lambda: Server(accounts)}
         for client, script in calls.items():
             nodes[client] = lambda script=script: Client(script)
         return ActorWorld(nodes, observe=observe)
 
     def conserved(view: View) -> Detail | None:
+        """Report a violation if all calls are answered and the balances do not sum to `total`."""
         states = [view.state(node) for node in range(len(view.names))]
         if any(seen.left for seen in states):
             return None
@@ -137,7 +143,12 @@ def target(
         return None if found == total else Detail((SERVER,), text)
 
     def invariants(config: Config) -> Sequence[Invariant]:
-        return [StateInvariant("Conserved", "what was put in is there when all is done", conserved)]
+        """Return the invariant that money is conserved."""
+        return [
+            StateInvariant(
+                "Conserved", "the balances have the expected sum when all calls are done", conserved
+            )
+        ]
 
     steps = 2 * sum(len(script) for script in calls.values()) + 1
     profile = Profile(steps=steps, strategy="pct")
@@ -145,6 +156,7 @@ def target(
 
 
 def _w0() -> Target:
+    """Build workload W0: transfers with lost updates, among much noise."""
     calls: dict[str, Sequence[Call]] = {}
     for number in range(3):
         follower = (number + 1) % 3
@@ -157,12 +169,15 @@ def _w0() -> Target:
 
 
 def _w1() -> Target:
+    """Build workload W1: two updates that conflict only in a rare order."""
     twice: list[Call] = [Get(0), Put(0, 1)] * 2
     pings: list[Call] = [Ping()] * 12
     chatters = {f"chatter{number}": [Ping()] * 5 for number in range(6)}
     calls: dict[str, Sequence[Call]] = {
-        "client0": [*twice, *pings], **chatters, "client1": [*pings, *twice],
-    }  # fmt: skip
+        "client0": [*twice, *pings],
+        **chatters,
+        "client1": [*pings, *twice],
+    }
     return target(
         "w1", "two updates that only meet when one overtakes a dozen calls", calls, 1, OPENING + 4
     )

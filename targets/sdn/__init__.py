@@ -1,11 +1,11 @@
-"""The target `sdn`: OpenFlow networks around real, unmodified controllers.
+"""The `sdn` target: simulated OpenFlow networks around real, unmodified controllers.
 
-The network is simulated and the controller is real; what can go wrong is a list of inputs,
-and the answer is the shortest one that leaves a loop, a black hole or a broken policy.
+Network failures are the inputs of a run. demi looks for the shortest sequence of them that leaves a
+forwarding loop, a black hole or a policy violation. The design follows STS (Scott et al., SIGCOMM'14),
+with virtual time and exact detection of quiescence instead of its heuristics.
 
-After STS (Scott et al., SIGCOMM'14), with virtual time and exact rest in place of its heuristics.
-Nothing of a controller is imported before a world is made.  Not here: how controllers are intercepted
-(`controllers/`), the network (`network/`, `world.py`), what must hold (`check/`).
+Controller code is imported only when a world is built. `controllers/` intercepts the controllers,
+`network/` and `world.py` simulate the network, and `check/` holds the invariants.
 """
 
 from __future__ import annotations
@@ -63,9 +63,17 @@ DEFAULTS = {
     "in_band": False,
 }
 _FROM_0 = (
-    "after", "count", "eventual", "failures", "maps", "memory", "probes", "replay_orders", "settle",
+    "after",
+    "count",
+    "eventual",
+    "failures",
+    "maps",
+    "memory",
+    "probes",
+    "replay_orders",
+    "settle",
     "spacing",
-)  # fmt: skip
+)
 ALLOWED = {
     **dict.fromkeys(_FROM_0, range(MANY)),
     "storm": range(1, MANY),
@@ -74,6 +82,7 @@ ALLOWED = {
 
 
 def _make(config: Config) -> World:
+    """Build the simulated network and the controllers that the configuration selects."""
     # A controller takes what is imported after it for its own, so the invariants come first.
     import demi.targets.sdn.check.controllers
     import demi.targets.sdn.check.invariants
@@ -86,21 +95,29 @@ def _make(config: Config) -> World:
 
 
 def network(config: Config, controllers: Sequence[Controller], store: Store) -> NetworkWorld:
-    """The network of a configuration around controllers that are there; store: what these share."""
+    """Build the configured network around existing controllers, which share the files in `store`."""
     from demi.targets.sdn.scl.coordination import coordinated, domains, switches
     from demi.targets.sdn.world import NetworkWorld
 
     topology = find_topology(config["topology"])
     return NetworkWorld(
-        topology, coordinated(config, controllers), timers=config["timers"],
-        settle=max(config["settle"], config["eventual"]), table_size=config["table_size"],
-        handshake=config["handshake"], announce=config["announce"], store=store,
-        switches=switches(config), domains=domains(config), places=config["places"],
+        topology,
+        coordinated(config, controllers),
+        timers=config["timers"],
+        settle=max(config["settle"], config["eventual"]),
+        table_size=config["table_size"],
+        handshake=config["handshake"],
+        announce=config["announce"],
+        store=store,
+        switches=switches(config),
+        domains=domains(config),
+        places=config["places"],
         in_band=config["in_band"],
-    )  # fmt: skip
+    )
 
 
 def _invariants(config: Config) -> Sequence[Invariant]:
+    """Return the network and controller invariants that the configuration enables."""
     from demi.targets.sdn.check.controllers import controller_invariants
     from demi.targets.sdn.check.invariants import Storm, pair_invariants
     from demi.targets.sdn.check.policy import find_policy
@@ -108,8 +125,8 @@ def _invariants(config: Config) -> Sequence[Invariant]:
     inside = [name for name in ("believes", "maps", "memory") if config[name]]
     if inside and (config["command"] or config["controller"] == "black-box"):
         raise TargetError(
-            f"{inside[0]}: demi cannot look into a controller that is a process of its own",
-            remedy="leave it out, or run an application of os-ken in process",
+            f"{inside[0]}: demi cannot inspect a controller that runs as a separate process",
+            remedy="remove this option, or run an os-ken application in process",
         )
     policy = find_policy(config["policy"], find_topology(config["topology"]))
     every: list[Invariant] = []
@@ -141,6 +158,7 @@ def _invariants(config: Config) -> Sequence[Invariant]:
 
 
 def _profile(config: Config) -> Profile:
+    """Return the fuzzing profile: which network events are generated, how many and how far apart."""
     from demi.targets.sdn.profile import drawn_inputs, known_inputs, profile, read_inputs
 
     topology = find_topology(config["topology"])
@@ -153,13 +171,17 @@ def _profile(config: Config) -> Profile:
 
 
 def _version(config: Config) -> str:
+    """Return the version of the configured controller, for the trace header."""
     from demi.targets.sdn.controllers.chosen import version
 
     return version({**DEFAULTS, **config})
 
 
 def _parts(config: Config) -> Parts | None:
-    """None where a controller is told of its network: in a smaller one it would have to be told anew."""
+    """Return the network parts that minimization may remove.
+
+    Returns None if the controller is configured with the topology, which would then be out of date.
+    """
     from demi.targets.sdn.controllers.chosen import is_told_of_network
     from demi.targets.sdn.smaller import parts
 
@@ -167,23 +189,29 @@ def _parts(config: Config) -> Parts | None:
 
 
 def _drawing(config: Config, world: World, violation: Violation) -> Sequence[str]:
+    """Draw the network as lines of text that explain a violation."""
     from demi.targets.sdn.drawing import draw
 
     return draw(config, world, violation)
 
 
 def _simpler(inputs: Sequence[External]) -> Iterable[Sequence[External]]:
+    """Yield simpler variants of the inputs, for the minimizer to try."""
     from demi.targets.sdn.smaller import simpler
 
     return simpler(inputs)
 
 
 def _sooner(config: Config) -> Config | None:
+    """Return a configuration that reports violations without delay, or None if this one already does."""
     return {**config, "after": 0} if config["after"] else None
 
 
 def _pipeline(config: Config) -> str:
-    """Proxies and agents talk for ever, so a run needs most of its events."""
+    """Choose the minimization pipeline.
+
+    Proxies and agents never go quiet, so their runs need most events.
+    """
     return "inputs" if config["coordination"] == "none" else "inputs-or-deviations"
 
 

@@ -1,7 +1,6 @@
-"""The named bugs: worked cases, after the table of STS (SIGCOMM'14) and what was found in os-ken.
+"""The named bugs of the `sdn` target, after the case studies of STS (SIGCOMM'14) and defects in os-ken.
 
-A case is only settings (application, variant, topology, inputs), so anybody's own case is
-made the same way on the command line.
+Each bug is just a set of options, so users can define their own cases on the command line.
 """
 
 from __future__ import annotations
@@ -50,7 +49,7 @@ _CASES = (
     ),
     Bug(
         "R4",
-        "os-ken's native hub: a wait with a timeout never times out, so discovery falls silent",
+        "os-ken's native hub ignores the timeout of a wait, so link discovery stops",
         {
             "app": "discovery",
             "inputs": "",
@@ -63,13 +62,16 @@ _CASES = (
     ),
     Bug(
         "ghost-link",
-        "os-ken's topology: a probe that arrives after a link was cut brings it back, for ever",
+        (
+            "in os-ken's topology, a probe that arrives after its link was cut restores the link "
+            "permanently"
+        ),
         {**_OBSERVED, "inputs": "cut:2 wait:2 sever:1"},
         "ControllerMap/ghost link",
     ),
     Bug(
         "ghost-switch",
-        "os-ken's native hub: kill() does nothing, so a thread waits for ever for a switch that is gone",
+        "os-ken's native hub ignores kill(), so a thread waits forever for a disconnected switch",
         {**_OBSERVED, "hub_kill": False, "inputs": "down:1 wait:2"},
         "ControllerMap/ghost switch",
     ),
@@ -81,7 +83,7 @@ _CASES = (
     ),
     Bug(
         "null-pointer",
-        "an application talks to a switch that is gone",
+        "an application sends messages to a switch that has disconnected",
         {
             "app": "paths",
             "variant": "failed",
@@ -100,13 +102,13 @@ _CASES = (
     ),
     Bug(
         "memory-leak",
-        "every packet is kept for ever",
+        "the application keeps every packet, so its memory grows",
         {"variant": "leak", "topology": "line:2", "inputs": "arp:1", "memory": 300},
         "MemoryGrowth",
     ),
     Bug(
         "in-flight",
-        "a packet overtakes the entry for it, and its sender seems to have moved into a link",
+        "a packet overtakes its flow entry, so its sender appears to be on a link between switches",
         {
             **_PATHS,
             "variant": "inflight",
@@ -120,7 +122,7 @@ _CASES = (
     ),
     Bug(
         "discovery-loop",
-        "packets are flooded before all links are known, and are learned from the wrong side",
+        "packets are flooded before all links are known, so addresses are learned on the wrong port",
         {
             **_PATHS,
             "app": "tree",
@@ -138,7 +140,10 @@ _CASES = (
     ),
     Bug(
         "failover",
-        "a backup trusts the store of the primary, and never learns what failed in between",
+        (
+            "a backup controller trusts the primary's saved state, and misses failures during "
+            "the takeover"
+        ),
         {
             **_PATHS,
             "app": "failover",
@@ -154,7 +159,7 @@ _CASES = (
     ),
     Bug(
         "overlapping-entries",
-        "a forwarder's entries come before those of the firewall",
+        "the forwarder's flow entries take priority over the firewall's",
         {
             "app": "firewall",
             "variant": "overlap",
@@ -166,7 +171,7 @@ _CASES = (
     ),
     Bug(
         "load-balancer",
-        "a load balancer ignores errors of switches, and does not learn that the table is full",
+        "a load balancer ignores errors from the switch, and misses that its flow table is full",
         {
             "app": "balancer",
             "variant": "careless",
@@ -201,19 +206,22 @@ _CASES = (
     ),
     Bug(
         "order-dependent",
-        "two controllers take different shortest paths, since they heard of the links in different orders",
+        (
+            "two controllers choose different shortest paths, because they learned the links in "
+            "different orders"
+        ),
         {**_DIAMOND, "inputs": "cut:1", "count": 2, "spacing": 6},
         "BlackHole/miss",
     ),
     Bug(
         "tug-of-war",
-        "SCL: proxies whose controllers want different entries put the switches right for ever",
+        "SCL: proxies whose controllers want different flow entries overwrite each other forever",
         {**_SCL, **_DIAMOND, "inputs": "cut:1", "count": 4, "spacing": 20},
         "Churn",
     ),
     Bug(
         "digest-gap",
-        "SCL: a proxy that lacks the change before the newest one is never sent a newer one",
+        "SCL: a proxy that has missed the second-latest link event never receives it",
         {
             **_SCL,
             "flaw": "digest-gap",
@@ -226,7 +234,7 @@ _CASES = (
     ),
     Bug(
         "agent-restart",
-        "SCL: an agent that restarts numbers changes from the beginning, and proxies know those numbers",
+        "SCL: a restarted agent reuses sequence numbers, so proxies ignore its link events",
         {
             **_SCL,
             "flaw": "agent-restart",
@@ -238,7 +246,7 @@ _CASES = (
     ),
     Bug(
         "empty-table",
-        "SCL: an agent says nothing of an empty table, so a switch never gets back what it lost",
+        "SCL: an agent does not report an empty flow table, so lost entries are never reinstalled",
         {
             **_SCL,
             "flaw": "empty-table",
@@ -250,13 +258,13 @@ _CASES = (
     ),
     Bug(
         "fail-open",
-        "a controller that is cut off forwards packets to unknown addresses, and one is a stranger's",
+        "a partitioned controller forwards packets to unknown addresses, including another tenant's",
         {**_TENANTS, "options": _APART + "forward"},
         "Isolation",
     ),
     Bug(
         "fail-closed",
-        "a controller that is cut off drops packets to unknown addresses, and one is a friend's",
+        "a partitioned controller drops packets to unknown addresses, including its own tenant's",
         {**_TENANTS, "options": _APART + "drop"},
         "Reachability",
     ),

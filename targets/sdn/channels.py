@@ -1,11 +1,8 @@
-"""The control network: connections of switches with controllers, and datagrams between controllers.
+"""The control network: switch-to-controller connections, and datagrams between controllers.
 
-A channel is the pair (controller, switch); what was in flight on it goes with it, and
-both ends learn of its end by themselves, as over TCP.  A switch may also come again before the controller
-learns of the end: the old channel is half open then, and ends by an event of its own.  A link of this
-network is cut by itself: its channel ends, and there is none until the link is whole again.
-
-Not here: what a switch or a controller does with a message (`world.py`).
+A channel is a (controller, switch) pair. When it closes, its messages in flight are lost and both ends
+notice, as with TCP. A switch may also reconnect before the controller notices; the old channel is then
+half-open until an event closes it. Cutting a control link closes its channel until the link heals.
 """
 
 from __future__ import annotations
@@ -25,12 +22,16 @@ FATAL = frozenset(("exception", "died", "escape", "stuck", "start"))
 
 
 class Channels(Reading):
-    """The part of `NetworkWorld` that speaks with controllers.
+    """The part of `NetworkWorld` that connects switches and controllers.
 
-    open: (controller, switch) with a connection.  half_open: of how many old ones, too, the controller has
-    not seen the end.  parted: links of the control network that are cut, (controller, switch or controller).
-    absent: those that there never are.  homes: for each controller the switch where it is, in band.
-    talkers: controllers that send datagrams to others.  by_dpid: the node of a switch.
+    Attributes:
+        open: The (controller, switch) pairs that have a connection.
+        half_open: For each pair, how many old connections the controller still considers open.
+        parted: The control links that are cut, as (controller, switch or controller).
+        absent: The control links that do not exist at all.
+        homes: With in-band control, the switch that each controller is attached to.
+        talkers: The controllers that exchange datagrams.
+        by_dpid: The node index of each datapath id.
     """
 
     by_dpid: dict[int, int]
@@ -45,7 +46,7 @@ class Channels(Reading):
     _rest: dict[tuple[int, int], bytes]
 
     def connect(self, node: int, switch: int) -> None:
-        """A switch that is up opens its channel to a controller that is alive."""
+        """Open the control channel from a running switch to a live controller, unless the link is cut."""
         dpid = self.topology.dpids[self.names[switch]]
         if (node, switch) in self.open or (node, switch) in self.parted:
             return
@@ -57,21 +58,23 @@ class Channels(Reading):
         self.run(node)
 
     def reopen(self, node: int, switch: int) -> None:
-        """The switch connects again; the controller still has the old connection, and may write to it."""
+        """Reconnect a switch, leaving its old connection half-open at the controller."""
         if not self.may_reopen(node, switch):
             return
         if self.controllers[node].leave(self.topology.dpids[self.names[switch]]):
-            self._forget(node, switch)
+            self._drop_channel(node, switch)
             self.half_open[node, switch] = self.half_open.get((node, switch), 0) + 1
             self.connect(node, switch)
 
     def may_reopen(self, node: int, switch: int) -> bool:
-        """Is there a connection, to a controller that may have one more of that switch?"""
+        """Return whether a switch can reconnect and leave one more half-open connection at this
+        controller.
+        """
         few = self.half_open.get((node, switch), 0) < HALF_OPEN_MAX
         return (node, switch) in self.open and few and self.controllers[node].exact
 
     def lapse(self, node: int, switch: int) -> None:
-        """The controller sees the end of the oldest half-open connection."""
+        """Let the controller notice that its oldest half-open connection to a switch has closed."""
         if (node, switch) in self.half_open:
             self.half_open[node, switch] -= 1
             if not self.half_open[node, switch]:
@@ -81,17 +84,17 @@ class Channels(Reading):
                 self.run(node)
 
     def disconnect(self, node: int, switch: int) -> None:
-        """The channel is gone, with what was in flight; the controller sees the end of it."""
+        """Close a control channel, drop its messages in flight, and let the controller notice."""
         if (node, switch) not in self.open:
             return
-        self._forget(node, switch)
+        self._drop_channel(node, switch)
         if self.controllers[node].alive:
             self.controllers[node].disconnect(self.topology.dpids[self.names[switch]])
             if node not in self.paused:
                 self.run(node)
 
-    def _forget(self, node: int, switch: int) -> None:
-        """The switch has no connection to that controller any more."""
+    def _drop_channel(self, node: int, switch: int) -> None:
+        """Remove the switch's side of a control channel, with its messages in flight and its role."""
         self.open.discard((node, switch))
         self.release(node, switch)
         self.lose(node, switch)
@@ -103,20 +106,22 @@ class Channels(Reading):
     # ---- links of the control network
 
     def part(self, node: int, other: int) -> None:
-        """The link is cut: what is in flight on it is lost, and a connection over it ends at both ends."""
+        """Cut a control link, which closes its connection and drops its messages in flight."""
         self.parted.add((node, other))
         self.disconnect(node, other)
         self.lose(node, other)
         self.lose(other, node)
 
     def join(self, node: int, other: int) -> None:
-        """The link is whole again, and a switch connects over it."""
+        """Heal a control link, and reconnect the switch at its end."""
         self.parted.discard((node, other))
         if other >= len(self.controllers) and self.wiring.switches[self.names[other]] is not None:
             self.connect(node, other)
 
     def follow_cables(self) -> None:
-        """In band, a link is whole while working cables lead from end to end."""
+        """With in-band control, cut or heal each control link to match the connectivity of the data
+        network.
+        """
         parts = islands(self.wiring)
         at = [parts.get(name) for name in (*self.homes, *self.topology.switches)]
         for node in range(len(self.homes)):
@@ -128,14 +133,14 @@ class Channels(Reading):
                     self.join(*link)
 
     def pass_on(self, node: int) -> None:
-        """What a controller sent to others is put in flight; datagrams to nobody are lost."""
+        """Put a controller's datagrams to other controllers in flight, and drop the undeliverable ones."""
         for name, message in self.talkers[node].said():
             other = self.index.get(name, -1)
             if other in self.talkers and control_link(node, other) not in self.parted:
                 self.push(node, other, message)
 
     def hear(self, node: int, peer: int, message: Between) -> None:
-        """A datagram of another controller arrives."""
+        """Deliver a datagram from controller `peer` to controller `node`, and let that one react."""
         if self.controllers[node].alive:
             self.catch_up(self.controllers[node])
             self.talkers[node].hear(self.names[peer], message)
@@ -144,17 +149,21 @@ class Channels(Reading):
     # ---- a controller runs
 
     def catch_up(self, controller: Controller, now: float | None = None) -> None:
+        """Advance a controller's clock to `now`, by default the network's virtual time."""
         behind = (self.clock.now if now is None else now) - controller.now
         if behind > 0:
             controller.advance(behind)
 
     def run(self, node: int) -> None:
-        """A controller runs to rest and what it wrote is put in flight."""
+        """Run a controller until it is quiescent, and put its output in flight."""
         controller = self.controllers[node]
         controller.quiesce()
         self.collect(node)
 
     def collect(self, node: int) -> None:
+        """Collect a controller's messages, closed channels, next timer, errors and log lines into this
+        step.
+        """
         controller = self.controllers[node]
         for dpid, data in controller.collect():
             switch = self.by_dpid.get(dpid, -1)
@@ -173,7 +182,10 @@ class Channels(Reading):
             self.current.log = (*self.current.log, *lines)
 
     def _receive(self, node: int, switch: int, data: bytes) -> None:
-        """Bytes of a controller, cut into messages; a stream that cannot be cut is closed."""
+        """Split a controller's output into OpenFlow messages for a switch.
+
+        Malformed output closes the channel.
+        """
         try:
             whole, rest = split(self._rest.get((node, switch), b"") + data)
         except Malformed as problem:
@@ -185,6 +197,7 @@ class Channels(Reading):
             self.push(node, switch, message)
 
     def _failure(self, node: int, trouble: Trouble) -> Failure:
+        """Convert a controller's error report into a `Failure` of its node."""
         kind, _, text = trouble.text.partition(":")
         known = trouble.kind == "exception" and kind.isidentifier()
         error = kind if known else trouble.kind

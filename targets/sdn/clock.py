@@ -1,11 +1,8 @@
-"""Virtual time: which timers may fire, and how far time has been allowed to pass.
+"""The virtual clock of a network, which decides which timers may fire.
 
-Time is an input.  Each input grants the network `settle` seconds, a wait grants more;
-timers fire in order within what was granted and then time stands still, so a network with periodic
-timers comes to rest, and a bug that needs nothing but time is found with no input at all.
-
-Controllers have one timer each, `clock`: the next of their own.  Switches have `expire`: their next
-flow entry.  Not here: what firing does (`world.py`).
+Each input allows `settle` more seconds to pass, and a wait allows more. Timers fire in order up to that
+horizon, so a network with periodic timers still becomes quiescent. A controller has one timer, `clock`,
+for its next deadline; a switch has `expire`, for its next flow entry timeout.
 """
 
 from __future__ import annotations
@@ -28,7 +25,7 @@ _START = int(Kind.START)
 
 
 class Clock:
-    """now: virtual seconds.  horizon: until when time may pass.  armed: see `interpose/timers.py`."""
+    """The virtual time `now`, the `horizon` up to which it may advance, and the `armed` timers."""
 
     def __init__(self, events: list[Event], policy: TimerPolicy, settle: float) -> None:
         self.now = 0.0
@@ -42,7 +39,7 @@ class Clock:
         self._nth: dict[tuple[int, int], int] = {}
 
     def set(self, node: int, name: str, deadline: float | None, step: Step) -> None:
-        """The node's timer of that name is due then; None: it has none."""
+        """Set a node's named timer to `deadline`, or cancel it if that is None."""
         key = (node, timer_slot(name))
         known = self.armed.get(key)
         if deadline is None:
@@ -57,7 +54,7 @@ class Clock:
             step.armed = [*step.armed, (TIMER, *key, n)]
 
     def fire(self, event: Event) -> float:
-        """The timer of this event fires; returns the time it now is."""
+        """Fire the timer of this event, and return the new virtual time."""
         key = (event[1], event[2])
         n, _, deadline = self.armed.pop(key)
         self._nth[key] = n + 1
@@ -65,11 +62,11 @@ class Clock:
         return self.now
 
     def grant(self, seconds: float = 0.0) -> None:
-        """An input happened, or a wait gives so many seconds more."""
+        """Extend the time horizon after an input, by `seconds` more for a wait."""
         self.horizon = max(self.horizon + seconds, self.now + self.settle)
 
     def refresh(self) -> None:
-        """Bring the enabled timers up to date; time passes to the horizon when nothing is left."""
+        """Update the enabled timer events. If nothing is left to do, advance time to the horizon."""
         events = self._events
         deliveries = bool(events) and events[0][0] < TIMER
         if deliveries and self._waits and not self._listed:
@@ -84,6 +81,6 @@ class Clock:
             self.now = self.horizon
 
     def restart(self, node: int, step: Step) -> None:
-        """The node went down: its timers are gone."""
+        """Cancel the timers of a node that has gone down."""
         for name in (CLOCK, EXPIRE):
             self.set(node, name, None, step)

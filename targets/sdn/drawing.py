@@ -1,10 +1,6 @@
-"""A small drawing of a network where it broke: cables, the way of the packets, who reaches whom.
+"""Draw a network at a violation as text: its links, the failing path and a reachability table.
 
-The walker already knows what becomes of every pair, so the drawing is a table of its
-answers and the one way that is wrong.
-
-At most 76 cells wide; marks have ASCII counterparts in `demi/render/summary.py`.
-Not here: what is wrong (`check/`), when it is drawn (`demi/scheduler/execute.py`).
+The drawing is at most 76 cells wide. Its symbols have ASCII counterparts in `demi/render/summary.py`.
 """
 
 from __future__ import annotations
@@ -32,33 +28,39 @@ _BAD = {"ForwardingLoop": "loop", "BlackHole": "lost", "Isolation": "delivered"}
 
 
 def draw(config: Config, world: World, violation: Violation) -> list[str]:
+    """Return the lines of a drawing of the network at a violation."""
     network = cast(NetworkWorld, world)
     fates = Fates(find_policy(config["policy"], network.topology), QUESTIONS)
     fates.update(network.wiring)
     wrong = _first(fates, violation.invariant)
     lines = [*_lines("network", _cables(network.wiring), CABLES_MAX)]
     places = [f"{host.name} {host.at[0]}:{host.at[1]}" for host in network.wiring.hosts.values()]
-    lines += _lines("hosts", _folded(places), 2)
+    lines += _lines("hosts", _wrap(places), 2)
     if wrong is not None:
         at = fates.pairs.index(wrong)
         kind = _BAD.get(violation.invariant, "")
-        lines += _lines("way", [_way(fates.walker, wrong, cast(Fate, fates.fates[at]), kind)], 2)
+        lines += _lines(
+            "way", [_draw_path(fates.walker, wrong, cast(Fate, fates.fates[at]), kind)], 2
+        )
     return lines + _table(fates, wrong)
 
 
 def _first(fates: Fates, question: str) -> Pair | None:
+    """Return the first pair of hosts that violates the named invariant, or None."""
     at = fates.position(question) if question in QUESTIONS else None
     return None if at is None else fates.pairs[at]
 
 
 def _lines(head: str, found: Sequence[str], most: int) -> Iterator[str]:
+    """Yield at most `most` lines, the first labelled with `head`, and a count of the rest."""
     for number, line in enumerate(found[:most]):
         yield f"{'' if number else head:{HEAD}}{line}"
     if len(found) > most:
         yield " " * HEAD + f"and {len(found) - most} lines more"
 
 
-def _folded(words: Sequence[str], between: str = "  ") -> list[str]:
+def _wrap(words: Sequence[str], between: str = "  ") -> list[str]:
+    """Join words into lines that fit the drawing's width."""
     lines: list[str] = []
     for word in words:
         if lines and len(lines[-1]) + len(between) + len(word) <= WIDTH - HEAD:
@@ -72,7 +74,7 @@ def _folded(words: Sequence[str], between: str = "  ") -> list[str]:
 
 
 def _cables(wiring: Wiring) -> list[str]:
-    """Cables as trails through the switches, each cable once: `s1 ─ s2 ╳ s3`, a switch down as `(s2)`."""
+    """Draw each link once, in chains like `s1 ─ s2 ╳ s3`. A switch that is down appears as `(s2)`."""
     left: dict[str, list[str]] = {name: [] for name in wiring.switches}
     for a, _, b, _ in wiring.topology.links:
         left[a].append(b)
@@ -81,23 +83,27 @@ def _cables(wiring: Wiring) -> list[str]:
     while any(left.values()):
         odd = [name for name, ends in left.items() if len(ends) % 2]
         here = odd[0] if odd else next(name for name, ends in left.items() if ends)
-        trail = [_name(wiring, here)]
+        trail = [_switch_label(wiring, here)]
         while left[here]:
             there = left[here].pop(0)
             left[there].remove(here)
-            trail += [_cable(wiring, here, there), _name(wiring, there)]
+            trail += [_link_symbol(wiring, here, there), _switch_label(wiring, there)]
             here = there
         trails.append(" ".join(trail))
     alone = [name for name in wiring.switches if name not in " ".join(trails).split()]
-    alone = [_name(wiring, name) for name in alone if f"({name})" not in " ".join(trails).split()]
-    return [line for trail in trails for line in _folded(trail.split(" "), " ")] + _folded(alone)
+    alone = [
+        _switch_label(wiring, name) for name in alone if f"({name})" not in " ".join(trails).split()
+    ]
+    return [line for trail in trails for line in _wrap(trail.split(" "), " ")] + _wrap(alone)
 
 
-def _name(wiring: Wiring, name: str) -> str:
+def _switch_label(wiring: Wiring, name: str) -> str:
+    """Return a switch's name, in parentheses if it is down."""
     return name if wiring.switches[name] is not None else f"({name})"
 
 
-def _cable(wiring: Wiring, a: str, b: str) -> str:
+def _link_symbol(wiring: Wiring, a: str, b: str) -> str:
+    """Return the symbol for the link between two switches: working or broken."""
     whole = pair(a, b) not in wiring.cut and any(
         near[0] == a and far[0] == b and near not in wiring.out and far not in wiring.out
         for near, far in wiring.cables.items()
@@ -108,19 +114,20 @@ def _cable(wiring: Wiring, a: str, b: str) -> str:
 # ---- the way of what goes wrong
 
 
-def _way(walker: Walker, one: Pair, fate: Fate, kind: str) -> str:
-    """`h2 ─▶ s2 ─▶ s3 ─✖ down 1`: from a host to where its packets end in the way that is wrong."""
+def _draw_path(walker: Walker, one: Pair, fate: Fate, kind: str) -> str:
+    """Draw the failing path of a pair's packets, as in `h2 ─▶ s2 ─▶ s3 ─✖ down 1`."""
     steps, last = _route(walker, one.start, kind) or ([*fate.path], "")
     text = " ─▶ ".join([one.src.name, *steps])
     return f"{text}{last}   ({one.src.name} > {one.dst.name})"
 
 
 def _route(walker: Walker, start: Node, kind: str) -> tuple[list[str], str] | None:
-    """Depth first to the first end of this kind: switches on the way, and the mark of the end."""
+    """Search depth-first for an ending of this kind, and return the switches passed and its symbol."""
     above: list[Node] = []
     done: set[Node] = set()
 
     def visit(node: Node) -> str | None:
+        """Extend the current path by `node`, and return the symbol of a matching ending, or None."""
         if node in above:
             above.append(node)
             return " ↻" if kind == "loop" else None
@@ -153,10 +160,11 @@ def _route(walker: Walker, start: Node, kind: str) -> tuple[list[str], str] | No
 
 
 def _table(fates: Fates, wrong: Pair | None) -> list[str]:
+    """Draw the table of which host reaches which, always including the failing pair."""
     hosts = [host.name for host in fates.hosts]
     if len(hosts) < 2:
         return []
-    cell = max(4, 1 + max(len(_short(name)) for name in hosts))
+    cell = max(4, 1 + max(len(_truncate(name)) for name in hosts))
     room = min(HOSTS_MAX, (WIDTH - HEAD) // cell)
     if len(hosts) > room:
         first = [wrong.src.name, wrong.dst.name] if wrong is not None else []
@@ -166,22 +174,26 @@ def _table(fates: Fates, wrong: Pair | None) -> list[str]:
         (one.src.name, one.dst.name): _mark(one, cast(Fate, fate))
         for one, fate in zip(fates.pairs, fates.fates, strict=True)
     }
-    lines = [f"{'reaches':{HEAD}}" + "".join(f"{_short(name):<{cell}}" for name in hosts).rstrip()]
+    lines = [
+        f"{'reaches':{HEAD}}" + "".join(f"{_truncate(name):<{cell}}" for name in hosts).rstrip()
+    ]
     for src in hosts:
         row = "".join(
             f"{'' if src == dst else marks.get((src, dst), '·'):<{cell}}" for dst in hosts
         )
-        lines.append(f"{_short(src):>{HEAD - 2}}  {row}".rstrip())
+        lines.append(f"{_truncate(src):>{HEAD - 2}}  {row}".rstrip())
     if len(hosts) < len(fates.hosts):
         lines.append(" " * HEAD + f"and {len(fates.hosts) - len(hosts)} hosts more")
     return [*lines, KEY]
 
 
-def _short(name: str) -> str:
+def _truncate(name: str) -> str:
+    """Shorten a host name to fit a table column."""
     return name if len(name) <= HEAD - 2 else name[: HEAD - 3] + "…"
 
 
 def _mark(one: Pair, fate: Fate) -> str:
+    """Return the table symbol for the forwarding outcome of a pair of hosts."""
     if fate.of("loop"):
         return _MARKS["loop"]
     if fate.reaches(one.dst.name):

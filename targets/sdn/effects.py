@@ -1,9 +1,7 @@
-"""What each input does to a network.
+"""Apply each kind of input event to the network.
 
-An input changes the wiring or a channel and nothing else; what follows from it (a port
-goes down, a switch says so, a controller reacts) are events like all others.
-
-Not here: when an input is possible (`outside.py`).
+An input changes only the wiring or a channel. Its consequences, such as a port status message and the
+controller's reaction, are ordinary events. `outside.py` decides when an input is possible.
 """
 
 from __future__ import annotations
@@ -27,23 +25,26 @@ Args = Mapping[str, Any]
 
 
 def _send(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Make a host send a UDP datagram to another host or a service address."""
     src, dst = world.wiring.hosts[nodes[0]], world.wiring.hosts.get(args["to"])
-    ends = dst.ends if dst is not None else _service(args["to"])
+    ends = dst.ends if dst is not None else _service_addresses(args["to"])
     world.host_sends(src, udp_frame(src.ends, ends, args.get("port", UDP_PORT), b"demi"))
 
 
-def _service(address: str) -> tuple[int, int]:
-    """(mac, ipv4) of what is no host: the locally administered MAC address with that IP address in it."""
+def _service_addresses(address: str) -> tuple[int, int]:
+    """Return the (MAC, IPv4) pair of a service address; the MAC is derived from the IP address."""
     ip = int(IPv4Address(address))
     return 0x0200 << 32 | ip, ip
 
 
 def _arp(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Make a host send an ARP request for another host."""
     src, dst = world.wiring.hosts[nodes[0]], world.wiring.hosts[args["to"]]
     world.host_sends(src, arp_frame(ARP_REQUEST, src.ends, (0, dst.ip)))
 
 
 def _migrate(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Move a host to a free port of another switch, dropping the frames on its old link."""
     host = world.wiring.hosts[nodes[0]]
     where = world.index[host.name]
     world.lose(where, world.index[host.at[0]])
@@ -54,10 +55,12 @@ def _migrate(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 
 def _wait(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Allow more virtual time to pass."""
     world.clock.grant(float(args["seconds"]))
 
 
-def _port(world: NetworkWorld, nodes: Nodes, args: Args, there: bool) -> None:
+def _set_port(world: NetworkWorld, nodes: Nodes, args: Args, there: bool) -> None:
+    """Add a port to a switch if `there` is true, or else remove it."""
     at = (nodes[0], int(args["port"]))
     far = world.wiring.far_end(at)
     if not there and far is not None:
@@ -68,13 +71,14 @@ def _port(world: NetworkWorld, nodes: Nodes, args: Args, there: bool) -> None:
 
 
 def _crash(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Crash a controller or a switch, closing its channels and dropping its messages in flight."""
     name, node = nodes[0], world.index[nodes[0]]
     if node < len(world.controllers):
         world.controllers[node].crash()
         world.half_open = {pair: n for pair, n in world.half_open.items() if pair[0] != node}
         for other in world.talkers:
             world.lose(other, node)
-        _all_channels(world, node, world.disconnect)
+        _for_each_switch(world, node, world.disconnect)
         world.paused.discard(node)
         world.clock.restart(node, world.current)
         return
@@ -89,6 +93,7 @@ def _crash(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 
 def _restart(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Restart a crashed controller or switch, and reconnect its control channels."""
     name, node = nodes[0], world.index[nodes[0]]
     if node < len(world.controllers):
         world.controllers[node].restart()
@@ -102,6 +107,7 @@ def _restart(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 
 def _cut(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Cut the link between two switches, dropping the frames on it."""
     a, b = world.index[nodes[0]], world.index[nodes[1]]
     world.lose(a, b)
     world.lose(b, a)
@@ -110,38 +116,45 @@ def _cut(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 
 def _heal(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Restore a link between two switches."""
     world.wiring.cut.discard(pair(*nodes))
     world.spread(world.wiring.update())
 
 
 def _drop(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Drop the oldest message in flight between two nodes."""
     oldest = world.in_flight(world.index[nodes[1]], world.index[nodes[0]])[0]
     world.network.drop(oldest)
     world.current.lost = [oldest]
 
 
-def _all_channels(world: NetworkWorld, node: int, do: Callable[[int, int], None]) -> None:
+def _for_each_switch(world: NetworkWorld, node: int, do: Callable[[int, int], None]) -> None:
+    """Call `do(controller, switch)` for one controller and every switch."""
     for switch in world.topology.switches:
         do(node, world.index[switch])
 
 
 def links(world: NetworkWorld, nodes: Nodes) -> list[tuple[int, int]]:
-    """The link of the control network between two nodes; those of a switch with every controller."""
+    """Return the control link between two nodes or, given one switch, its links to all controllers."""
     if len(nodes) > 1:
         return [control_link(world.index[nodes[0]], world.index[nodes[1]])]
     return [(who, world.index[nodes[0]]) for who in range(len(world.controllers))]
 
 
 def _block(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Hold back all messages on the named control links."""
     for link in links(world, nodes):
         if link in world.open or link[1] < len(world.controllers):
             world.hold(*link)
 
 
-def _each(
+def _for_each_link(
     do: Callable[[NetworkWorld, int, int], None],
 ) -> Callable[[NetworkWorld, Nodes, Args], None]:
+    """Turn an operation on one control link into an input handler for all links that the input names."""
+
     def each(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+        """Apply the operation to each control link that the input names."""
         for link in links(world, nodes):
             do(world, *link)
 
@@ -149,18 +162,21 @@ def _each(
 
 
 def _reconnect(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Reopen the named control channels to the controllers that are running."""
     for who, switch in links(world, nodes):
         if world.controllers[who].alive:
             world.connect(who, switch)
 
 
-def _agent(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+def _restart_agent(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Restart the SCL agent of a switch."""
     switch = world.wiring.switches[nodes[0]]
     assert isinstance(switch, Agent)
     world.emit(nodes[0], switch.restart())
 
 
 def _pause(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Pause a controller, so that no message is delivered to it."""
     node = world.index[nodes[0]]
     world.paused.add(node)
     for dst, src in world.channels():
@@ -170,6 +186,7 @@ def _pause(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 
 def _resume(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Resume a paused controller, and enable its waiting messages."""
     node = world.index[nodes[0]]
     world.paused.discard(node)
     for dst, src in world.channels():
@@ -179,21 +196,34 @@ def _resume(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 
 def _reload(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
+    """Make a controller reload its configuration."""
     node = world.index[nodes[0]]
     world.controllers[node].reload()
     world.run(node)
 
 
 DO: dict[str, Callable[[NetworkWorld, Nodes, Args], None]] = {
-    "send": _send, "arp": _arp, "migrate": _migrate, "wait": _wait, "crash": _crash,
-    "restart": _restart, "cut": _cut, "heal": _heal, "drop": _drop, "pause": _pause,
-    "resume": _resume, "reload": _reload, "block": _block, "reconnect": _reconnect, "agent": _agent,
-    "unblock": _each(lambda world, who, other: world.release(who, other)),
-    "disconnect": _each(lambda world, who, switch: world.disconnect(who, switch)),
-    "reopen": _each(lambda world, who, switch: world.reopen(who, switch)),
-    "lapse": _each(lambda world, who, switch: world.lapse(who, switch)),
-    "part": _each(lambda world, who, other: world.part(who, other)),
-    "join": _each(lambda world, who, other: world.join(who, other)),
-    "portdel": lambda w, n, a: _port(w, n, a, False),
-    "portadd": lambda w, n, a: _port(w, n, a, True),
-}  # fmt: skip
+    "send": _send,
+    "arp": _arp,
+    "migrate": _migrate,
+    "wait": _wait,
+    "crash": _crash,
+    "restart": _restart,
+    "cut": _cut,
+    "heal": _heal,
+    "drop": _drop,
+    "pause": _pause,
+    "resume": _resume,
+    "reload": _reload,
+    "block": _block,
+    "reconnect": _reconnect,
+    "agent": _restart_agent,
+    "unblock": _for_each_link(lambda world, who, other: world.release(who, other)),
+    "disconnect": _for_each_link(lambda world, who, switch: world.disconnect(who, switch)),
+    "reopen": _for_each_link(lambda world, who, switch: world.reopen(who, switch)),
+    "lapse": _for_each_link(lambda world, who, switch: world.lapse(who, switch)),
+    "part": _for_each_link(lambda world, who, other: world.part(who, other)),
+    "join": _for_each_link(lambda world, who, other: world.join(who, other)),
+    "portdel": lambda w, n, a: _set_port(w, n, a, False),
+    "portadd": lambda w, n, a: _set_port(w, n, a, True),
+}

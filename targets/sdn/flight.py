@@ -1,9 +1,7 @@
-"""What is in flight in a network, and what keeps it from arriving.
+"""The messages in flight in a network, on one FIFO channel per ordered pair of nodes.
 
-A message that is blocked and one whose receiver is paused are in flight all the same, so
-both only take the head of a channel out of the enabled events and put it back.
-
-Channels are FIFO per ordered pair of nodes.  Not here: what an arrival does (`world.py`).
+Blocking a channel or pausing its receiver only removes the channel's first message from the enabled
+events; the message stays in flight.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ DELIVER = int(Kind.DELIVER)
 
 
 class Frame(NamedTuple):
-    """A packet on a wire.  port: by which it comes in."""
+    """A packet on a link, with the port at which it will arrive."""
 
     packet: Packet
     port: int
@@ -33,10 +31,13 @@ Item = Frame | bytes | Between
 
 
 class Flight:
-    """The part of `NetworkWorld` that carries things.
+    """The part of `NetworkWorld` that tracks the messages in flight.
 
-    events: enabled, sorted.  current: the step that runs.  held: (src, dst) that are blocked.
-    paused: receivers that take nothing.
+    Attributes:
+        events: The enabled events, sorted.
+        current: The step being executed.
+        held: The blocked (source, destination) channels.
+        paused: The nodes that receive nothing for now.
     """
 
     events: list[Event]
@@ -46,10 +47,12 @@ class Flight:
     paused: set[int]
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event is currently enabled."""
         at = bisect_left(self.events, event)
         return at < len(self.events) and self.events[at] == event
 
     def push(self, src: int, dst: int, item: Item) -> None:
+        """Put an item in flight from `src` to `dst`, and record it in the current step."""
         event = self.network.push(src, dst, item)
         if (src, dst) in self.held or dst in self.paused:
             remove_sorted(self.events, event)
@@ -60,40 +63,44 @@ class Flight:
             step.sent = [event]
 
     def lose(self, src: int, dst: int) -> None:
-        """What is in flight from one node to another is lost."""
+        """Drop everything in flight from `src` to `dst`."""
         for event in self.network.channel(dst, src):
             self.network.drop(event)
             remove_sorted(self.events, event)
             self.current.lost = [*self.current.lost, event]
 
     def hold(self, node: int, switch: int) -> None:
-        """Messages between them wait."""
+        """Block delivery in both directions between a controller and a switch."""
         for src, dst in ((node, switch), (switch, node)):
             self.held.add((src, dst))
             for event in self.network.channel(dst, src)[:1]:
                 remove_sorted(self.events, event)
 
     def release(self, node: int, switch: int) -> None:
-        """They wait no longer."""
+        """Unblock delivery in both directions between a controller and a switch."""
         for src, dst in ((node, switch), (switch, node)):
             if (src, dst) in self.held:
                 self.held.discard((src, dst))
                 self.show(src, dst)
 
     def show(self, src: int, dst: int) -> None:
-        """The head of a channel may be delivered, unless something else holds it."""
+        """Enable delivery of a channel's first message, unless the channel is blocked or its receiver
+        paused.
+        """
         if (src, dst) not in self.held and dst not in self.paused:
             for event in self.network.channel(dst, src)[:1]:
                 if not self.allowed(event):
                     insort(self.events, event)
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        """Return the messages in flight from `src` to `dst`, oldest first."""
         return self.network.channel(dst, src)
 
     def channels(self) -> Sequence[tuple[int, int]]:
+        """Return the network's channels as (destination, source) pairs."""
         return self.network.channels()
 
 
 def control_link(node: int, other: int) -> tuple[int, int]:
-    """A link of the control network by its two nodes: controllers come before switches."""
+    """Return the key of the control link between two nodes: their indexes in ascending order."""
     return (node, other) if node < other else (other, node)

@@ -1,22 +1,24 @@
-"""What the outside does to a network: traffic, moves, failures, repairs, time.
+"""The external inputs of a network: traffic, host moves, failures, repairs and waits.
 
-Every input has a precondition that is looked at when it is taken, so a repair of a link
-that nobody cut does nothing; without that, shrinking makes the model invent bugs no network has.
+Each input has a precondition, so that minimization cannot produce impossible runs, such as one that
+repairs a link that was never cut.
 
-    send(h1) {"to": "h3"}      a datagram            arp(h1) {"to": "h3"}   who has h3's address?
-    send(h1) {"to": "10.0.0.99", "port": 80}         to an address that is no host's
-    migrate(h1) {"to": "s3"}   plugged in elsewhere  wait(c1) {"seconds": 5}  time may pass
-    portdel(s1) portadd(s1) {"port": 2}              part(c1,s1) join(c1,s1)  a link of the control network
-    block(s1) unblock(s1)          its control messages wait
-    disconnect(s1) reconnect(s1)   its control connections; tables stay
-    reopen(s1) lapse(s1)   it connects again, and only later does the controller see the old connection end
-    agent(s1)              its agent ends and begins anew (where there are agents); the switch goes on
-    pause(c1) resume(c1) reload(c1)                  and crash, restart, cut, heal, drop
+    send(h1) {"to": "h3"}                     send a datagram
+    send(h1) {"to": "10.0.0.99", "port": 80}  send one to a service address
+    arp(h1) {"to": "h3"}                      send an ARP request
+    migrate(h1) {"to": "s3"}                  move a host to another switch
+    wait(c1) {"seconds": 5}                   let time pass
+    portdel(s1) portadd(s1) {"port": 2}       remove or add a port
+    part(c1,s1) join(c1,s1)                   cut or heal a control link
+    block(s1) unblock(s1)                     hold back or release control messages
+    disconnect(s1) reconnect(s1)              close or open control connections; tables stay
+    reopen(s1) lapse(s1)                      reconnect; the controller notices the old end later
+    agent(s1)                                 restart the switch's SCL agent
+    pause(c1) resume(c1) reload(c1)           and also crash, restart, cut, heal and drop
 
-The last three lines of pairs speak of all connections of a switch, and with a controller before it,
-`block(c1,s1)`, of that one; part, join, block and unblock are for two controllers as well.
-Crash and restart of a switch lose its tables.  Not here: what inputs do (`effects.py`), drawing them
-(`profile.py`).
+`block`, `disconnect`, `reopen` and their opposites apply to all connections of a switch, or to one if a
+controller is named first, as in `block(c1,s1)`. `part`, `join`, `block` and `unblock` also accept two
+controllers. A switch that crashes loses its tables.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ _CONTROLLERS = ("pause", "resume", "reload", "wait")
 
 
 class Inputs:
-    """The externals offered and not yet taken.  taken: how many were."""
+    """The external inputs that have been offered to a network. `taken` counts those executed."""
 
     def __init__(self, world: NetworkWorld) -> None:
         self._world = world
@@ -53,10 +55,10 @@ class Inputs:
         self.taken = 0
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
-        """Add externals; returns their events.  Raises TargetError for what cannot be."""
+        """Add external inputs, and return their events. Raises TargetError for an invalid one."""
         events = []
         for external in externals:
-            self._check(external)
+            self._validate(external)
             node = self._world.index[external.nodes[0]]
             event = (int(external.kind), node, len(self._all), 0)
             self._all.append(external)
@@ -66,19 +68,20 @@ class Inputs:
         return events
 
     def withdraw(self, event: Event) -> None:
-        """Take an offered external back."""
+        """Withdraw an input that was offered and not yet executed."""
         if self._open.pop(event, False):
             remove_sorted(self._world.events, event)
 
     def external(self, event: Event) -> External:
+        """Return the external input that an event stands for."""
         return self._all[event[2]]
 
     def waiting(self) -> list[str]:
-        """Ids of what is offered and not taken."""
+        """Return the sorted ids of the inputs that are offered and not yet executed."""
         return sorted(self._all[event[2]].id for event in self._open)
 
     def refresh(self) -> None:
-        """Bring the enabled list up to date with the preconditions."""
+        """Enable the offered inputs whose preconditions hold, and disable the others."""
         events = self._world.events
         for event, listed in self._open.items():
             holds = self._holds(self._all[event[2]])
@@ -89,7 +92,7 @@ class Inputs:
             self._open[event] = holds
 
     def take(self, event: Event) -> None:
-        """Run an enabled external; time may pass after it."""
+        """Execute an enabled input, and allow virtual time to pass after it."""
         external = self._all[event[2]]
         self.withdraw(event)
         self.taken += 1
@@ -99,7 +102,8 @@ class Inputs:
 
     # ---- is it known?
 
-    def _check(self, external: External) -> None:
+    def _validate(self, external: External) -> None:
+        """Raise TargetError if an input has an unknown label, or unsuitable nodes or arguments."""
         world, word = self._world, external.label or external.kind.name.lower()
         if word not in DO:
             raise TargetError(
@@ -123,16 +127,19 @@ class Inputs:
     # ---- may it happen?
 
     def _holds(self, external: External) -> bool:
+        """Return whether an input is possible in the network's current state."""
         word = external.label or external.kind.name.lower()
         check = _IF.get(word)
         return check is None or check(self._world, external.nodes, _args(external))
 
 
 def _args(external: External) -> Mapping[str, Any]:
+    """Return an input's arguments as a mapping, which is empty if it has none."""
     return external.args if isinstance(external.args, dict) else {}
 
 
 def _check_args(world: NetworkWorld, external: External, word: str) -> None:
+    """Raise TargetError if an input's arguments are invalid for its kind `word`."""
     args = _args(external)
     want: dict[str, Callable[[], bool]] = {
         "send": lambda: (
@@ -155,13 +162,14 @@ def _check_args(world: NetworkWorld, external: External, word: str) -> None:
         }
         usual = '{"port": a number}' if word.startswith("port") else '{"to": a host}'
         raise TargetError(
-            f"{word} cannot be done with {external.args!r}", where=external.id,
+            f"{word} cannot be done with {external.args!r}",
+            where=external.id,
             remedy=f"it needs {need.get(word, usual)}",
-        )  # fmt: skip
+        )
 
 
 def is_address(text: object) -> bool:
-    """Is it an IPv4 address?"""
+    """Return whether a value is a string with a valid IPv4 address."""
     if not isinstance(text, str):
         return False
     try:
@@ -171,11 +179,12 @@ def is_address(text: object) -> bool:
 
 
 def _is_port(number: object) -> bool:
+    """Return whether a value is a valid UDP port number."""
     return isinstance(number, int) and 0 <= number < 1 << 16
 
 
-def _up(world: NetworkWorld, name: str) -> bool:
-    """Is this switch or controller alive?"""
+def _is_up(world: NetworkWorld, name: str) -> bool:
+    """Return whether the named switch or controller is running."""
     node = world.index[name]
     if node < len(world.controllers):
         return world.controllers[node].alive
@@ -183,43 +192,51 @@ def _up(world: NetworkWorld, name: str) -> bool:
 
 
 def _connected(world: NetworkWorld, nodes: Nodes) -> bool:
+    """Return whether any of the control channels that `nodes` names is open."""
     return any(link in world.open for link in links(world, nodes))
 
 
 def _may_block(world: NetworkWorld, nodes: Nodes) -> bool:
+    """Return whether the named control links exist and are not already blocked."""
     between = world.kind(nodes[-1]) == "c"
-    return (between or _connected(world, nodes)) and not _held(world, nodes)
+    return (between or _connected(world, nodes)) and not _is_blocked(world, nodes)
 
 
 def _may_reconnect(world: NetworkWorld, nodes: Nodes) -> bool:
+    """Return whether a running switch is disconnected and has an intact control link."""
     whole = [link for link in links(world, nodes) if link not in world.parted]
-    return _up(world, nodes[-1]) and bool(whole) and not _connected(world, nodes)
+    return _is_up(world, nodes[-1]) and bool(whole) and not _connected(world, nodes)
 
 
-def _held(world: NetworkWorld, nodes: Nodes) -> bool:
+def _is_blocked(world: NetworkWorld, nodes: Nodes) -> bool:
+    """Return whether any of the named control links is blocked."""
     return any(link in world.held for link in links(world, nodes))
 
 
-def _own_cable(world: NetworkWorld, nodes: Nodes) -> bool:
-    """Is there a link of the control network, and not only cables of the network itself?"""
+def _has_dedicated_link(world: NetworkWorld, nodes: Nodes) -> bool:
+    """Return whether two nodes have an out-of-band control link, which can be cut by itself."""
     return nodes[0] != nodes[1] and not world.in_band and links(world, nodes)[0] not in world.absent
 
 
-def _parted(world: NetworkWorld, nodes: Nodes) -> bool:
+def _is_cut(world: NetworkWorld, nodes: Nodes) -> bool:
+    """Return whether the control link between two nodes is cut."""
     return links(world, nodes)[0] in world.parted
 
 
 def _may_send(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
+    """Return whether a host is plugged into an existing port of a running switch."""
     host = world.wiring.hosts[nodes[0]]
     return world.wiring.switches[host.at[0]] is not None and host.at not in world.wiring.out
 
 
 def _may_cut(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
+    """Return whether two switches have a link that is not yet cut."""
     wired = any((a[0], b[0]) == nodes for a, b in world.wiring.cables.items())
     return wired and pair(*nodes) not in world.wiring.cut
 
 
 def _has_port(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
+    """Return whether a running switch has the port that the input names."""
     switch = world.wiring.switches[nodes[0]]
     return switch is not None and args["port"] in switch.forwarding.ports
 
@@ -227,23 +244,23 @@ def _has_port(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
 _IF: dict[str, Callable[[NetworkWorld, Nodes, Args], bool]] = {
     "send": _may_send,
     "arp": _may_send,
-    "migrate": lambda w, n, a: _up(w, a["to"]) and w.wiring.hosts[n[0]].at[0] != a["to"],
+    "migrate": lambda w, n, a: _is_up(w, a["to"]) and w.wiring.hosts[n[0]].at[0] != a["to"],
     "portdel": _has_port,
-    "portadd": lambda w, n, a: _up(w, n[0]) and (n[0], a["port"]) in w.wiring.out,
+    "portadd": lambda w, n, a: _is_up(w, n[0]) and (n[0], a["port"]) in w.wiring.out,
     "agent": lambda w, n, a: isinstance(w.wiring.switches[n[0]], Agent),
-    "part": lambda w, n, a: _own_cable(w, n) and not _parted(w, n),
-    "join": lambda w, n, a: _own_cable(w, n) and _parted(w, n),
+    "part": lambda w, n, a: _has_dedicated_link(w, n) and not _is_cut(w, n),
+    "join": lambda w, n, a: _has_dedicated_link(w, n) and _is_cut(w, n),
     "block": lambda w, n, a: _may_block(w, n),
-    "unblock": lambda w, n, a: _held(w, n),
+    "unblock": lambda w, n, a: _is_blocked(w, n),
     "disconnect": lambda w, n, a: _connected(w, n),
     "reconnect": lambda w, n, a: _may_reconnect(w, n),
     "reopen": lambda w, n, a: any(w.may_reopen(*link) for link in links(w, n)),
     "lapse": lambda w, n, a: any(link in w.half_open for link in links(w, n)),
-    "pause": lambda w, n, a: _up(w, n[0]) and w.index[n[0]] not in w.paused,
+    "pause": lambda w, n, a: _is_up(w, n[0]) and w.index[n[0]] not in w.paused,
     "resume": lambda w, n, a: w.index[n[0]] in w.paused,
-    "reload": lambda w, n, a: _up(w, n[0]) and w.index[n[0]] not in w.paused,
-    "crash": lambda w, n, a: _up(w, n[0]),
-    "restart": lambda w, n, a: not _up(w, n[0]),
+    "reload": lambda w, n, a: _is_up(w, n[0]) and w.index[n[0]] not in w.paused,
+    "crash": lambda w, n, a: _is_up(w, n[0]),
+    "restart": lambda w, n, a: not _is_up(w, n[0]),
     "cut": _may_cut,
     "heal": lambda w, n, a: pair(*n) in w.wiring.cut,
     "drop": lambda w, n, a: bool(w.in_flight(w.index[n[1]], w.index[n[0]])),
@@ -254,6 +271,10 @@ _WANTS: Mapping[str, tuple[str, ...]] = (
     | {"cut": ("ss",), "heal": ("ss",), "part": ("cs", "cc"), "join": ("cs", "cc")}
 )  # fmt: skip
 _ENDS = {
-    "h": "a host", "s": "a switch", "c": "a controller", "ss": "two switches",
-    "cs": "a controller and a switch", "cc": "two controllers",
-}  # fmt: skip
+    "h": "a host",
+    "s": "a switch",
+    "c": "a controller",
+    "ss": "two switches",
+    "cs": "a controller and a switch",
+    "cc": "two controllers",
+}

@@ -1,10 +1,7 @@
-"""Packets: Ethernet frames as bytes and as header tuples, and the few that hosts send.
+"""Parse, build and rewrite Ethernet frames.
 
-A frame is parsed once, where it enters the network; from there its headers and its
-bytes travel together, and only a rewrite makes new bytes.
-
-Parsed: Ethernet, VLAN tags, ARP, IPv4, IPv6, TCP, UDP, ICMP.  Never raises: a frame that is cut short
-has fewer headers.  Not here: what a switch does with it (`network/pipeline.py`).
+A frame is parsed once, on entering the network, and its headers travel with its bytes. The parser knows
+Ethernet, VLAN tags, ARP, IPv4, IPv6, TCP, UDP and ICMP. A truncated frame just has fewer headers.
 """
 
 from __future__ import annotations
@@ -34,7 +31,7 @@ class Packet(NamedTuple):
 
 @lru_cache(maxsize=4096)
 def parse(data: bytes) -> Packet:
-    """The headers of a frame."""
+    """Parse an Ethernet frame into a packet with its header fields."""
     h = list(NO_HEADERS)
     if len(data) < 14:
         return Packet(tuple(h), data)
@@ -53,21 +50,22 @@ def parse(data: bytes) -> Packet:
         h[oxm.VLAN_VID], h[oxm.VLAN_PCP] = VLAN_PRESENT | tags[0] & 0xFFF, tags[0] >> 12 & 7
     h[oxm.ETH_TYPE] = kind
     if kind == ARP and len(data) >= at + 28:
-        _arp(h, data, at)
+        _parse_arp(h, data, at)
     elif kind == IPV4 and len(data) >= at + 20:
         h[oxm.IP_DSCP], h[oxm.IP_PROTO] = data[at + 1] >> 2, data[at + 9]
         h[oxm.IPV4_SRC], h[oxm.IPV4_DST] = struct.unpack_from("!II", data, at + 12)
         if not (data[at + 6] & 0x1F or data[at + 7]):  # a later fragment has no ports
-            _transport(h, data, at + (data[at] & 15) * 4)
+            _parse_transport(h, data, at + (data[at] & 15) * 4)
     elif kind == IPV6 and len(data) >= at + 40:
         h[oxm.IP_PROTO] = data[at + 6]
         h[oxm.IPV6_SRC] = int.from_bytes(data[at + 8 : at + 24], "big")
         h[oxm.IPV6_DST] = int.from_bytes(data[at + 24 : at + 40], "big")
-        _transport(h, data, at + 40)
+        _parse_transport(h, data, at + 40)
     return Packet(tuple(h), data)
 
 
-def _arp(h: list[int], data: bytes, at: int) -> None:
+def _parse_arp(h: list[int], data: bytes, at: int) -> None:
+    """Read the ARP fields at offset `at` into the header list `h`."""
     h[oxm.ARP_OP] = struct.unpack_from("!H", data, at + 6)[0]
     h[oxm.ARP_SHA] = int.from_bytes(data[at + 8 : at + 14], "big")
     h[oxm.ARP_SPA] = int.from_bytes(data[at + 14 : at + 18], "big")
@@ -75,7 +73,8 @@ def _arp(h: list[int], data: bytes, at: int) -> None:
     h[oxm.ARP_TPA] = int.from_bytes(data[at + 24 : at + 28], "big")
 
 
-def _transport(h: list[int], data: bytes, at: int) -> None:
+def _parse_transport(h: list[int], data: bytes, at: int) -> None:
+    """Read the TCP, UDP or ICMP fields at offset `at` into the header list `h`."""
     if len(data) < at + 4:
         return
     first, second = struct.unpack_from("!HH", data, at)
@@ -92,27 +91,28 @@ def _transport(h: list[int], data: bytes, at: int) -> None:
 
 
 def push_vlan(data: bytes, ethertype: int) -> bytes:
-    """A tag in front of what was there, vid and priority of the outer tag copied."""
-    vid = data[14:16] if _tagged(data) else b"\0\0"
+    """Insert a new outer VLAN tag into a frame, copying the id and priority of any existing one."""
+    vid = data[14:16] if _has_vlan_tag(data) else b"\0\0"
     return data[:12] + struct.pack("!H", ethertype) + vid + data[12:]
 
 
 def pop_vlan(data: bytes) -> bytes:
-    """Without the outer tag."""
-    return data[:12] + data[16:] if _tagged(data) else data
+    """Remove a frame's outer VLAN tag, if it has one."""
+    return data[:12] + data[16:] if _has_vlan_tag(data) else data
 
 
-def _tagged(data: bytes | bytearray, at: int = 12) -> bool:
+def _has_vlan_tag(data: bytes | bytearray, at: int = 12) -> bool:
+    """Return whether a frame has a VLAN tag at offset `at`."""
     return len(data) >= at + 6 and (data[at] << 8 | data[at + 1]) in TAGS
 
 
 def set_field(packet: Packet, index: int, value: int) -> Packet:
-    """The packet with one header rewritten, in its bytes too; unchanged when it has no such header."""
+    """Return the packet with one header field rewritten, or unchanged if it lacks that field."""
     if index >= len(packet.headers) or (packet.headers[index] == ABSENT and index != oxm.VLAN_PCP):
         return packet
     data = bytearray(packet.data)
     at = 14
-    while _tagged(data, at - 2):
+    while _has_vlan_tag(data, at - 2):
         at += 4
     if index in (oxm.VLAN_VID, oxm.VLAN_PCP):
         if at == 14:
@@ -121,29 +121,43 @@ def set_field(packet: Packet, index: int, value: int) -> Packet:
         tag = tag & 0xF000 | value & 0xFFF if index == oxm.VLAN_VID else tag & 0x1FFF | value << 13
         struct.pack_into("!H", data, 14, tag)
         return parse(bytes(data))
-    where = _places(data, at).get(index)
+    where = _field_offsets(data, at).get(index)
     if where is None:
         return packet
     size = oxm.FIELDS[index].size
     data[where : where + size] = value.to_bytes(size, "big")
     if index in (oxm.IPV4_SRC, oxm.IPV4_DST):
-        _checksum(data, at)
+        _update_checksum(data, at)
     return parse(bytes(data))
 
 
-def _places(data: bytearray, at: int) -> dict[int, int]:
-    """Byte offsets of the headers that may be rewritten."""
+def _field_offsets(data: bytearray, at: int) -> dict[int, int]:
+    """Return the byte offset of each rewritable field, given the offset `at` of the network header."""
     four = at + (data[at] & 15) * 4 if len(data) > at else at
     return {
-        oxm.ETH_DST: 0, oxm.ETH_SRC: 6, oxm.ETH_TYPE: at - 2, oxm.IPV4_SRC: at + 12,
-        oxm.IPV4_DST: at + 16, oxm.ARP_OP: at + 6, oxm.ARP_SHA: at + 8, oxm.ARP_SPA: at + 14,
-        oxm.ARP_THA: at + 18, oxm.ARP_TPA: at + 24, oxm.TCP_SRC: four, oxm.TCP_DST: four + 2,
-        oxm.UDP_SRC: four, oxm.UDP_DST: four + 2, oxm.ICMPV4_TYPE: four, oxm.ICMPV4_CODE: four + 1,
-        oxm.IPV6_SRC: at + 8, oxm.IPV6_DST: at + 24,
-    }  # fmt: skip
+        oxm.ETH_DST: 0,
+        oxm.ETH_SRC: 6,
+        oxm.ETH_TYPE: at - 2,
+        oxm.IPV4_SRC: at + 12,
+        oxm.IPV4_DST: at + 16,
+        oxm.ARP_OP: at + 6,
+        oxm.ARP_SHA: at + 8,
+        oxm.ARP_SPA: at + 14,
+        oxm.ARP_THA: at + 18,
+        oxm.ARP_TPA: at + 24,
+        oxm.TCP_SRC: four,
+        oxm.TCP_DST: four + 2,
+        oxm.UDP_SRC: four,
+        oxm.UDP_DST: four + 2,
+        oxm.ICMPV4_TYPE: four,
+        oxm.ICMPV4_CODE: four + 1,
+        oxm.IPV6_SRC: at + 8,
+        oxm.IPV6_DST: at + 24,
+    }
 
 
-def _checksum(data: bytearray, at: int) -> None:
+def _update_checksum(data: bytearray, at: int) -> None:
+    """Recompute the checksum of the IPv4 header at offset `at`, in place."""
     data[at + 10 : at + 12] = b"\0\0"
     words = struct.unpack_from("!10H", data, at)
     total = sum(words)
@@ -152,46 +166,51 @@ def _checksum(data: bytearray, at: int) -> None:
 
 
 def udp_frame(
-    src: tuple[int, int], dst: tuple[int, int], port: int, payload: bytes, vlan: int = 0,
+    src: tuple[int, int],
+    dst: tuple[int, int],
+    port: int,
+    payload: bytes,
+    vlan: int = 0,
     sport: int = 1000,
-) -> bytes:  # fmt: skip
-    """A datagram between two (mac, ipv4) ends to a UDP port."""
+) -> bytes:
+    """Build the frame of a UDP datagram between two (MAC, IPv4) addresses."""
     ip = struct.pack("!BBHHHBBHII", 0x45, 0, 28 + len(payload), 0, 0, 64, UDP, 0, src[1], dst[1])
     packet = bytearray(ip)
-    _checksum(packet, 0)
+    _update_checksum(packet, 0)
     udp = struct.pack("!HHHH", sport, port, 8 + len(payload), 0)
-    return _ether(dst[0], src[0], IPV4, vlan) + bytes(packet) + udp + payload
+    return _ethernet_header(dst[0], src[0], IPV4, vlan) + bytes(packet) + udp + payload
 
 
 def arp_frame(op: int, src: tuple[int, int], dst: tuple[int, int], vlan: int = 0) -> bytes:
-    """A request (to everybody) or a reply; dst = (mac, ipv4), mac 0 when it is asked for."""
+    """Build a broadcast ARP request or an ARP reply. In a request, the MAC address of `dst` is 0."""
     to = dst[0] if op == ARP_REPLY else BROADCAST
     body = struct.pack("!HHBBH", 1, IPV4, 6, 4, op)
     body += src[0].to_bytes(6, "big") + src[1].to_bytes(4, "big")
     body += dst[0].to_bytes(6, "big") + dst[1].to_bytes(4, "big")
-    return _ether(to, src[0], ARP, vlan) + body
+    return _ethernet_header(to, src[0], ARP, vlan) + body
 
 
 def udp_payload(data: bytes) -> bytes:
-    """What a datagram holds that `udp_frame` made, behind its VLAN tags."""
+    """Return the payload of a frame that `udp_frame` built, skipping any VLAN tags."""
     at = 14
-    while _tagged(data, at - 2):
+    while _has_vlan_tag(data, at - 2):
         at += 4
     return data[at + 28 :]
 
 
-def _ether(dst: int, src: int, kind: int, vlan: int) -> bytes:
+def _ethernet_header(dst: int, src: int, kind: int, vlan: int) -> bytes:
+    """Build an Ethernet header, with a VLAN tag unless `vlan` is 0."""
     tag = struct.pack("!HH", VLAN, vlan) if vlan else b""
     return dst.to_bytes(6, "big") + src.to_bytes(6, "big") + tag + struct.pack("!H", kind)
 
 
 Hosts = Mapping[int, str]
-"""Address -> name."""
+"""The name of each host, by MAC address."""
 NO_NAMES: Hosts = {}
 
 
 def mac_name(mac: int, hosts: Hosts = NO_NAMES) -> str:
-    """The name of a host, `h3` for what else may be a simulated one, `all`, `lldp`, or the address."""
+    """Format a MAC address as a host name such as `h3`, as `all` or `lldp`, or else in hexadecimal."""
     if mac in hosts:
         return hosts[mac]
     if mac == BROADCAST:
@@ -204,7 +223,7 @@ def mac_name(mac: int, hosts: Hosts = NO_NAMES) -> str:
 
 
 def brief_frame(data: bytes, hosts: Hosts = NO_NAMES) -> str:
-    """`udp h1>h3`, `arp h1>all`: who says what kind of thing to whom."""
+    """Summarize a frame by protocol, source and destination, as in `udp h1>h3`."""
     h = parse(data).headers
     if h[oxm.ETH_DST] == ABSENT:
         return f"{len(data)} bytes"

@@ -1,9 +1,6 @@
-"""What the fuzzer may do to a network, and how often.
+"""The fuzzing profile of a network: which inputs are generated, and how often.
 
-A failure and its repair are one atomic group, so shrinking never keeps a repair of
-something that did not break.
-
-Not here: what the inputs do (`outside.py`).
+A failure and its repair form an atomic group, so minimization never keeps the repair alone.
 """
 
 from __future__ import annotations
@@ -32,14 +29,19 @@ def profile(
     service: str = "",
     datagrams: bool = False,
 ) -> Profile:
-    """inputs: name of a choice -> weight.  count: how many inputs.  spacing: steps between them.
+    """Build the fuzzing profile for a topology.
 
-    service: an IPv4 address that hosts send to with the choice `flow`.  datagrams: the control network
-    carries datagrams between proxies and agents.
+    Args:
+        inputs: The weight of each kind of input.
+        count: The range of the number of inputs.
+        spacing: The range of steps between two inputs.
+        service: The IPv4 address that the input `flow` sends to.
+        datagrams: Whether the control network carries datagrams between proxies and agents.
     """
     if service and not is_address(service):
         raise TargetError(
-            f"service: {service!r} is no IPv4 address", remedy="such as 10.0.0.99; ports are drawn"
+            f"service: {service!r} is no IPv4 address",
+            remedy="give an address such as 10.0.0.99; demi chooses the ports",
         )
     makers = _makers(topology, service, datagrams)
     choices = tuple(
@@ -49,10 +51,7 @@ def profile(
 
 
 def drawn_inputs(config: Config, known: Sequence[str]) -> str:
-    """The setting `inputs`; the usual ones are those of them that are known in this network.
-
-    They are more for an application that is not one of `apps`.
-    """
+    """Return the `inputs` setting, expanding "usual" to the default inputs that this network supports."""
     if config["inputs"] != USUAL:
         return str(config["inputs"])
     usual = _YOURS if config["app"].endswith(".py") and not config["command"] else _OURS
@@ -60,14 +59,17 @@ def drawn_inputs(config: Config, known: Sequence[str]) -> str:
 
 
 _NEEDS = {
-    "flow": "--service 10.0.0.99 says where to", "agent": "it needs --coordination scl or rsm",
-    "lose": "it needs --coordination scl or rsm", "send": "it needs two hosts",
-    "arp": "it needs two hosts", "migrate": "it needs a host and two switches",
-}  # fmt: skip
+    "flow": "--service 10.0.0.99 says where to",
+    "agent": "this input needs --coordination scl or rsm",
+    "lose": "this input needs --coordination scl or rsm",
+    "send": "it needs two hosts",
+    "arp": "it needs two hosts",
+    "migrate": "this input needs at least one host and two switches",
+}
 
 
 def read_inputs(text: str, known: Sequence[str], network: str) -> dict[str, float]:
-    """`send:6 cut` as names and weights.  Raises TargetError for what is not among the known ones."""
+    """Parse a text such as `send:6 cut` into input weights. Raises TargetError for an unknown input."""
     inputs: dict[str, float] = {}
     for word in text.split():
         name, _, weight = word.partition(":")
@@ -82,109 +84,136 @@ def read_inputs(text: str, known: Sequence[str], network: str) -> dict[str, floa
             inputs[name] = 0
         if not 0 < inputs[name] < MANY:
             raise TargetError(
-                f"inputs: {word!r} is not name:weight", remedy="a positive number, as in send:6"
+                f"inputs: {word!r} is not name:weight",
+                remedy="give a positive weight, as in send:6",
             )
     return inputs
 
 
 def known_inputs(topology: Topology, service: str = "", datagrams: bool = False) -> list[str]:
-    """Names of all choices."""
+    """Return the names of all inputs that can be generated for this network."""
     return list(_makers(topology, service, datagrams))
 
 
 Maker = Callable[[Draw, Sequence[str], int], Sequence[External]]
 
 
-def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Maker]:
+def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Maker]:  # noqa: PLR0915
+    """Return the random generator of each kind of input that this network supports, by name."""
     hosts, switches = topology.hosts, topology.switches
     links = [(a, b) for a, _, b, _ in topology.links]
     ports = [(a, p) for a, p, _, _ in topology.links] + [(b, q) for _, _, b, q in topology.links]
 
-    def one(word: str, node: str, **args: object) -> External:
+    def make_input(word: str, node: str, **args: object) -> External:
+        """Build an input event for one node."""
         return External(Kind.INJECT, (node,), word, args or None)
 
-    def talk(word: str) -> Maker:
+    def traffic(word: str) -> Maker:
+        """Return a generator of `send` or `arp` inputs."""
+
         def make(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+            """Generate traffic between two different random hosts."""
             src = draw(len(hosts))
             dst = (src + 1 + draw(len(hosts) - 1)) % len(hosts)
-            return [one(word, hosts[src], to=hosts[dst])]
+            return [make_input(word, hosts[src], to=hosts[dst])]
 
         return make
 
     def migrate(draw: Draw, names: Sequence[str], i: int) -> list[External]:
-        return [one("migrate", hosts[draw(len(hosts))], to=switches[draw(len(switches))])]
+        """Generate a move of a random host to a random switch."""
+        return [make_input("migrate", hosts[draw(len(hosts))], to=switches[draw(len(switches))])]
 
     def cut(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the failure of a random link, and its repair."""
         link = links[draw(len(links))]
         return [External(Kind.CUT, link), External(Kind.HEAL, link)]
 
     def cut_for_good(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the permanent failure of a random link."""
         return [External(Kind.CUT, links[draw(len(links))])]
 
     def crash(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the crash of a random switch, and its restart."""
         node = (switches[draw(len(switches))],)
         return [External(Kind.CRASH, node), External(Kind.RESTART, node)]
 
     def switch_down(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the permanent crash of a random switch."""
         return [External(Kind.CRASH, (switches[draw(len(switches))],))]
 
     known = frozenset((*hosts, *switches))
 
-    def owning(names: Sequence[str]) -> list[str]:
+    def controller_names(names: Sequence[str]) -> list[str]:
+        """Return those node names that belong to controllers."""
         return [name for name in names if name not in known]
 
     def controller(draw: Draw, names: Sequence[str], i: int) -> list[External]:
-        owners = owning(names)
+        """Generate the crash of a random controller, and its restart."""
+        owners = controller_names(names)
         node = (owners[draw(len(owners))],)
         return [External(Kind.CRASH, node), External(Kind.RESTART, node)]
 
     def kill(draw: Draw, names: Sequence[str], i: int) -> list[External]:
-        owners = owning(names)
+        """Generate the permanent crash of a random controller."""
+        owners = controller_names(names)
         return [External(Kind.CRASH, (owners[draw(len(owners))],))]
 
-    def both(first: str, second: str, ours: bool) -> Maker:
+    def paired(first: str, second: str, ours: bool) -> Maker:
+        """Return a generator of two paired inputs for a switch if `ours`, or else for a controller."""
+
         def make(draw: Draw, names: Sequence[str], i: int) -> list[External]:
-            nodes = switches if ours else owning(names)
+            """Generate the first input and then the second, for one random node."""
+            nodes = switches if ours else controller_names(names)
             node = nodes[draw(len(nodes))]
-            return [one(first, node), one(second, node)]
+            return [make_input(first, node), make_input(second, node)]
 
         return make
 
     def port(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the removal of a random link port, and its return."""
         where, number = ports[draw(len(ports))]
-        return [one("portdel", where, port=number), one("portadd", where, port=number)]
+        return [
+            make_input("portdel", where, port=number),
+            make_input("portadd", where, port=number),
+        ]
 
     def drop(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the loss of one frame on a random link."""
         link = links[draw(len(links))]
         return [External(Kind.DROP, link if draw(2) else (link[1], link[0]))]
 
     def wait(draw: Draw, names: Sequence[str], i: int) -> list[External]:
-        return [one("wait", names[0], seconds=1 + draw(10))]
+        """Generate a wait of 1 to 10 seconds."""
+        return [make_input("wait", names[0], seconds=1 + draw(10))]
 
     def flow(draw: Draw, names: Sequence[str], i: int) -> list[External]:
-        return [one("send", hosts[draw(len(hosts))], to=service, port=1 + draw(FLOW_PORTS))]
+        """Generate a datagram from a random host to a random port of the service address."""
+        return [make_input("send", hosts[draw(len(hosts))], to=service, port=1 + draw(FLOW_PORTS))]
 
     def reload(draw: Draw, names: Sequence[str], i: int) -> list[External]:
-        return [one("reload", names[0])]
+        """Generate a configuration reload of the first controller."""
+        return [make_input("reload", names[0])]
 
     makers: dict[str, Maker] = {"wait": wait, "reload": reload, "crash": crash, "down": switch_down}
-    makers |= {"controller": controller, "kill": kill, "block": both("block", "unblock", True)}
+    makers |= {"controller": controller, "kill": kill, "block": paired("block", "unblock", True)}
     makers |= {
-        "channel": both("disconnect", "reconnect", True),
-        "twice": both("reopen", "lapse", True),
-        "pause": both("pause", "resume", False),
-        "part": _of_a_control_link(topology, "part", "join"),
-        "split": _of_a_control_link(topology, "part"),
-        "peers": _of_a_control_link(topology, "part", peers=True),
-        "lag": _of_a_control_link(topology, "block", "unblock"),
+        "channel": paired("disconnect", "reconnect", True),
+        "twice": paired("reopen", "lapse", True),
+        "pause": paired("pause", "resume", False),
+        "part": _control_link_maker(topology, "part", "join"),
+        "split": _control_link_maker(topology, "part"),
+        "peers": _control_link_maker(topology, "part", peers=True),
+        "lag": _control_link_maker(topology, "block", "unblock"),
     }
     if datagrams:
-        makers |= {"agent": lambda draw, names, i: [one("agent", switches[draw(len(switches))])]}
-        makers |= {"lose": _lost_to_a_controller(topology)}
+        makers |= {
+            "agent": lambda draw, names, i: [make_input("agent", switches[draw(len(switches))])]
+        }
+        makers |= {"lose": _control_loss_maker(topology)}
     if hosts and service:
         makers["flow"] = flow
     if len(hosts) > 1:
-        makers |= {"send": talk("send"), "arp": talk("arp")}
+        makers |= {"send": traffic("send"), "arp": traffic("arp")}
     if len(switches) > 1 and hosts:
         makers["migrate"] = migrate
     if links:
@@ -192,14 +221,12 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
     return makers
 
 
-def _of_a_control_link(topology: Topology, *words: str, peers: bool = False) -> Maker:
-    """Inputs about a link between a controller and a switch, or between two controllers.
-
-    peers: only the latter, and nothing for a controller that is alone.
-    """
+def _control_link_maker(topology: Topology, *words: str, peers: bool = False) -> Maker:
+    """Return a generator of the inputs `words` for a control link; with `peers`, only between controllers."""
     switches, network = topology.switches, frozenset((*topology.hosts, *topology.switches))
 
     def make(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the inputs for one random control link, if there is any."""
         owners = [name for name in names if name not in network]
         ends = [(a, b) for a in owners for b in switches if not peers]
         ends += [(a, b) for at, a in enumerate(owners) for b in owners[at + 1 :]]
@@ -209,11 +236,12 @@ def _of_a_control_link(topology: Topology, *words: str, peers: bool = False) -> 
     return make
 
 
-def _lost_to_a_controller(topology: Topology) -> Maker:
-    """The oldest datagram on the way from a switch to a controller is lost."""
+def _control_loss_maker(topology: Topology) -> Maker:
+    """Return a generator of inputs that drop the oldest message from a switch to a controller."""
     network = frozenset((*topology.hosts, *topology.switches))
 
     def make(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+        """Generate the loss of a message from a random switch to a random controller."""
         owners = [name for name in names if name not in network]
         switch = topology.switches[draw(len(topology.switches))]
         return [External(Kind.DROP, (switch, owners[draw(len(owners))]))]

@@ -1,9 +1,6 @@
-"""Reading a network: labels, contents, digests of what is in flight and of nodes.
+"""The read-only half of the network world: labels, payloads and digests of events and nodes.
 
-What a message says is read from its bytes when somebody asks, so a run that nobody looks
-at pays nothing for being readable.
-
-Not here: running it (`world.py`), which this is a part of; what invariants see (`view.py`).
+Messages are decoded only on request, so runs that nobody inspects do not pay for it.
 """
 
 from __future__ import annotations
@@ -28,7 +25,7 @@ from demi.targets.sdn.view import NetworkView
 
 
 class Reading(Flight):
-    """The reading half of `NetworkWorld`, over what that keeps."""
+    """The part of `NetworkWorld` that describes its events and state without changing them."""
 
     clock: Clock
     hosts: Hosts
@@ -42,15 +39,18 @@ class Reading(Flight):
     _last: tuple[Event, Item] | None
 
     def external(self, event: Event) -> External:
+        """Return the external input that an event stands for."""
         return self.outside.external(event)
 
     def _item(self, event: Event) -> Item:
+        """Return the frame or message that a delivery event carries, even just after its delivery."""
         if self._last is not None and self._last[0] == event:
             return self._last[1]
         item: Item = self.network.peek(event)
         return item
 
     def label(self, event: Event) -> str:
+        """Return an event's short name: its message type, timer name or input label."""
         if event[0] == DELIVER:
             item = self._item(event)
             if isinstance(item, bytes):
@@ -61,6 +61,7 @@ class Reading(Flight):
         return NAMES[event[2]] if event[0] == TIMER else self.external(event).label
 
     def fingerprint(self, event: Event) -> object:
+        """Return a key that identifies equivalent messages across runs, or None for other events."""
         if event[0] != DELIVER:
             return None
         item = self._item(event)
@@ -71,6 +72,7 @@ class Reading(Flight):
         return item.packet.data, item.port
 
     def payload(self, event: Event) -> Any:
+        """Return the JSON form of an event's message or arguments, for display."""
         if event[0] != DELIVER:
             return None if event[0] == TIMER else self.external(event).args
         item = self._item(event)
@@ -81,18 +83,23 @@ class Reading(Flight):
         return {"packet": brief_frame(item.packet.data, self.hosts), "port": item.port}
 
     def _read(self, message: bytes) -> dict[str, Any]:
+        """Return the JSON form of an OpenFlow message, with host names for addresses."""
         return readable.readable(message, self.hosts)
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        """Return the messages in flight from `src` to `dst`, oldest first."""
         return self.network.channel(dst, src)
 
     def channels(self) -> Sequence[tuple[int, int]]:
+        """Return the network's channels as (destination, source) pairs."""
         return self.network.channels()
 
     def node_digest(self, node: int) -> str:
+        """Return a short hash of one node's observable state."""
         return hashlib.blake2b(repr(self.view.fields(node)).encode(), digest_size=4).hexdigest()
 
     def digest(self) -> bytes:
+        """Return a hash of the whole network state, including messages in flight and the time."""
         flight = [
             (d, s, [repr(self._item(e)) for e in self.in_flight(d, s)]) for d, s in self.channels()
         ]
@@ -102,12 +109,12 @@ class Reading(Flight):
         return hashlib.blake2b(whole.encode(), digest_size=16).digest()
 
     def tables_version(self) -> int:
-        """Changes with every change of a table, group or port of any switch."""
+        """Return a number that changes whenever any switch's tables, groups or ports change."""
         switches = self.wiring.switches.values()
         return sum(switch.forwarding.version + 1 for switch in switches if switch is not None)
 
     def switch(self, name: str) -> Switch | None:
-        """A switch by name; None while it is down.  Raises TargetError for an unknown one."""
+        """Return the named switch, or None while it is down. Raises TargetError for an unknown name."""
         if name not in self.wiring.switches:
             raise TargetError(
                 f"no switch {name!r}", remedy="known: " + ", ".join(self.topology.switches)

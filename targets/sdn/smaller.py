@@ -1,10 +1,4 @@
-"""Smaller networks and simpler inputs, for the minimizer.
-
-Which hosts, links and switches a bug needs is half of its explanation, and so is how
-long one has to wait for it.
-
-Not here: trying them (`demi/minimizer/passes/topology.py`, `demi/minimizer/passes/values.py`).
-"""
+"""Smaller networks and shorter waits, for the minimizer to try."""
 
 from __future__ import annotations
 
@@ -24,13 +18,13 @@ from demi.targets.sdn.world import NetworkWorld
 
 
 def parts(config: Config) -> Parts:
-    """Hosts, then switches, then links between switches that stay."""
+    """Return the hosts, switches and links that the minimizer may remove, in that order."""
     names = tuple(find_topology(config["topology"]).parts())
-    return Parts(names, lambda gone: _without(config, gone), _world)
+    return Parts(names, lambda gone: _without(config, gone), _smaller_world)
 
 
 def _without(config: Config, gone: Sequence[str]) -> Config:
-    """The configuration of the network less these parts: topology, policy and drawn inputs."""
+    """Return the configuration with these parts removed from its topology, policy and inputs."""
     whole = find_topology(config["topology"])
     left = without(whole, gone)
     policy = find_policy(config["policy"], whole)
@@ -52,7 +46,7 @@ def _without(config: Config, gone: Sequence[str]) -> Config:
 
 
 def _policy(policy: Policy, hosts: frozenset[str], switches: frozenset[str]) -> str:
-    """What is left of a policy, as text; "" for the default."""
+    """Return, as JSON, the policy rules that concern only the remaining nodes; "" means the default."""
     rules: dict[str, list[list[str]]] = {}
     if policy.isolate:
         rules["isolate"] = [[a, b] for a, b in sorted(policy.isolate) if {a, b} <= hosts]
@@ -67,14 +61,15 @@ def _policy(policy: Policy, hosts: frozenset[str], switches: frozenset[str]) -> 
     return json.dumps(rules) if rules else ""
 
 
-def _world(world: World, config: Config) -> World:
+def _smaller_world(world: World, config: Config) -> World:
+    """Build a world for a smaller topology that reuses the controllers of `world`."""
     return cast(NetworkWorld, world).smaller(find_topology(config["topology"]))
 
 
 def simpler(inputs: Sequence[External]) -> Iterator[list[External]]:
-    """Two waits in a row as one; then each wait of one second, of half the time, of a second less.
+    """Yield simpler input lists, by merging two consecutive waits or shortening one.
 
-    The sum of all waits never grows, and with it stays their number or falls.
+    Neither the total waiting time nor the number of waits ever grows.
     """
     waits = [at for at, one in enumerate(inputs) if one.label == "wait"]
     for at in waits:
@@ -89,9 +84,11 @@ def simpler(inputs: Sequence[External]) -> Iterator[list[External]]:
 
 
 def _seconds(wait: External) -> float:
+    """Return the duration of a wait input."""
     return float(wait.args["seconds"])
 
 
 def _of(wait: External, seconds: float) -> External:
+    """Return a copy of a wait input with another duration."""
     whole = int(seconds) if seconds == int(seconds) else seconds
     return replace(wait, args={**wait.args, "seconds": whole})

@@ -1,10 +1,7 @@
-"""A folder that all controllers of a network share, as a backup shares the primary's database.
+"""A temporary folder that all controllers of a network share. It survives crashes, but not runs.
 
-What survives a crash is files, so a run begins with the folder empty and nothing else
-has to know of it; no trace names its path.
-
-Folders of a process and of the workers forked from it lie in one, which goes when that process ends:
-a worker may be killed at any time.
+The folders of a process and its forked workers have one parent, which that process removes on exit,
+because a worker may be killed at any time.
 """
 
 from __future__ import annotations
@@ -22,36 +19,38 @@ _TOP: list[str] = []  # the folder of all folders, made with the first
 
 
 class Store:
-    """The folder is made when its path is first asked for."""
+    """The controllers' shared folder, which is created on first use."""
 
     def __init__(self) -> None:
         self._path = ""
 
     @property
     def used(self) -> bool:
-        """Does anybody know where it is?"""
+        """Whether the folder has been created."""
         return bool(self._path)
 
     @property
     def path(self) -> str:
+        """The folder's path. Reading it creates the folder if necessary."""
         if not self._path:
-            self._path = tempfile.mkdtemp(dir=_top())
+            self._path = tempfile.mkdtemp(dir=_parent_folder())
         return self._path
 
     def file(self, name: str, text: str) -> str:
-        """The path of a file that is not part of what is shared, and never cleared."""
-        path = Path(_top()) / name
+        """Write a helper file outside the shared folder, and return its path. `clear` does not remove it."""
+        path = Path(_parent_folder()) / name
         path.write_text(text, "utf-8")
         return str(path)
 
     def clear(self) -> None:
-        """Nothing was ever written."""
+        """Delete all files in the shared folder."""
         if self._path:
             for file in Path(self._path).iterdir():
                 file.unlink()
 
 
-def _top() -> str:
+def _parent_folder() -> str:
+    """Return this process's parent folder for stores, creating it in memory if possible."""
     if not _TOP:
         place = _MEMORY if os.access(_MEMORY, os.W_OK) else None
         _TOP.append(tempfile.mkdtemp(prefix="demi-store-", dir=place))

@@ -1,9 +1,7 @@
-"""What invariants and traces see of a network.
+"""The view of a network that invariants and traces see.
 
-What must hold of a network holds when it has come to rest and been given time, so the
-view says whether it is *settled* now; what is wrong only before that is transient.
-
-A switch shows its ports and flow entries, one field each, so a trace shows which entry changed.
+Each port and flow entry of a switch is one field, so a trace shows which entry changed. The network is
+"settled" when it is quiescent and its allowed time has passed; violations before that are transient.
 """
 
 from __future__ import annotations
@@ -26,10 +24,7 @@ GONE = "gone"
 
 
 class NetworkView(View):
-    """world: to be read only.  settled: nothing is in flight and granted time is used up.
-
-    settlements: how many times that was so, one count per rest.
-    """
+    """A read-only view of a network. `settled` says whether it is quiescent and fully connected."""
 
     def __init__(self, world: NetworkWorld) -> None:
         self.world = world
@@ -39,20 +34,22 @@ class NetworkView(View):
         self._seen: dict[int, dict[str, Any]] = {}
 
     def update(self, events: Sequence[Event]) -> None:
-        """After a step: is the network at rest?"""
-        self.settled = is_quiescent(events) and self._whole()
+        """Recompute `settled` after a step."""
+        self.settled = is_quiescent(events) and self._is_control_plane_up()
 
     def touch(self, node: int) -> None:
-        """A step runs this node."""
+        """Mark `node` as the only node changed by the current step so far."""
         self.touched = (node,)
 
     def also(self, node: int) -> None:
-        """The step changes this one too."""
+        """Mark one more node as changed by the current step."""
         if node not in self.touched:
             self.touched = (*self.touched, node)
 
-    def _whole(self) -> bool:
-        """Every controller is alive and every switch that is up talks to one, unhindered."""
+    def _is_control_plane_up(self) -> bool:
+        """Return whether every running switch is connected to a controller, and nothing is blocked
+        or paused.
+        """
         world = self.world
         if world.held or world.paused or not any(c.alive for c in world.controllers):
             return False
@@ -63,7 +60,10 @@ class NetworkView(View):
         )
 
     def state(self, node: int) -> Any:
-        """A dict of fields; None while the node is down.  What a switch lost since is `gone`."""
+        """Return a node's fields, or None while it is down.
+
+        A switch's removed entries are shown as `gone`.
+        """
         fields = self.fields(node)
         if fields is None or self.names[node] not in self.world.topology.dpids:
             return fields
@@ -72,6 +72,7 @@ class NetworkView(View):
         return state
 
     def fields(self, node: int) -> dict[str, Any] | None:
+        """Return the current fields of a controller, host or switch, or None while it is down."""
         world, name = self.world, self.names[node]
         if node < len(world.controllers):
             return {"up": True} if world.controllers[node].alive else None
@@ -79,10 +80,11 @@ class NetworkView(View):
         if host is not None:
             return {"at": f"{host.at[0]}:{host.at[1]}", "heard": host.heard}
         switch = world.wiring.switches[name]
-        return None if switch is None else _switch(switch, world.hosts)
+        return None if switch is None else _switch_fields(switch, world.hosts)
 
 
-def _switch(switch: Switch, hosts: Hosts) -> dict[str, Any]:
+def _switch_fields(switch: Switch, hosts: Hosts) -> dict[str, Any]:
+    """Return a switch's ports, flow entries and groups as named fields."""
     fields: dict[str, Any] = {}
     for number, up in sorted(switch.forwarding.ports.items()):
         fields[f"port {number}"] = "up" if up else "down"
@@ -97,7 +99,7 @@ def _switch(switch: Switch, hosts: Hosts) -> dict[str, Any]:
 
 
 def flow_name(table: int, priority: int, match: Match, hosts: Hosts) -> str:
-    """`1: h1>h3`, `t2 p100 eth_type=0x800`: short where it is a plain learned entry."""
+    """Name a flow entry by its match: `1: h1>h3` for a plain learned one, else `t2 p100 eth_type=0x800`."""
     exact = {index: value for index, value, mask in match if mask == oxm.full_mask(index)}
     head = f"t{table} " if table else ""
     if len(exact) == len(match) and set(exact) <= {oxm.IN_PORT, oxm.ETH_SRC, oxm.ETH_DST} and exact:

@@ -1,12 +1,8 @@
-"""The world of an OpenFlow network around real controllers: every message and every hop is an event.
+"""The world of an OpenFlow network with real controllers, in which every message and hop is an event.
 
-A switch and a host are functions without I/O and a controller is bytes in and bytes out,
-so one step is always the same: hand one item to one node, let it come to rest, put what it said in flight.
-
-Channels are FIFO per ordered pair, so messages of two switches overtake one another and those of one do
-not.  The handshake with each switch is done before a run starts; later ones are events.
-Not here: what is in flight (`flight.py`), control channels (`channels.py`), reading (`reading.py`), what
-the outside may do (`outside.py`), when timers fire (`clock.py`), what must hold (`check/`).
+A step delivers one item to one node, runs it until it is quiescent, and puts its output in flight.
+Channels are FIFO per ordered pair of nodes. The initial handshakes happen before a run starts; later
+ones are events. The base classes are in `flight.py`, `reading.py` and `channels.py`.
 """
 
 from __future__ import annotations
@@ -37,23 +33,34 @@ HANDSHAKE_MAX = 20_000  # deliveries before a run starts; a controller that talk
 
 
 class NetworkWorld(Channels):
-    """A topology and the controllers in charge of it.
+    """A simulated network with its controllers.
 
-    settle: virtual seconds that pass by themselves after each input.  announce: every host asks for its
-    own address before a run starts, as hosts do.  store: what the controllers share.  switches: gives, for
-    each run, what makes its switches.  domains: for each controller the switches that it reaches; without
-    any, each reaches all.  in_band: the control network has no cables of its own, and a controller is at the
-    first switch of its domain.  places: hosts have an address of the place where they are, and say so when
-    they are plugged in.
+    Attributes:
+        settle: The virtual seconds that may pass after each input.
+        announce: Whether every host sends a gratuitous ARP before a run starts.
+        store: The controllers' shared folder.
+        switches: Returns the switch factory for each run.
+        domains: The switches that each controller reaches; by default, all.
+        in_band: Whether control traffic uses the data links, each controller being at its first switch.
+        places: Whether hosts have location-based addresses, which they announce when plugged in.
     """
 
     def __init__(
-        self, topology: Topology, controllers: Sequence[Controller], *, settle: float = 0.0,
-        timers: str = "ordered", table_size: int = TABLE_SIZE, handshake: bool = True,
-        announce: bool = False, store: Store | None = None,
+        self,
+        topology: Topology,
+        controllers: Sequence[Controller],
+        *,
+        settle: float = 0.0,
+        timers: str = "ordered",
+        table_size: int = TABLE_SIZE,
+        handshake: bool = True,
+        announce: bool = False,
+        store: Store | None = None,
         switches: Callable[[], MakeSwitch] = lambda: Switch,
-        domains: Sequence[Sequence[str]] = (), places: bool = False, in_band: bool = False,
-    ) -> None:  # fmt: skip
+        domains: Sequence[Sequence[str]] = (),
+        places: bool = False,
+        in_band: bool = False,
+    ) -> None:
         self.topology = topology
         self.controllers = controllers
         owners = [controller.name for controller in controllers]
@@ -96,22 +103,30 @@ class NetworkWorld(Channels):
         self.wiring: Wiring = Wiring(topology, table_size)
 
     def kind(self, name: str) -> str:
-        """`c` for a controller, `s` for a switch, `h` for a host."""
+        """Return a node's kind: `c` for a controller, `s` for a switch, `h` for a host."""
         return "s" if name in self.topology.dpids else "h" if name in self.topology.macs else "c"
 
     def smaller(self, topology: Topology) -> NetworkWorld:
-        """The same controllers in charge of another network; only one of the two is ever in use."""
+        """Return a world with the same controllers and another topology. Only one may be in use at a time."""
         return NetworkWorld(
-            topology, self.controllers, settle=self._settle, timers=self.capabilities.timers,
-            table_size=self._table_size, handshake=self._handshake, announce=self._announce,
-            store=self._store, switches=self._switches, domains=self._domains, places=self.places,
+            topology,
+            self.controllers,
+            settle=self._settle,
+            timers=self.capabilities.timers,
+            table_size=self._table_size,
+            handshake=self._handshake,
+            announce=self._announce,
+            store=self._store,
+            switches=self._switches,
+            domains=self._domains,
+            places=self.places,
             in_band=self.in_band,
-        )  # fmt: skip
+        )
 
     # ---- the life of a run
 
     def reset(self, seed: int) -> Step:
-        """Start over: every switch connected to every controller, nothing learned."""
+        """Start a new run, with fresh controllers connected to empty switches."""
         self.seed = seed
         self.events = []
         self.current = step = Step(BOOT)
@@ -154,7 +169,9 @@ class NetworkWorld(Channels):
         return step
 
     def _note_silence(self) -> None:
-        """A program that does not speak OpenFlow would else show as a network that loses packets."""
+        """Add a notice for each controller that answered no switch, which would otherwise look like
+        packet loss.
+        """
         for node, controller in enumerate(self.controllers):
             links = [(node, switch) for switch in self.by_dpid.values()]
             answered = any(link in self.open and link in self._rest for link in links)
@@ -165,6 +182,7 @@ class NetworkWorld(Channels):
                 )
 
     def _finish_handshake(self) -> None:
+        """Deliver all handshake messages as part of the boot step. Raises TargetError if they never end."""
         boot = self.current
         failure = boot.failure
         for _ in range(HANDSHAKE_MAX):
@@ -176,8 +194,8 @@ class NetworkWorld(Channels):
             failure = failure or one.failure
         else:
             raise TargetError(
-                f"the controller still talks after {HANDSHAKE_MAX} messages of the handshake",
-                remedy="does the application flood, or answer its own messages?",
+                f"the controller has not finished its handshake after {HANDSHAKE_MAX} messages",
+                remedy="check whether the application floods packets or responds to its own messages",
             )
         boot.sent = []
         boot.armed = sorted((TIMER, *key, n) for key, (n, _, _) in self.clock.armed.items())
@@ -185,13 +203,15 @@ class NetworkWorld(Channels):
         self.current = boot
 
     def enabled(self) -> Sequence[Event]:
+        """Return the events that can happen next, sorted."""
         return self.events
 
     def step(self, event: Event) -> Step:
+        """Execute an event if it is enabled, and return the resulting step."""
         return self.take(event) if self.allowed(event) else Step(event, False)
 
     def take(self, event: Event) -> Step:
-        """`step` for an event known to be enabled."""
+        """Execute an event that is known to be enabled."""
         self.current = step = Step(event)
         kind, node, peer, _ = event
         self.view.touch(node)
@@ -215,16 +235,18 @@ class NetworkWorld(Channels):
         return step
 
     def observe(self) -> NetworkView:
+        """Return the read-only view of the network for invariants."""
         return self.view
 
     def close(self) -> None:
-        """End every controller."""
+        """Shut down all controllers."""
         for controller in self.controllers:
             controller.close()
 
     # ---- one node runs
 
     def _deliver(self, node: int, peer: int, item: Item) -> None:
+        """Deliver a frame, control message or datagram from `peer` to `node`."""
         name = self.names[node]
         if isinstance(item, Between):
             self.hear(node, peer, item)
@@ -249,7 +271,7 @@ class NetworkWorld(Channels):
             self.emit(name, switch.packet(item.port, item.packet, self.clock.now))
 
     def _hear(self, host: Host, packet: Packet) -> None:
-        """A frame reaches a host; it answers when somebody asks for its address."""
+        """Deliver a frame to a host, which replies if it is an ARP request for its address."""
         headers = packet.headers
         if headers[oxm.ETH_TYPE] == LLDP:
             return
@@ -260,18 +282,19 @@ class NetworkWorld(Channels):
             self.host_sends(host, arp_frame(ARP_REPLY, host.ends, asker))
 
     def announce(self, host: Host) -> None:
-        """A host asks for its own address, as hosts do when they are plugged in."""
+        """Make a host send a gratuitous ARP request, as it does when plugged in."""
         if self.places:
             host.ip = address_of(self.topology.dpids[host.at[0]], host.at[1])
         self.host_sends(host, arp_frame(ARP_REQUEST, host.ends, (0, host.ip)))
 
     def host_sends(self, host: Host, data: bytes) -> None:
-        """A frame leaves a host; it is lost when nothing is at the other end."""
+        """Put a host's frame in flight to its switch, or drop it if the host is disconnected."""
         where, port = host.at
         if self.wiring.switches[where] is not None and host.at not in self.wiring.out:
             self.push(self.index[host.name], self.index[where], Frame(parse(data), port))
 
     def _fire(self, node: int, event: Event) -> None:
+        """Fire a timer: run the controller's due timers, or expire the switch's flow entries."""
         now = self.clock.fire(event)
         self.chatter = 0
         if not self.events or self.events[0][0] != DELIVER:
@@ -288,7 +311,7 @@ class NetworkWorld(Channels):
     # ---- what is put in flight
 
     def emit(self, name: str, effects: Iterable[Effect]) -> None:
-        """What a switch did: packets by ports, messages to controllers."""
+        """Put a switch's outgoing packets and control messages in flight, and update its expiry timer."""
         node = self.index[name]
         self.view.also(node)
         for effect in effects:
@@ -307,11 +330,12 @@ class NetworkWorld(Channels):
             self.clock.set(node, EXPIRE, switch.deadline(), self.current)
 
     def secondary(self, name: str, who: int, data: bytes) -> bool:
-        """Is this something that a secondary controller is not told?"""
+        """Return whether a message is withheld from the controller `who` because its role is secondary."""
         switch = self.wiring.switches[name]
         return switch is not None and switch.roles.get(who) == 3 and data[1] != Type.PORT_STATUS
 
     def _onto(self, node: int, name: str, effect: ToWire) -> None:
+        """Put a packet that leaves a switch port in flight to the other end of its link."""
         end = self.wiring.far_end((name, effect.port))
         if effect.packet.headers[oxm.ETH_TYPE] == LLDP:
             self.probed[name, effect.port] = self.clock.now
@@ -321,20 +345,28 @@ class NetworkWorld(Channels):
             self.push(node, self.index[end[0]], Frame(effect.packet, end[1]))
 
     def spread(self, told: Iterable[tuple[str, Effect]]) -> None:
-        """Effects of a change of the wiring, at the switches that notice."""
+        """Emit the (switch, effect) notifications that a wiring change has caused."""
         for name, effect in told:
             self.emit(name, (effect,))
 
     # ---- what the outside offers
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Offer external inputs, and return their events."""
         return self.outside.offer(externals)
 
     def withdraw(self, event: Event) -> None:
+        """Withdraw an external input that was offered and not yet executed."""
         self.outside.withdraw(event)
 
     def checkpoint(self) -> object:
-        raise NotImplementedError("controllers cannot be copied; run the schedule again")
+        """Raise NotImplementedError: controllers cannot be checkpointed."""
+        raise NotImplementedError(
+            "SDN controllers cannot be checkpointed; run the schedule again instead"
+        )
 
     def restore(self, saved: object) -> None:
-        raise NotImplementedError("controllers cannot be copied; run the schedule again")
+        """Raise NotImplementedError: controllers cannot be restored from a checkpoint."""
+        raise NotImplementedError(
+            "SDN controllers cannot be checkpointed; run the schedule again instead"
+        )

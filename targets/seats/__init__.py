@@ -1,10 +1,8 @@
-"""A plane with one seat, in C, Go, Java and Node: each server looks whether it is free, and sells it later.
+"""A server that sells one seat, written in C, Go, Java and Node, each with a check-then-act race.
 
-The same wrong assumption, that nothing happens between a question and its answer, is in
-every language, and one description of the clients and of what must hold finds it in all of them.
-
-`demi fuzz seats --bug java`.  A server is compiled when it is first used, into the folder of demi's runs.
-Needs a compiler or runtime (Debian: gcc, golang-go, default-jdk-headless, nodejs).
+One description of the clients and the invariant finds the bug in all four, as in `demi fuzz seats --bug
+java`. A server is compiled on first use, and needs its compiler or runtime (Debian: gcc, golang-go,
+default-jdk-headless, nodejs).
 """
 
 from __future__ import annotations
@@ -34,11 +32,11 @@ LANGUAGES = {
     "java": ("Server.java", "javac", "default-jdk-headless", "javac -d . {source}", _JAVA),
     "node": ("server.js", "node", "nodejs", "", "node {source}"),
 }
-"""Name -> its source, the program that it needs, the package of Debian, how to compile, how to run."""
+"""For each language: the source file, required program, Debian package, and compile and run commands."""
 
 
 def command(language: str) -> str:
-    """How to run the server; it is compiled now if that is needed.  Raises TargetError without a compiler."""
+    """Return the command that runs the server, compiling it first if needed. Raises TargetError."""
     if language not in LANGUAGES:
         raise TargetError(f"no server in {language!r}", remedy="known: " + ", ".join(LANGUAGES))
     name, needs, package, compile_it, run = LANGUAGES[language]
@@ -62,7 +60,7 @@ def command(language: str) -> str:
 
 
 def server(language: str, careful: bool) -> Server:
-    """careful: it looks again before it sells."""
+    """Describe the seat server in a language. A `careful` one checks again before it sells."""
     return Server(f"{command(language)} {PORT} {int(careful)}", shows={"sold": r"^sold (\d+)$"})
 
 

@@ -1,11 +1,9 @@
-"""The target `shop`: eight FastAPI and aiohttp services, and ten published kinds of defects between them.
+"""The `shop` target: eight FastAPI and aiohttp services, with ten well-known kinds of bug between them.
 
-Each of these services passes its own tests; what breaks is an order of messages, a lost
-answer or a slow one between two that are right by themselves.  So each defect is one condition in one
-service (`bug == "..."`), and without it the code is what the field's literature advises.
-
-The services know nothing of demi: `front.py` (web, catalog), `orders.py` (orders, payments, shipping),
-`goods.py` (carts, stock, accounts).  Not here: files and databases, so no service crashes.
+Each bug needs a particular message order, or a lost or slow response, and is one `bug == "..."`
+condition in one service. The services do not depend on demi: `front.py` has web and catalog,
+`orders.py` has orders, payments and shipping, and `goods.py` has carts, stock and accounts. No service
+crashes.
 """
 
 from __future__ import annotations
@@ -28,6 +26,7 @@ TRIES_MAX = 3
 
 
 async def buyer(host: Any) -> Buyer:
+    """Create the buyer that lives on a host."""
     return Buyer(host.name)
 
 
@@ -46,10 +45,17 @@ BUGS = [
 TARGET = services(
     "shop",
     {
-        "ann": buyer, "bob": buyer, "clerk": buyer,
-        "web": front.web, "catalog": front.catalog,
-        "carts": goods.carts, "stock": goods.stock, "accounts": goods.accounts,
-        "orders": orders.orders, "payments": orders.payments, "shipping": orders.shipping,
+        "ann": buyer,
+        "bob": buyer,
+        "clerk": buyer,
+        "web": front.web,
+        "catalog": front.catalog,
+        "carts": goods.carts,
+        "stock": goods.stock,
+        "accounts": goods.accounts,
+        "orders": orders.orders,
+        "payments": orders.payments,
+        "shipping": orders.shipping,
     },
     settings={"bug": "none"},
     bugs=[Bug(name, doc, {"bug": name}, finds) for name, doc, finds in BUGS],
@@ -58,44 +64,52 @@ TARGET = services(
     weights={"delay": 4.0, "fail_after": 4.0},
     life=LIFE_SECONDS,
     packages=("demi.targets.shop",),
-)  # fmt: skip
+)
 
 
 @TARGET.input("ann", "bob", weight=3.0, then=["", "track", "cancel"])
 async def buy(host: Any, then: str) -> None:
+    """Buy a pen, and then optionally track or cancel the order."""
     await host.state.buy(then)
 
 
 @TARGET.input("ann", "bob", item=["pen", "ink"])
 async def put(host: Any, item: str) -> None:
+    """Put an item into the cart."""
     await host.state.put(item)
 
 
 @TARGET.input("ann", "bob")
 async def look(host: Any) -> None:
+    """Look up the price in the catalog."""
     await host.state.look()
 
 
 @TARGET.input("ann", "bob", weight=0.5)
 async def leave(host: Any) -> None:
+    """Close the buyer's account."""
     await host.state.leave()
 
 
 @TARGET.input("clerk", price=[2, 3])
 async def reprice(host: Any, price: int) -> None:
+    """Change the price of a pen."""
     await host.state.reprice(price)
 
 
 CALLS = [
-    ("web", "orders"), ("orders", "payments"), ("orders", "shipping"), ("shipping", "accounts"),
-]  # fmt: skip
+    ("web", "orders"),
+    ("orders", "payments"),
+    ("orders", "shipping"),
+    ("shipping", "accounts"),
+]
 TARGET.fault("fail_after", "orders", "payments")
 TARGET.fault("cut", "payments", "accounts")
 
 
 @TARGET.external
 def slow(draw: Draw) -> External:
-    """One call takes long."""
+    """Delay one random call between two services."""
     return delay(*draw.choice(CALLS), seconds=SLOW_SECONDS)
 
 
@@ -103,6 +117,7 @@ def slow(draw: Draw) -> External:
 
 
 def buyers(view: View) -> Iterator[Any]:
+    """Yield the observed states of both buyers."""
     return (view[name] for name in ("ann", "bob"))
 
 
@@ -147,7 +162,7 @@ def prices_are_current(view: View) -> str | None:
 
 
 def settled(view: View) -> bool:
-    """Is nothing under way that orders has to finish?"""
+    """Return whether the orders service has no order in progress and no unconfirmed call."""
     return not view["orders"].placing and not view["orders"].owes
 
 

@@ -1,4 +1,4 @@
-"""Those who use the shop from outside, and what they were told."""
+"""The shop's customers, who remember what the shop told them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,13 @@ from demi.targets.shop.json_http import Client
 
 
 class Buyer:
-    """orders: their state, as the shop said.  cart: what it confirmed.  missing: what it did not find."""
+    """A customer of the shop.
+
+    Attributes:
+        orders: The state of each order, as the shop reported it.
+        cart: The items that the shop confirmed.
+        missing: The orders that the shop could not find.
+    """
 
     def __init__(self, name: str) -> None:
         self.orders: dict[str, str] = {}
@@ -16,7 +22,7 @@ class Buyer:
         self._client = Client()
 
     async def buy(self, then: str) -> None:
-        """then: what the buyer does once it is bought: nothing, `track` the order, or `cancel` it."""
+        """Buy a pen. If that succeeds, `then` says whether to `track` or `cancel` the order."""
         order = f"{self._name}-{len(self.orders) + 1}"
         self.orders[order] = "asked"
         status, answer = await self._client.ask("POST", f"web/buy/{self._name}/{order}")
@@ -31,16 +37,19 @@ class Buyer:
             await self._client.ask("POST", f"web/cancel/{order}")
 
     async def put(self, item: str) -> None:
+        """Add an item to the cart, and remember it if the shop confirms."""
         status, answer = await self._client.ask("POST", f"web/cart/{self._name}/{item}")
         if status == 200 and answer["put"]:
             self.cart.append(item)
 
     async def look(self) -> None:
+        """Request the price from the catalog."""
         await self._client.ask("GET", "catalog/price")
 
     async def leave(self) -> None:
-        """Close the account."""
+        """Close this buyer's account."""
         await self._client.ask("DELETE", f"accounts/{self._name}")
 
     async def reprice(self, price: int) -> None:
+        """Set a new price in the stock service."""
         await self._client.ask("POST", "stock/price", {"price": price})

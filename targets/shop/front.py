@@ -14,11 +14,15 @@ FAILED, BOUGHT, UNKNOWN = "failed", "bought", "unknown"
 
 
 async def serve(app: FastAPI) -> None:
-    """Listen, without the loop that looks for signals and renews the header Date ten times a second."""
+    """Start uvicorn for an app, without its main loop, which would wake ten times a second."""
     config = uvicorn.Config(
-        app, host="0.0.0.0", port=PORT, log_level="warning", lifespan="off",
+        app,
+        host="0.0.0.0",
+        port=PORT,
+        log_level="warning",
+        lifespan="off",
         timeout_keep_alive=int(IDLE_SECONDS),
-    )  # fmt: skip
+    )
     config.load()
     server = uvicorn.Server(config)
     server.lifespan = config.lifespan_class(config)
@@ -26,13 +30,13 @@ async def serve(app: FastAPI) -> None:
 
 
 async def web(bug: str) -> None:
-    """Carts and orders, for the browser."""
+    """Start the web front end, which handles carts and orders."""
     app = FastAPI()
     client = Client(PATIENCE)
 
     @app.post("/cart/{name}/{item}")
     async def put(name: str, item: str) -> dict[str, Any]:
-        """One more thing in the cart, which another window may change at the same time."""
+        """Add an item to a cart, retrying if it was changed concurrently."""
         status = 409
         while status == 409:
             status, cart = await client.ask("GET", f"carts/{name}")
@@ -43,6 +47,7 @@ async def web(bug: str) -> None:
 
     @app.post("/buy/{name}/{order}")
     async def buy(name: str, order: str) -> dict[str, str]:
+        """Place an order. If the outcome is unclear, cancel it before reporting a failure."""
         body = {"order": order, "name": name, "token": sign(name)}
         status, _ = await client.ask("POST", "orders/place", body)
         if status == 200:
@@ -55,12 +60,13 @@ async def web(bug: str) -> None:
 
     @app.post("/cancel/{order}")
     async def cancel(order: str) -> dict[str, bool]:
+        """Ask the orders service to cancel an order."""
         status, _ = await client.ask("POST", f"orders/cancel/{order}")
         return {"cancelled": status == 200}
 
     @app.get("/orders/{order}")
     async def track(order: str) -> dict[str, Any]:
-        """Where is it?  Shipping hears of an order a little after the buyer."""
+        """Return an order's state from shipping, or from orders if shipping does not know it yet."""
         status, parcel = await client.ask("GET", f"shipping/parcels/{order}")
         if status == 404 and bug != "stale-read":
             status, parcel = await client.ask("GET", f"orders/{order}")
@@ -72,7 +78,7 @@ async def web(bug: str) -> None:
 
 
 class Cache:
-    """The price as the catalog knows it; None: ask the stock.  version: the newest that it heard of."""
+    """The catalog's cached price (None if invalid), and the newest price version announced to it."""
 
     def __init__(self) -> None:
         self.price: int | None = None
@@ -80,13 +86,14 @@ class Cache:
 
 
 async def catalog(host: Any, bug: str) -> None:
-    """What a pen costs, without asking the stock each time."""
+    """Start the catalog service, which caches the price of a pen."""
     app = FastAPI()
     client = Client(PATIENCE)
     cache = host.state = Cache()
 
     @app.get("/price")
     async def price() -> dict[str, int]:
+        """Return the cached price, or fetch it from the stock service and cache it if it is current."""
         if cache.price is not None:
             return {"price": cache.price}
         status, now = await client.ask("GET", "stock/price")
@@ -98,7 +105,7 @@ async def catalog(host: Any, bug: str) -> None:
 
     @app.post("/changed/{version}")
     async def changed(version: int) -> dict[str, bool]:
-        """The price is another one."""
+        """Invalidate the cached price, because a newer version exists."""
         if version > cache.version:
             cache.price, cache.version = None, version
         return {"done": True}

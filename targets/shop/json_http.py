@@ -18,7 +18,7 @@ Handler = Callable[[web.Request], Awaitable[web.Response]]
 
 
 async def serve(routes: dict[str, Handler]) -> None:
-    """Listen.  routes: `POST /path` -> its handler."""
+    """Start an aiohttp server with these handlers, keyed by texts such as `POST /path`."""
     app = web.Application()
     for route, handler in routes.items():
         method, path = route.split()
@@ -29,7 +29,7 @@ async def serve(routes: dict[str, Handler]) -> None:
 
 
 class Client:
-    """The calls of one service to the others.  owes: those that are repeated until they are answered."""
+    """A JSON client for calls between services. `owes` lists the background calls not yet confirmed."""
 
     def __init__(self, patience: float = PATIENCE) -> None:
         self._session = aiohttp.ClientSession(
@@ -40,7 +40,7 @@ class Client:
         self._tasks: list[asyncio.Task[None]] = []  # asyncio keeps no reference to them
 
     async def ask(self, method: str, place: str, body: Any = None) -> tuple[int, Any]:
-        """Status and content of the answer of `service/path`; status 0 where none came."""
+        """Call `service/path`, and return the status and JSON body. The status is 0 if no response came."""
         service, _, path = place.partition("/")
         url = f"http://{service}:{PORT}/{path}"
         try:
@@ -50,9 +50,10 @@ class Client:
             return 0, None
 
     def surely(self, place: str, body: Any) -> None:
-        """Post in the background, again and again until it is answered."""
+        """POST in the background, retrying until it succeeds."""
 
         async def post() -> None:
+            """Repeat the POST every second until it succeeds."""
             while (await self.ask("POST", place, body))[0] != 200:
                 await asyncio.sleep(1)
             self.owes.remove(place)
@@ -62,11 +63,12 @@ class Client:
 
 
 def sign(name: str) -> str:
-    """A token that says who asks, and until when it is valid."""
+    """Return a short-lived token for the caller `name`."""
     return f"{name}@{time.time() + TOKEN_SECONDS}"
 
 
 def expired(token: str) -> bool:
+    """Return whether a token's lifetime has passed."""
     return time.time() > float(token.partition("@")[2])
 
 
@@ -74,4 +76,5 @@ DONE = {"done": True}
 
 
 def done() -> web.Response:
+    """Return the standard success response."""
     return web.json_response(DONE)

@@ -20,7 +20,7 @@ PLACING, PLACED, FAILED, CANCELLED = "placing", "placed", "failed", "cancelled"
 
 
 class Orders:
-    """The state of each order.  placing: how many are under way.  owes: what is not confirmed yet."""
+    """The orders service. `placing` counts the orders in progress, and `owes` lists unconfirmed calls."""
 
     def __init__(self, bug: str) -> None:
         self.state: dict[str, str] = {}
@@ -30,6 +30,7 @@ class Orders:
         self.owes = self._client.owes
 
     async def place(self, request: web.Request) -> web.Response:
+        """Place an order: reserve a pen, charge it and notify shipping, or compensate if a step fails."""
         order = await request.json()
         name = order["order"]
         if name in self.state:  # it was cancelled before it came
@@ -51,6 +52,7 @@ class Orders:
         raise web.HTTPConflict
 
     async def _charge(self, order: dict[str, Any]) -> int:
+        """Ask the payments service to charge an order, with one retry, and return the last status."""
         status = 0
         for number in range(TRIES):
             key = f"{order['order']}/{number}" if self._bug == "double-charge" else order["order"]
@@ -60,14 +62,16 @@ class Orders:
         return status
 
     def _undo(self, name: str) -> None:
+        """Compensate an order by refunding it and releasing its pen."""
         self._client.surely("payments/refund", {"order": name})
         self._client.surely("stock/release", {"order": name})
 
     def _tell(self, order: dict[str, Any], state: str, number: int) -> None:
+        """Send a numbered order event to shipping, retrying until it is accepted."""
         self._client.surely("shipping/events", {**order, "state": state, "number": number})
 
     async def cancel(self, request: web.Request) -> web.Response:
-        """An order that is being placed sees it at its end; one that is not here yet, at its beginning."""
+        """Cancel an order, even one that is still being placed or has not arrived yet."""
         name = request.match_info["order"]
         if self.state.get(name) == PLACED:
             self._undo(name)
@@ -76,6 +80,7 @@ class Orders:
         return done()
 
     async def show(self, request: web.Request) -> web.Response:
+        """Respond with an order's state, or 404."""
         name = request.match_info["order"]
         if name not in self.state:
             raise web.HTTPNotFound
@@ -83,6 +88,7 @@ class Orders:
 
 
 async def orders(bug: str) -> Orders:
+    """Start the orders service, and return its state."""
     made = Orders(bug)
     await serve(
         {"POST /place": made.place, "POST /cancel/{order}": made.cancel, "GET /{order}": made.show}
@@ -91,7 +97,7 @@ async def orders(bug: str) -> Orders:
 
 
 class Payments:
-    """Charges by order.  asked: how often the account of an order was asked for."""
+    """The payments service. `asked` counts the calls to the accounts service for each order."""
 
     def __init__(self, bug: str) -> None:
         self.charged: list[str] = []
@@ -102,6 +108,7 @@ class Payments:
         self._client = Client()
 
     async def charge(self, request: web.Request) -> web.Response:
+        """Check the buyer's card, and charge the order once per idempotency key."""
         order = await request.json()
         name, status = order["order"], 0
         for _ in range(self._tries):
@@ -121,7 +128,7 @@ class Payments:
         return done()
 
     async def refund(self, request: web.Request) -> web.Response:
-        """For ever: a charge that was late finds this."""
+        """Refund an order permanently, so that a late charge is also refused."""
         name = (await request.json())["order"]
         self.refunded.add(name)
         self.charged = [one for one in self.charged if one != name]
@@ -129,15 +136,18 @@ class Payments:
 
 
 async def payments(bug: str) -> Payments:
+    """Start the payments service, and return its state."""
     made = Payments(bug)
     await serve({"POST /charge": made.charge, "POST /refund": made.refund})
     return made
 
 
 class Shipping:
-    """Parcels by order, from the events of orders, one event after another.
+    """The shipping service, which processes order events sequentially.
 
-    tries: of the event that is looked at.  aside: events that nobody could deliver, with the last status.
+    Attributes:
+        tries: The attempts so far at the current event.
+        aside: The orders whose events were given up, with the last status.
     """
 
     def __init__(self, bug: str) -> None:
@@ -151,16 +161,19 @@ class Shipping:
         self._client = Client()
 
     async def events(self, request: web.Request) -> web.Response:
+        """Accept an order event, and queue it for the worker."""
         self._events.put_nowait(await request.json())
         return done()
 
     async def parcel(self, request: web.Request) -> web.Response:
+        """Respond with the state of an order's parcel, or 404."""
         order = request.match_info["order"]
         if order not in self.parcels:
             raise web.HTTPNotFound
         return web.json_response({"state": "sent"})
 
     async def work(self) -> None:
+        """Process queued events forever, retrying each a few times before setting it aside."""
         while True:
             event = await self._events.get()
             for self.tries in count(1):
@@ -174,6 +187,7 @@ class Shipping:
             self.tries = 0
 
     async def _deliver(self, event: dict[str, Any]) -> int:
+        """Process one order event by cancelling or sending its parcel, and return an HTTP status."""
         order, number = event["order"], event["number"]
         if number < self._newest.get(order, 0) and self._bug != "out-of-order":
             return 200
@@ -191,6 +205,7 @@ class Shipping:
 
 
 async def shipping(bug: str) -> Shipping:
+    """Start the shipping service and its worker, and return its state."""
     made = Shipping(bug)
     await serve({"POST /events": made.events, "GET /parcels/{order}": made.parcel})
     asyncio.get_running_loop().create_task(made.work())

@@ -1,15 +1,11 @@
-"""Three concurrency bugs of Spark as DEMi studied them (NSDI'16, table 1), in a small model.
+"""A small model of Spark with three concurrency bugs that DEMi studied (NSDI'16, table 1).
 
-The defects are in the order of registrations, recoveries and resource offers, so a
-master, an application and workers of a hundred lines show them; the byte streams, the real scheduler's
-queues and the JVM are left out.  Counts are therefore those of the model: a run of it needs fewer
-deliveries than a run of Spark, and the published figures stand beside ours as an upper bound only.
+The model has only a master, an application and workers, so its runs need fewer deliveries than Spark's,
+and the published figures are only an upper bound. Inputs create workers, run jobs, submit a driver, and
+crash and restart the master.
 
-The outside creates workers, runs jobs, submits a driver, and kills the master and lets it recover.
-
-`--set tasks=20` cuts jobs into many tiny tasks (Ousterhout et al., "The case for tiny tasks in compute
-clusters", HotOS'13): only spark-2294, which needs a whole stage, needs more events then.
-`--set extra=1` reads more than is needed, to have a choice.
+`--set tasks=20` splits jobs into many tasks (Ousterhout et al., "The case for tiny tasks in compute
+clusters", HotOS'13), which lengthens only spark-2294. `--set extra=1` starts more reads than needed.
 """
 
 from __future__ import annotations
@@ -33,7 +29,7 @@ STEPS = 3000
 
 
 class Seen(NamedTuple):
-    """What invariants and pictures see; the fields of the other roles are empty."""
+    """The observed state of a Spark node. Fields of other roles are empty."""
 
     workers: tuple[str, ...] = ()
     applications: int = 0
@@ -44,7 +40,7 @@ class Seen(NamedTuple):
 
 
 def observe(node: Any) -> Seen:
-    """A node's role decides."""
+    """Return the observed state of the master, the application or a worker."""
     if isinstance(node, Master):
         drivers = tuple(sorted(node.drivers.items()))
         return Seen(node.workers, len(node.applications), drivers)
@@ -54,7 +50,7 @@ def observe(node: Any) -> Seen:
 
 
 def make(config: Config) -> World:
-    """The world: all nodes are there, workers wait until they are created."""
+    """Build the world of the master, the application and workers that wait to be created."""
     nodes: dict[str, Callable[[], Any]] = {
         MASTER: lambda: Master(config["forgets_worker"], config["stores_again"]),
         APPLICATION: lambda: Application(
@@ -76,13 +72,14 @@ def make(config: Config) -> World:
 
 
 def _job(args: Any) -> RunJob:
+    """Convert the arguments of a `job` input to its message. Raises TargetError if they are invalid."""
     if not isinstance(args, dict) or not isinstance(args.get("job"), int):
         raise TargetError('input "job" needs {"job": number}')
     return RunJob(args["job"])
 
 
 def inversion(view: View) -> Detail | None:
-    """Did the last offer pass over a task whose data was at hand?"""
+    """Report a violation if the last scheduling decision passed over a node-local task."""
     seen = view.state(1)
     if seen is None or not seen.decisions or not seen.decisions[-1].passed_over:
         return None
@@ -92,13 +89,13 @@ def inversion(view: View) -> Detail | None:
 
 
 def invariants(config: Config) -> Sequence[Invariant]:
-    """No locality inversion; that no handler raises is always watched."""
+    """Return the invariant against locality inversion. Exceptions in handlers are always reported."""
     doc = "an executor gets the task whose data is on its node first"
     return [StateInvariant("LocalityInversion", doc, inversion)]
 
 
 def profile(config: Config) -> Profile:
-    """All workers are created first, as published; then jobs, a driver, and a master that fails."""
+    """Return the fuzzing profile: create all workers, then run jobs, submit drivers and crash the master."""
     prefix: list[Item] = [
         External(Kind.INJECT, (f"w{number}",), "create")
         for number in range(1, config["workers"] + 1)
@@ -118,14 +115,17 @@ def profile(config: Config) -> Profile:
 
 
 def _run_job(draw: Callable[[int], int], names: Sequence[str], i: int) -> Sequence[External]:
+    """Generate the input that runs job number `i`."""
     return [External(Kind.INJECT, (APPLICATION,), "job", {"job": i})]
 
 
 def _submit(draw: Callable[[int], int], names: Sequence[str], i: int) -> Sequence[External]:
+    """Generate the input that submits a driver."""
     return [External(Kind.INJECT, (MASTER,), "driver")]
 
 
 def _recover(draw: Callable[[int], int], names: Sequence[str], i: int) -> Sequence[External]:
+    """Generate a crash of the master, and its restart."""
     return [External(Kind.CRASH, (MASTER,)), External(Kind.RESTART, (MASTER,))]
 
 
@@ -155,7 +155,7 @@ BUGS = {
     ),
     "late-duplicate": Bug(
         "late-duplicate",
-        "a task that was started to have a choice ends late, and counts as one of the next stage",
+        "a speculative extra task finishes late, and is counted for the next stage",
         {"extra": 1, "counts_late": True, "failures": False, "workers": 4, "jobs": 3},
         "crash/IllegalStateException",
     ),

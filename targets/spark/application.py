@@ -30,11 +30,11 @@ NODE_LOCAL, NO_PREF = "NODE_LOCAL", "NO_PREF"
 
 
 class IllegalStateException(Exception):
-    """What cannot be has happened."""
+    """The model's counterpart of Java's IllegalStateException."""
 
 
 class Decision(NamedTuple):
-    """An executor got a task of this locality.  passed_over: one on its own node was pending."""
+    """A scheduling decision. `passed_over` means that a task local to that worker was still pending."""
 
     job: int
     worker: str
@@ -43,7 +43,7 @@ class Decision(NamedTuple):
 
 
 class Pending(NamedTuple):
-    """A task that waits.  host: where its data is, "" for anywhere."""
+    """A task that waits for an executor. `host` has its data, or is "" if it has no preference."""
 
     stage: int
     partition: int
@@ -51,7 +51,7 @@ class Pending(NamedTuple):
 
 
 class Job:
-    """What is left of one job.  running: tasks of its stage."""
+    """The progress of one job: its pending tasks, the number running, and its idle executors."""
 
     def __init__(self, reads: int) -> None:
         self.pending = [Pending(0, number) for number in range(reads)]
@@ -62,9 +62,12 @@ class Job:
 
 
 class Application(Node):
-    """inverts_locality: spark-2294.  tasks: of the first stage of a job, without `extra` ones.
+    """A Spark application with its task scheduler.
 
-    counts_late: does an extra task that ends late count as one of the next stage?
+    Attributes:
+        inverts_locality: Enables the bug spark-2294.
+        tasks: The number of tasks in a job's first stage, without the `extra` ones.
+        counts_late: Whether an extra task that finishes late is counted for the next stage.
     """
 
     def __init__(
@@ -82,6 +85,7 @@ class Application(Node):
         self.decisions: tuple[Decision, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Handle a new job, a confirmed registration, a new executor or a finished task."""
         if isinstance(msg, RunJob):
             self.jobs[msg.job] = Job(self.tasks + self.extra)
             self._register(ctx, msg.job)
@@ -91,18 +95,21 @@ class Application(Node):
             ctx.cancel_timer(f"retry-{msg.job}")
         elif isinstance(msg, RegisterExecutor):
             self.jobs[msg.job].idle.append(sender)
-            self._offer(ctx, msg.job)
+            self._assign_tasks(ctx, msg.job)
         elif isinstance(msg, TaskFinished):
-            self._finished(ctx, sender, msg)
+            self._on_task_finished(ctx, sender, msg)
 
     def on_timer(self, ctx: Context, name: str) -> None:
+        """Retry the registration of the job that the timer names."""
         self._register(ctx, int(name.removeprefix("retry-")))
 
     def _register(self, ctx: Context, job: int) -> None:
+        """Register a job with the master, and set a timer to retry."""
         ctx.send(MASTER, RegisterApplication(job))
         ctx.set_timer(f"retry-{job}", RETRY_SECONDS)
 
-    def _finished(self, ctx: Context, worker: str, msg: TaskFinished) -> None:
+    def _on_task_finished(self, ctx: Context, worker: str, msg: TaskFinished) -> None:
+        """Record a finished task, move to the next stage if this one is done, and schedule more."""
         job = self.jobs[msg.job]
         job.idle.append(worker)
         if msg.stage == job.stage or self.counts_late:
@@ -119,14 +126,14 @@ class Application(Node):
             job.stage, job.running = 1, 0
             local = [Pending(1, part, host) for part, host in sorted(job.read.items())]
             job.pending = [*local, Pending(1, self.tasks)]
-        self._offer(ctx, msg.job)
+        self._assign_tasks(ctx, msg.job)
 
-    def _offer(self, ctx: Context, number: int) -> None:
-        """Each idle executor gets a task, while there is one."""
+    def _assign_tasks(self, ctx: Context, number: int) -> None:
+        """Assign pending tasks of a job to its idle executors."""
         job = self.jobs[number]
         while job.idle and job.pending:
             worker = job.idle.pop(0)
-            task = self._find(job, worker)
+            task = self._choose_task(job, worker)
             local = [one for one in job.pending if one.host == worker]
             job.pending.remove(task)
             job.running += 1
@@ -135,8 +142,8 @@ class Application(Node):
             self.decisions = (*self.decisions, Decision(number, worker, locality, passed))
             ctx.send(worker, LaunchTask(number, task.stage, task.partition))
 
-    def _find(self, job: Job, worker: str) -> Pending:
-        """The task that suits an executor best."""
+    def _choose_task(self, job: Job, worker: str) -> Pending:
+        """Choose the pending task with the best locality for a worker."""
         local = [one for one in job.pending if one.host == worker]
         free = [one for one in job.pending if not one.host]
         order = [*free, *local] if self.inverts_locality else [*local, *free]

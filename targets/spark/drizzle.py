@@ -27,7 +27,7 @@ WHOLE = sum(HALVES.values())
 
 
 class Map(NamedTuple):
-    """Read half of a batch and hand it to the worker that adds up."""
+    """A map task: read half of a batch, and send it to the reducer `to`."""
 
     batch: int
     half: int
@@ -35,34 +35,39 @@ class Map(NamedTuple):
 
 
 class Reduce(NamedTuple):
-    """Add up a batch when both halves are there."""
+    """A reduce task: sum a batch once both halves have arrived."""
 
     batch: int
 
 
 class Data(NamedTuple):
-    """Half of a batch."""
+    """A mapper's output: one half of a batch."""
 
     batch: int
     half: int
 
 
 class Moved(NamedTuple):
-    """Another worker adds up this batch."""
+    """A notice that the reducer of a batch has moved to the worker `to`."""
 
     batch: int
     to: str
 
 
 class Total(NamedTuple):
-    """A batch is done."""
+    """A reducer's result for a batch."""
 
     batch: int
     sum: int
 
 
 class Driver(Node):
-    """places: (batch, half), or (batch, None) for its sum -> worker.  tells: are mappers told of a move?"""
+    """The driver, which places tasks in advance.
+
+    Attributes:
+        places: The worker of each (batch, half), or of (batch, None) for the reducer.
+        tells: Whether mappers are told when a reducer moves.
+    """
 
     def __init__(self, tells: bool) -> None:
         self.tells = tells
@@ -71,6 +76,7 @@ class Driver(Node):
         self.totals: dict[int, int] = {}
 
     def on_start(self, ctx: Context) -> None:
+        """Place the map and reduce tasks of all batches."""
         for batch in BATCHES:
             self.places[batch, None] = WORKERS[2 - batch]
             ctx.send(WORKERS[2 - batch], Reduce(batch))
@@ -78,10 +84,12 @@ class Driver(Node):
                 self.place(ctx, batch, half, WORKERS[half])
 
     def place(self, ctx: Context, batch: int, half: int, worker: str) -> None:
+        """Assign the map task for half of a batch to a worker."""
         self.places[batch, half] = worker
         ctx.send(worker, Map(batch, half, self.places[batch, None]))
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Record a batch's total, or give up a worker and reassign its tasks."""
         if isinstance(msg, Total):
             self.totals.setdefault(msg.batch, msg.sum)
         elif msg in self.live and len(self.live) > 1:
@@ -92,7 +100,7 @@ class Driver(Node):
                     self.again(ctx, batch, msg)
 
     def again(self, ctx: Context, batch: int, lost: str) -> None:
-        """Tasks of a lost worker go to the first that is left."""
+        """Reassign a lost worker's tasks of a batch to the first remaining worker."""
         other = self.live[0]
         if self.places[batch, None] == lost:
             self.places[batch, None] = other
@@ -105,7 +113,12 @@ class Driver(Node):
 
 
 class Worker(Node):
-    """keeps: data that comes before the task that it is for.  counts: does it count arrivals, not halves?"""
+    """A worker that runs map and reduce tasks.
+
+    Attributes:
+        keeps: Whether it buffers data that arrives before its reduce task.
+        counts: Whether it counts arrivals rather than distinct halves.
+    """
 
     def __init__(self, keeps: bool, counts: bool) -> None:
         self.keeps, self.counts = keeps, counts
@@ -115,6 +128,7 @@ class Worker(Node):
         self.stopped = False
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Run a task, take a mapper's data, resend data to a moved reducer, or stop."""
         if msg == "stop" or self.stopped:
             self.stopped = True
         elif isinstance(msg, Map):
@@ -132,6 +146,7 @@ class Worker(Node):
             self.add_up(ctx, msg.batch)
 
     def add_up(self, ctx: Context, batch: int) -> None:
+        """Send a batch's total to the driver, if its reduce task and both halves are here."""
         data = [one for one in self.got if one.batch == batch]
         if not self.counts:
             data = list(dict.fromkeys(data))
@@ -145,17 +160,29 @@ drizzle = actors(
     {"driver": Driver, **dict.fromkeys(WORKERS, Worker)},
     settings={"keeps": True, "counts": False, "tells": True},
     bugs=[
-        Bug("late-registration", "data that comes before its task is dropped", {"keeps": False}, "done"),
-        Bug("stale-location", "mappers are not told that a reducer has moved", {"tells": False}, "done"),
-        Bug("double-activation", "a half that comes twice counts as both", {"counts": True}, "exact"),
+        Bug(
+            "late-registration",
+            "data that comes before its task is dropped",
+            {"keeps": False},
+            "done",
+        ),
+        Bug(
+            "stale-location",
+            "mappers are not told that a reducer has moved",
+            {"tells": False},
+            "done",
+        ),
+        Bug(
+            "double-activation", "a half that comes twice counts as both", {"counts": True}, "exact"
+        ),
     ],
     items=(0, 1),
-)  # fmt: skip
+)
 
 
 @drizzle.input("driver", worker=list(WORKERS))
 def lost(worker: str) -> str:
-    """The driver gives a worker up."""
+    """Make the driver consider a worker lost."""
     return worker
 
 

@@ -28,11 +28,11 @@ RECOVERY = "recovery"
 RECOVERY_SECONDS = 60.0
 EXECUTORS_PER_APPLICATION = 2
 NOWHERE = ""
-"""The worker of a driver that runs on none."""
+"""The `worker` value of a driver that is not running anywhere."""
 
 
 class Master(Node):
-    """forgets_worker: spark-3150.  stores_again: spark-9256."""
+    """The Spark master. `forgets_worker` enables the bug spark-3150, and `stores_again` spark-9256."""
 
     def __init__(self, forgets_worker: bool, stores_again: bool) -> None:
         self.forgets_worker = forgets_worker
@@ -43,6 +43,7 @@ class Master(Node):
         self.recovering = False
 
     def on_restart(self, ctx: Context) -> None:
+        """Recover workers, applications and drivers from durable storage, and contact the workers."""
         stored = dict(ctx.durable)
         self.workers = tuple(sorted(n[7:] for n in stored if n.startswith("worker_")))
         self.applications = {n: v for n, v in stored.items() if n.startswith("app-")}
@@ -55,10 +56,11 @@ class Master(Node):
             ctx.set_timer(RECOVERY, RECOVERY_SECONDS)
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Handle a registration, a submitted driver or a worker's report."""
         if isinstance(msg, RegisterWorker):
-            self._worker(ctx, sender)
+            self._register_worker(ctx, sender)
         elif isinstance(msg, RegisterApplication):
-            self._application(ctx, sender, msg.job)
+            self._register_application(ctx, sender, msg.job)
         elif isinstance(msg, SubmitDriver):
             name = f"driver-{len(self.drivers) + 1}"
             persist(ctx, name, "")
@@ -71,18 +73,20 @@ class Master(Node):
                 self.drivers[driver] = sender
 
     def on_timer(self, ctx: Context, name: str) -> None:
-        """Recovery is over: whoever did not answer is gone, and drivers without worker start again."""
+        """End the recovery period, and launch the drivers that have no worker."""
         self.recovering = False
         self._schedule_drivers(ctx)
 
-    def _worker(self, ctx: Context, worker: str) -> None:
+    def _register_worker(self, ctx: Context, worker: str) -> None:
+        """Register and persist a worker, and launch any waiting drivers."""
         if worker not in self.workers:
             persist(ctx, f"worker_{worker}", "")
             self.workers = (*self.workers, worker)
         ctx.send(worker, RegisteredWorker())
         self._schedule_drivers(ctx)
 
-    def _application(self, ctx: Context, sender: str, job: int) -> None:
+    def _register_application(self, ctx: Context, sender: str, job: int) -> None:
+        """Register and persist an application, and launch its executors."""
         name = f"app-{int(ctx.now)}-{job}"
         known = next((app for app in self.applications if app.endswith(f"-{job}")), "")
         if known and not self.stores_again:
@@ -95,6 +99,7 @@ class Master(Node):
             ctx.send(self.workers[(job + at) % len(self.workers)], LaunchExecutor(job))
 
     def _schedule_drivers(self, ctx: Context) -> None:
+        """Launch each driver that has no worker, unless the master is still recovering."""
         if self.recovering:
             return
         for driver, worker in self.drivers.items():
@@ -104,14 +109,14 @@ class Master(Node):
 
 
 def is_empty(worker: str | None) -> bool:
-    """`driver.worker.isEmpty`.  Raises where there is not even an empty one."""
+    """Model Scala's `driver.worker.isEmpty`, which raises if the worker is null."""
     if worker is None:
         raise AttributeError("null has no isEmpty")
     return worker == NOWHERE
 
 
 def persist(ctx: Context, name: str, value: str) -> None:
-    """Store under a new name.  Raises IllegalStateException when there is one."""
+    """Store a value durably. Raises IllegalStateException if the name already exists."""
     if name in ctx.durable:
         raise IllegalStateException(f"file {name} already exists")
     ctx.durable[name] = value

@@ -1,4 +1,4 @@
-"""What the nodes of the Spark models say to each other.  Frozen, so that nothing is shared."""
+"""The immutable messages of the Spark model."""
 
 from __future__ import annotations
 
@@ -7,41 +7,41 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class CreateWorker:
-    """From outside: a worker process starts."""
+    """An input that starts a worker process."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunJob:
-    """From outside: the application runs job `job`."""
+    """An input that makes the application run a job."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class SubmitDriver:
-    """From outside: a driver that the master should run on some worker."""
+    """An input that submits a driver for the master to run on some worker."""
 
 
 @dataclass(frozen=True, slots=True)
 class RegisterWorker:
-    """A worker is there."""
+    """A worker's request to register with the master."""
 
 
 @dataclass(frozen=True, slots=True)
 class RegisteredWorker:
-    """The master knows it."""
+    """The master's confirmation that a worker is registered."""
 
 
 @dataclass(frozen=True, slots=True)
 class RegisterApplication:
-    """An application asks for executors."""
+    """An application's request to register a job with the master and get executors."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class RegisteredApplication:
-    """The master knows it under that id."""
+    """The master's confirmation that a job is registered under the application id `app`."""
 
     job: int
     app: str
@@ -49,21 +49,21 @@ class RegisteredApplication:
 
 @dataclass(frozen=True, slots=True)
 class LaunchExecutor:
-    """A worker is to start an executor for a job."""
+    """The master's command to a worker to start an executor for a job."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class RegisterExecutor:
-    """An executor offers itself to the application."""
+    """An executor's announcement to the application that it is available."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class LaunchTask:
-    """An executor is to run a task: (stage, partition)."""
+    """The application's command to an executor to run the task for a stage and partition."""
 
     job: int
     stage: int
@@ -72,7 +72,7 @@ class LaunchTask:
 
 @dataclass(frozen=True, slots=True)
 class TaskFinished:
-    """It did, and is free for another."""
+    """An executor's report that it has finished a task and is idle."""
 
     job: int
     stage: int
@@ -81,25 +81,25 @@ class TaskFinished:
 
 @dataclass(frozen=True, slots=True)
 class LaunchDriver:
-    """A worker is to run a submitted driver."""
+    """The master's command to a worker to run a submitted driver."""
 
     driver: str
 
 
 @dataclass(frozen=True, slots=True)
 class DriverRunning:
-    """It does."""
+    """A worker's report that it is running a driver."""
 
     driver: str
 
 
 @dataclass(frozen=True, slots=True)
 class MasterChanged:
-    """A recovered master asks who is there."""
+    """A recovered master's request for a worker's state."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerState:
-    """A worker and the drivers that it runs."""
+    """A worker's reply to a recovered master, listing the drivers that it runs."""
 
     drivers: tuple[str, ...]

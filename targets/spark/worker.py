@@ -23,13 +23,14 @@ MASTER, APPLICATION = "master", "application"
 
 
 class Worker(Node):
-    """up: the master knows it."""
+    """A Spark worker. `up` says whether it has registered with the master."""
 
     def __init__(self) -> None:
         self.up = False
         self.drivers: tuple[str, ...] = ()
 
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
+        """Register with the master, run an executor, task or driver, or report to a recovered master."""
         if isinstance(msg, CreateWorker):
             ctx.send(MASTER, RegisterWorker())
         elif isinstance(msg, RegisteredWorker):

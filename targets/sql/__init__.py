@@ -1,4 +1,4 @@
-"""Transactions of your own before a real database server: a schema, statements, and what must never be true.
+"""Test your own transactions against a real database server.
 
     from demi.targets.sql import postgres
 
@@ -8,11 +8,9 @@
         transactions={"add": ["select n from c", "update c set n = :n + 1"]},
     )
 
-`mariadb` and `mysql` are the same before these servers.  Each session is a node and each statement a message,
-so a hunt tries the orders of statements, and the level of isolation is a setting:
-`--set level=serializable` says whether a failure is gone there.
-
-A folder of data with the schema is made once, and copied for each run.
+`mariadb` and `mysql` work the same way. Each session is a node and each statement a message, so a
+search tries the orders of statements. `--set level=serializable` shows whether another isolation level
+removes a failure. The data folder is initialized once, and copied for each run.
 """
 
 from __future__ import annotations
@@ -42,12 +40,15 @@ _START = 2  # seconds until a slow server listens, and the sessions have asked f
 
 @dataclass(frozen=True, slots=True)
 class SqlServer:
-    """One kind of server.
+    """One kind of SQL server. Calling it builds a target.
 
-    speaks: its protocol, as `client.py` calls it.  level: of isolation, that of a new server.
-    quiet: settings that keep it from working by the clock, which is no part of the question and would be
-    most of the events.  write: inserts a row into a table, or changes it.
-    database: where the schema is; "" for the first one.  slim: what is done to new data behind the schema.
+    Attributes:
+        speaks: Its wire protocol, as `client.py` names it.
+        level: Its default isolation level.
+        quiet: Settings that disable periodic background work, which would be most of the events.
+        write: The SQL that inserts or updates a row.
+        database: The database for the schema, or "" for the default one.
+        slim: SQL that shrinks the new data folder after the schema is created.
     """
 
     kind: DatabaseKind
@@ -59,12 +60,12 @@ class SqlServer:
     slim: str = ""
 
     def server(self, schema: str, **settings: str) -> Server:
-        """It, on data with this schema.  settings: of the server, besides those that quiet it."""
+        """Describe the server process, with this schema and additional server settings."""
         given = [f"--{one}={value}" for one, value in {**self.quiet, **settings}.items()]
         return self.kind.server(Data(database=self.database, schema=f"{schema};{self.slim}"), given)
 
     def session(self, node: str, level: str = LEVELS[-1], never: str = "") -> list[str]:
-        """The command of a client that reads transactions, one a line."""
+        """Return the command line of a client session that reads one transaction per line."""
         return [sys.executable, "-S", "-E", "client.py", self.speaks, f"{{{node}}}", level, never]
 
     def with_sessions(
@@ -77,19 +78,25 @@ class SqlServer:
         never: str = "",
         **options: Any,
     ) -> TargetBuilder:
-        """A server, and sessions that wait for transactions.  For the arguments and errors see `__call__`."""
+        """Begin a target with one server and the named sessions. See `__call__` for the arguments."""
         level = level or self.level
         if level not in LEVELS:
             raise TargetError(f"no isolation level {level!r}", remedy=f"one of {', '.join(LEVELS)}")
 
         def client(level: str) -> Server:
+            """Describe a client session at the given isolation level."""
             return Server(self.session("db", level, never), shows=_SHOWS)
 
         chosen: Any = {
-            "items": (4, 12), "spacing": (0, 7), "steps": 600, "strategy": "random",
-            "settings": {"level": level}, "allowed": {"level": LEVELS},
-            "prefix": [Wait(seconds=_START)] if self.kind.slow else [], **options,
-        }  # fmt: skip
+            "items": (4, 12),
+            "spacing": (0, 7),
+            "steps": 600,
+            "strategy": "random",
+            "settings": {"level": level},
+            "allowed": {"level": LEVELS},
+            "prefix": [Wait(seconds=_START)] if self.kind.slow else [],
+            **options,
+        }
         nodes: Any = {"db": lambda: self.server(schema), **dict.fromkeys(sessions, client)}
         return processes_in(HERE, name, nodes, None, "ordered", chosen)
 
@@ -105,14 +112,18 @@ class SqlServer:
         clients: int = 3,
         **options: Any,
     ) -> TargetBuilder:
-        """A target of one server and some sessions.
+        """Build a target with one server and `clients` sessions that run the given transactions.
 
-        transactions: name -> its statements, in which `{argument}` is drawn from `arguments`, and `:column`
-        is what an earlier statement of the transaction has read.  never: a query that must give no row; it
-        is asked after each transaction.  level: of isolation, a setting; "" for that of a new server.
-        options: those of `demi.processes`.
-        Raises TargetError for an unknown level, and in a run where the server is missing or refuses the
-        schema or `never`.  A hunt in which a transaction never ends well has tested nothing, and says so.
+        Raises TargetError for an unknown level and, during a run, if the server is missing or rejects
+        the schema or `never`. A search in which a transaction never succeeds is reported as
+        inconclusive.
+
+        Args:
+            transactions: The statements of each transaction, by name. `{argument}` is drawn from
+                `arguments`, and `:column` is a value that an earlier statement has read.
+            never: A query that must return no rows. It runs after each transaction.
+            level: The isolation level, or "" for the server's default.
+            options: Passed on to `demi.processes`.
         """
         sessions = [f"c{number + 1}" for number in range(clients)]
         target = self.with_sessions(
@@ -129,7 +140,7 @@ class SqlServer:
 
             @target.invariant
             def never_true(view: Any) -> str | None:
-                """The query gives no row."""
+                """The `never` query returns no row."""
                 for node in view:
                     if why := getattr(node, "refused", None):
                         raise TargetError(
@@ -146,13 +157,17 @@ postgres = SqlServer(
     "postgres",
     "read committed",
     {
-        "fsync": "off", "autovacuum": "off", "bgwriter_delay": "10000", "wal_writer_delay": "10000",
-        "checkpoint_timeout": "1h", "max_logical_replication_workers": "0",
+        "fsync": "off",
+        "autovacuum": "off",
+        "bgwriter_delay": "10000",
+        "wal_writer_delay": "10000",
+        "checkpoint_timeout": "1h",
+        "max_logical_replication_workers": "0",
     },
     "insert into {table} values ('{key}', {value}) on conflict (id) do update set value = excluded.value",
     "",
     "update pg_database set datistemplate = false; drop database template0; drop database template1",
-)  # fmt: skip
+)
 _WRITE = "insert into {table} values ('{key}', {value}) on duplicate key update value = {value}"
 _QUIET = {"innodb-flush-log-at-trx-commit": "0"}
 mariadb = SqlServer(database_kind("mariadb"), "mysql", "repeatable read", _QUIET, _WRITE)
@@ -162,10 +177,13 @@ mysql = SqlServer(MYSQL, "mysql", "repeatable read", {**_QUIET, "disable-log-bin
 def _transaction(
     label: str, statements: Sequence[str], arguments: Sequence[str]
 ) -> Callable[..., Any]:
-    """An input that takes these arguments by name."""
+    """Return an input function named `label` that fills its keyword arguments into the statements."""
 
     def give(**drawn: Any) -> dict[str, Any]:
+        """Return the transaction's statements with the drawn arguments filled in."""
+
         def value(found: re.Match[str]) -> str:
+            """Return the drawn value for an `{argument}` placeholder, or the placeholder if there is none."""
             return str(drawn.get(found[1], found[0]))  # other braces are of arrays
 
         return {"sql": [_ARGUMENT.sub(value, sql) for sql in statements]}

@@ -1,10 +1,9 @@
-"""One session of a database server: `client.py postgres|mysql HOST LEVEL NEVER`.
+"""One session with a database server: `client.py postgres|mysql HOST LEVEL NEVER`.
 
-A line on its standard input is a transaction, {"sql": [STATEMENT, ...]}, and its answer what the statements
-gave.  In a statement `:column` stands for what an earlier one has read.  With {"steps": [[F, KEY, VALUE],
-...]}, one for each statement, the answer is these steps, each `r` with the value that it has read.  With
-{"thinks": N} the session does something else for a second behind N statements.  After each transaction that
-was committed the session asks NEVER, and prints what it gives, or why the server refuses it.
+Each input line is a transaction, {"sql": [STATEMENT, ...]}, and the output is the statements' rows. In
+a statement, `:column` is a value read earlier. With {"steps": [[F, KEY, VALUE], ...]}, the output is
+those steps with the values read. With {"thinks": N}, the session sleeps for a second after N
+statements. After each commit, it runs the query NEVER and prints its rows or its error.
 """
 
 import json
@@ -25,13 +24,13 @@ Row = dict[str, str | None]
 
 
 class Refused(Exception):
-    """The server refused a statement: its SQLSTATE and its message."""
+    """The server rejected a statement. The text has the SQLSTATE and the server's message."""
 
 
 class Session:
-    """A connection in which statements are asked, one after the other.  It waits until there is a server.
+    """A database connection, which retries until the server is up.
 
-    begin: the beginning of a transaction, which is sent with its first statement.
+    `begin` is the SQL that opens a transaction.
     """
 
     port = 0
@@ -48,15 +47,15 @@ class Session:
                 time.sleep(0.5)
 
     def login(self, level: str) -> None:
-        """Say who it is, and in which level of isolation transactions are."""
+        """Authenticate, and set the isolation level of transactions."""
         raise NotImplementedError
 
     def ask(self, sql: str) -> list[Row]:
-        """The rows of the last statement.  Raises Refused."""
+        """Run SQL, and return the rows of its last statement. Raises Refused."""
         raise NotImplementedError
 
     def read(self, size: int) -> bytes:
-        """So many bytes of the answer."""
+        """Read exactly `size` bytes from the server. Raises ConnectionError if it has closed."""
         data = self._answers.read(size)
         if len(data) < size:
             raise ConnectionError("the server has closed the connection")
@@ -64,23 +63,27 @@ class Session:
 
 
 class Postgres(Session):
-    """Version 3, with simple queries."""
+    """A session in PostgreSQL's wire protocol version 3, using simple queries."""
 
     port = 5432
 
     def login(self, level: str) -> None:
+        """Send the startup message as the user postgres, and wait until the server is ready."""
         self._send(b"", struct.pack("!i", 3 << 16) + b"user\0postgres\0\0")
         self._rows()
         self.begin = f"begin isolation level {level}; "
 
     def ask(self, sql: str) -> list[Row]:
+        """Run SQL as a simple query, and return the rows of its last statement."""
         self._send(b"Q", sql.encode() + b"\0")
         return self._rows()
 
     def _send(self, kind: bytes, body: bytes) -> None:
+        """Send one length-prefixed protocol message of the given type."""
         self._socket.sendall(kind + struct.pack("!i", 4 + len(body)) + body)
 
     def _rows(self) -> list[Row]:
+        """Read messages up to ReadyForQuery, and return the last rows. Raises Refused on an error."""
         names: list[str] = []
         rows: list[Row] = []
         refusal = ""
@@ -101,7 +104,7 @@ class Postgres(Session):
 
 
 def columns(body: bytes) -> list[str]:
-    """The names in a description of rows."""
+    """Return the column names in a RowDescription message."""
     found, at = [], 2
     for _ in range(int.from_bytes(body[:2], "big")):
         end = body.index(b"\0", at)
@@ -111,7 +114,7 @@ def columns(body: bytes) -> list[str]:
 
 
 def values(body: bytes) -> list[str | None]:
-    """What is in a row."""
+    """Return the values in a DataRow message, with None for NULL."""
     found: list[str | None] = []
     at = 2
     for _ in range(int.from_bytes(body[:2], "big")):
@@ -123,12 +126,13 @@ def values(body: bytes) -> list[str | None]:
 
 
 class MySql(Session):
-    """The protocol of MySQL and MariaDB, with textual results."""
+    """A session in the text protocol of MySQL and MariaDB."""
 
     port = 3306
     _CAN = 0xBA208  # a first database, protocol 4.1, transactions, several statements and results, plug-ins
 
     def login(self, level: str) -> None:
+        """Log in as root without a password, and set the session's isolation level."""
         self._packet()  # the server introduces itself
         who = struct.pack("<IIB23x", self._CAN, 1 << 24, 45) + b"root\0\0demi\0"
         self._send(who + b"caching_sha2_password\0", 1)
@@ -140,6 +144,7 @@ class MySql(Session):
         self.begin = "begin; "
 
     def ask(self, sql: str) -> list[Row]:
+        """Run SQL, and return the rows of its last result set."""
         self._send(b"\3" + sql.encode(), 0)
         rows, more = self._rows()
         while more:
@@ -147,15 +152,17 @@ class MySql(Session):
         return rows
 
     def _send(self, body: bytes, number: int) -> None:
+        """Send one packet with the given sequence number."""
         self._socket.sendall(struct.pack("<I", len(body) | number << 24) + body)
 
     def _packet(self) -> bytes:
+        """Read one packet, and remember the next sequence number."""
         (head,) = struct.unpack("<I", self.read(4))
         self._number = (head >> 24) + 1
         return self.read(head & 0xFFFFFF)
 
     def _rows(self) -> tuple[list[Row], int]:
-        """(the rows of one statement, whether there are results of another one)."""
+        """Read one result set, and return its rows and whether another follows. Raises Refused."""
         first = self._packet()
         if first[0] == REFUSED:
             raise Refused(f"{first[4:9].decode()} {first[9:].decode()}")
@@ -174,14 +181,14 @@ REFUSED, END, NULL, MORE = 0xFF, 0xFE, 0xFB, 8
 
 
 def size_at(packet: bytes, at: int) -> tuple[int, int]:
-    """(a number of one to nine bytes, where it ends)."""
+    """Decode a length-encoded integer, and return it with the offset after it."""
     wide = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(packet[at], 0)
     end = at + 1 + wide
     return int.from_bytes(packet[at + 1 : end], "little") if wide else packet[at], end
 
 
 def texts(packet: bytes) -> list[str | None]:
-    """The values of a row; of a column, the names of its database, its table and itself, behind a word."""
+    """Decode a packet of length-encoded strings, such as a row or a column definition."""
     found: list[str | None] = []
     at = 0
     while at < len(packet):
@@ -196,19 +203,19 @@ def texts(packet: bytes) -> list[str | None]:
 
 
 def unread(sql: str) -> Row:
-    """What a statement without rows may have been to read: its words, and any column where it has a star."""
+    """Return the column names that a query without rows may have selected, each with the value None."""
     return dict.fromkeys(re.findall(r"(?<![:\w])\w+|\*", sql.lower()))
 
 
 def filled(sql: str, known: Row) -> str:
-    """A statement with what earlier ones have read.  Any other `:word` stays: the server judges it."""
+    """Replace each `:column` in a statement by the value read earlier. Unknown names are kept."""
     return COLUMN.sub(
         lambda name: (known.get(name[1]) or "null") if {name[1], "*"} & {*known} else name[0], sql
     )
 
 
 def transaction(session: Session, statements: list[str], thinks: int) -> dict[str, Any]:
-    """What a transaction gave, or why it was refused.  thinks: behind so many statements, for a second."""
+    """Run a transaction, and return its rows or its error. It sleeps a second after `thinks` statements."""
     begin, known = session.begin, Row()
     given: list[list[list[str | None]]] = []
     try:
@@ -227,7 +234,7 @@ def transaction(session: Session, statements: list[str], thinks: int) -> dict[st
 
 
 def ask_never(session: Session, never: str) -> None:
-    """Print the rows of the query.  After a refusal that passes, the next transaction asks again."""
+    """Run the `never` query and print its rows, or its error unless that is transient."""
     try:
         for row in session.ask(never):
             print("never:", *row.values(), flush=True)
@@ -237,7 +244,7 @@ def ask_never(session: Session, never: str) -> None:
 
 
 def told(steps: list[list[Any]], given: list[list[list[Any]]]) -> list[list[Any]]:
-    """The steps with what they read: the only value of the only row, as JSON, or nothing."""
+    """Return a transaction's steps with the value that each read returned."""
     return [
         [f, key, json.loads(rows[0][0]) if rows else None] if f == "r" else [f, key, value]
         for (f, key, value), rows in zip(steps, given, strict=True)
@@ -245,7 +252,7 @@ def told(steps: list[list[Any]], given: list[list[list[Any]]]) -> list[list[Any]
 
 
 def main() -> None:
-    """Serve until nothing more is asked."""
+    """Run one transaction for each line of standard input, and print its result as JSON."""
     speaks, host, level, never = sys.argv[1:]
     kind = {"postgres": Postgres, "mysql": MySql}[speaks]
     session = kind(host, level)

@@ -25,11 +25,13 @@ _ACCESS = {"data/pg_hba.conf": "host all all all trust\nhost replication all all
 
 
 def _primary(wait: bool) -> Server:
+    """Describe the primary server. With `wait`, it replicates synchronously."""
     made = postgres.server(_SCHEMA, synchronous_standby_names="*" if wait else "")
     return replace(made, files=_ACCESS)
 
 
 def _replica() -> Server:
+    """Describe the standby server, which streams from db1."""
     made = postgres.server(_SCHEMA, primary_conninfo="host={db1} user=postgres")
     return replace(made, files={**_ACCESS, "data/standby.signal": ""})
 
@@ -51,7 +53,7 @@ target = processes_in(
         "bugs": [
             Bug(
                 "lost_row",
-                "a failover loses a row that a client was told is written",
+                "a failover loses an acknowledged row",
                 {"wait": False},
                 "nothing_lost",
             )
@@ -67,7 +69,7 @@ target = processes_in(
 
 @target.external
 def link_breaks(draw: Draw) -> External:
-    """The replica gets nothing more."""
+    """Cut the link between the primary and the replica."""
     return cut("db1", "db2")
 
 

@@ -1,12 +1,8 @@
-"""Random transactions before PostgreSQL, MariaDB and MySQL as they are installed: which anomalies does a
-level of isolation allow?
+"""Random transactions against PostgreSQL, MariaDB and MySQL, to see which anomalies a level allows.
 
-Each transaction reads one or two registers and writes one of them after it has read it.  So the order of all
-versions is known, and `demi.Transactional` judges the histories without a search.
-
-Transactions that never meet show nothing, so a few that follow each other share two
-registers, each in a table of its own, and the next few have new ones.  The first of them does something else
-before its last statement, as programs do, and meanwhile others begin and end.
+Each transaction reads one or two registers and then writes one of them. The version order is therefore
+known, and `demi.Transactional` checks the history without a search. A few consecutive transactions
+share two registers, and the first of them pauses before its last statement so that they overlap.
 """
 
 from __future__ import annotations
@@ -30,7 +26,7 @@ _READ = "select value from {table} where id = '{key}'"
 
 
 def _steps(draw: Draw) -> list[list[Any]]:
-    """What a transaction does, in the form of Jepsen's histories."""
+    """Generate the reads and the write of a random transaction, in Jepsen's format."""
     group = draw.number // SHARE
     read = [f"{table}{group}" for table in TABLES][:: draw.choice((1, -1))][: draw.integer(1, 2)]
     steps: list[list[Any]] = [[READ, key, None] for key in read]
@@ -40,11 +36,16 @@ def _steps(draw: Draw) -> list[list[Any]]:
 
 
 def random_transactions(name: str, server: SqlServer, what: str, skew: str) -> TargetBuilder:
-    """The target.  what: the server's name.  skew: the level that allows write skew, but no lost update."""
+    """Build the random-transaction target for a server.
+
+    Args:
+        what: The server's display name.
+        skew: The isolation level that allows write skew but no lost update, or "".
+    """
     bugs = [
         Bug(
             "lost_update",
-            "two transactions read a value, and the second writes over what the first has written",
+            "two transactions read a value, and the second overwrites the first's write",
             {"level": server.level},
             "Transactions/lost-update",
         )

@@ -1,9 +1,6 @@
-"""The target `websockets_chat`: unmodified `websockets`, a chat that adds its members too late.
+"""The `websockets_chat` target: a chat on unmodified `websockets` that subscribes its members too late.
 
-A frame is a message, so what was said between a member's `history` and its `ready` is one
-event in the wrong place, and a minimal trace shows just that.
-
-The chat itself is in `chat.py`.  Not here: compression, TLS.
+A line sent between a member's `history` and `ready` messages is missed. The chat is in `chat.py`.
 """
 
 from __future__ import annotations
@@ -25,21 +22,21 @@ CLIENTS_MAX = 20
 
 
 class SeenRoom(NamedTuple):
-    """The server: lines said, members counted in."""
+    """The observed state of the chat server: its lines, and its number of subscribed members."""
 
     lines: tuple[str, ...]
     members: int
 
 
 class SeenClient(NamedTuple):
-    """A client: see `chat.Client`."""
+    """The observed state of a chat client: the last line it has, and the first line it missed."""
 
     upto: int
     missed: int
 
 
 def make(config: Config) -> World:
-    """A server and clients c1, c2...  Raises TargetError without websockets."""
+    """Build a world with a chat server and its clients. Raises TargetError if websockets is missing."""
     if not 1 <= config["clients"] <= CLIENTS_MAX:
         raise TargetError(
             f"websockets_chat needs 1 to {CLIENTS_MAX} clients, not {config['clients']}"
@@ -53,14 +50,17 @@ def make(config: Config) -> World:
     from demi.targets.websockets_chat import chat
 
     async def server(host: Host) -> None:
+        """Start the chat server on its host."""
         host.state = chat.Room(config["late"])
         await chat.serve_room(host.state)
 
     async def client(host: Host) -> None:
+        """Run a chat client on its host."""
         host.state = chat.Client()
         await host.state.live()
 
     async def say(host: Host, args: Any) -> None:
+        """Make this host's client send a line."""
         await host.state.say(args["text"])
 
     clients = [f"c{i + 1}" for i in range(config["clients"])]
@@ -80,6 +80,7 @@ def make(config: Config) -> World:
 
 
 def _gap(view: View) -> Detail | None:
+    """Report a violation if a client has missed a line."""
     for node in view.touched:
         seen = view.state(node)
         if isinstance(seen, SeenClient) and seen.missed:
@@ -89,10 +90,12 @@ def _gap(view: View) -> Detail | None:
 
 
 def invariants(config: Config) -> Sequence[Invariant]:
+    """Return the invariant that no member misses a line."""
     return (StateInvariant("NoGap", "a member misses no line after its history", _gap, local=True),)
 
 
 def _say(draw: Draw, names: Sequence[str], i: int) -> list[External]:
+    """Generate a chat line from a random client."""
     who = names[1 + draw(len(names) - 1)]
     return [External(Kind.INJECT, (who,), "say", {"text": f"line {i + 1}"})]
 
@@ -109,7 +112,7 @@ TARGET = Target(
     bugs={
         "late-member": Bug(
             "late-member",
-            "what is said between history and ready is missed",
+            "a line sent between a member's history and ready messages is missed",
             {"late": True},
             "NoGap",
         )

@@ -25,13 +25,15 @@ class Room:
     members: dict[ServerConnection, None] = field(default_factory=dict)
 
     async def handle(self, member: ServerConnection) -> None:
+        """Serve one member's connection, and unsubscribe it when that closes."""
         try:
             async for text in member:
-                await self._on(member, json.loads(text))
+                await self._on_message(member, json.loads(text))
         finally:
             self.members.pop(member, None)
 
-    async def _on(self, member: ServerConnection, message: dict[str, Any]) -> None:
+    async def _on_message(self, member: ServerConnection, message: dict[str, Any]) -> None:
+        """Handle a member's `join`, `ready` or `say` message."""
         if message["type"] == "join":
             if not self.late:
                 self.members[member] = None
@@ -46,19 +48,20 @@ class Room:
 
 
 async def serve_room(room: Room) -> None:
+    """Start the websocket server for a chat room."""
     await serve(room.handle, "0.0.0.0", PORT, compression=None)
 
 
 @dataclass
 class Client:
-    """A member: upto, the lines it knows of without a gap; missed, the first number that it never got."""
+    """A chat member. `upto` is the last line it has, and `missed` the first one it skipped, or 0."""
 
     upto: int = -1
     missed: int = 0
     connection: ClientConnection | None = None
 
     async def live(self) -> None:
-        """Join and listen."""
+        """Join the room, and track the line numbers received until the connection closes."""
         url = f"ws://server:{PORT}/"
         self.connection = await connect(url, compression=None, proxy=None)
         await self.connection.send(json.dumps({"type": "join"}))

@@ -37,7 +37,10 @@ snapshot.trust.empty=true
 
 
 def server(sync: bool) -> Server:
-    """sync: the log is synced before a write is acknowledged.  Raises TargetError without ZooKeeper."""
+    """Describe the ZooKeeper server. With `sync`, it syncs its log before acknowledging a write.
+
+    Raises TargetError if ZooKeeper is not installed.
+    """
     missing = [jar for jar in _JARS if not Path(jar).is_file()]
     if missing:
         raise TargetError(f"no file {missing[0]}", remedy="apt-get install libzookeeper-java")
@@ -56,7 +59,7 @@ target = processes(
     bugs=[
         Bug(
             "lost_write",
-            "a loss of power takes a write that was acknowledged",
+            "a power loss destroys an acknowledged write",
             {"sync": False},
             "nothing_lost",
         )
@@ -71,10 +74,11 @@ target.history(nothing_lost)
 
 @target.input("c1", weight=3, value=[*"abcdefghijklmnopqrstuvwxyz"])
 def add(value: str) -> list[str]:
-    """Make a node of this name."""
+    """Create a znode with this name."""
     return [sys.executable, "-S", "client.py", "{z1}", "add", value]
 
 
 @target.input("c2")
 def read() -> list[str]:
+    """List all znodes."""
     return [sys.executable, "-S", "client.py", "{z1}", "read"]

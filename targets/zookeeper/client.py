@@ -16,12 +16,12 @@ answers = connection.makefile("rb")
 
 
 def text(value: str) -> bytes:
-    """A text with its size in front, as in all messages."""
+    """Encode a string with ZooKeeper's four-byte length prefix."""
     return struct.pack(">i", len(value)) + value.encode()
 
 
 def ask(body: bytes) -> bytes:
-    """What the server answers.  The end of the program where nobody knows what it did."""
+    """Send a length-prefixed message and return the reply. Exits if the connection is closed."""
     connection.sendall(struct.pack(">i", len(body)) + body)
     size = answers.read(4)
     if len(size) < 4:
@@ -30,7 +30,7 @@ def ask(body: bytes) -> bytes:
 
 
 def request(kind: int, body: bytes) -> bytes:
-    """The answer to a request, behind its header."""
+    """Send a request, and return the reply without its header. Exits on an error."""
     answer = ask(struct.pack(">ii", 1, kind) + body)
     (error,) = struct.unpack_from(">i", answer, 12)
     if error not in (0, EXISTS):

@@ -1,9 +1,7 @@
-"""What clients of ZooKeeper and its servers say to one another: requests by their type, and answers.
+"""Decode ZooKeeper's client protocol into labelled requests and replies.
 
-A request begins with its number and type, an answer with its number, and numbers begin at
-1, so a 0 in front is how a session begins.
-
-Source: ZooKeeper 3.8, `zookeeper.jute` and `ZooDefs.OpCode`.
+Each message starts with a transaction number, which is 0 for the session handshake. The format is that
+of ZooKeeper 3.8 (`zookeeper.jute` and `ZooDefs.OpCode`).
 """
 
 from __future__ import annotations
@@ -23,11 +21,13 @@ _EVENT, _PING = -1, -2  # numbers of answers that nobody asked for, or that answ
 
 
 def _request(body: bytes) -> str:
+    """Return the operation name of a request."""
     number, kind = struct.unpack_from(">ii", body)
     return "session" if not number else _TYPES.get(kind, f"type {kind}")
 
 
-def _answer(body: bytes) -> str:
+def _reply_label(body: bytes) -> str:
+    """Return the label of a reply: `ok`, its error code, or the kind of special message."""
     (number,) = struct.unpack_from(">i", body)
     if number in (0, _EVENT, _PING):
         return {0: "session", _EVENT: "event", _PING: "ping"}[number]
@@ -36,24 +36,26 @@ def _answer(body: bytes) -> str:
 
 
 def _read_request(data: bytes) -> Any:
-    """The path that it is about, where it is about one."""
+    """Return the znode path in a request, or "" if it has none."""
     number, kind, size = struct.unpack_from(">iii", data.ljust(16), 4)
     return value_of(data[16 : 16 + size]) if number and kind in _WITH_PATH else ""
 
 
 def _read_answer(data: bytes) -> Any:
-    """What follows its header: text between bytes that are none."""
+    """Return the body of a reply, for display."""
     return value_of(data[20:])
 
 
 class Clients(WireProtocol):
-    """The port of clients."""
+    """ZooKeeper's client protocol."""
 
     def pair(self) -> Pair:
+        """Return new decoders for the request and response directions of a connection."""
         return (
             Readable(length_prefixed(label=_request)(), _read_request),
-            Readable(length_prefixed(label=_answer)(), _read_answer),
+            Readable(length_prefixed(label=_reply_label)(), _read_answer),
         )
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return False: this protocol is never detected automatically."""
         return False  # nothing tells it from other messages with their length in front

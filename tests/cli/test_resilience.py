@@ -36,7 +36,7 @@ def test_a_certificate_is_data(demi: Demi) -> None:
     ("words", "said"),
     [
         (("ring:4", "--to", "h7"), "no host 'h7'"),
-        (("ring:4", "--to", "h1", "--failures", "-1"), "no number of links"),
+        (("ring:4", "--to", "h1", "--failures", "-1"), "not a number of links"),
         (("ring:4", "--to", "h1", "--kind", "group"), "did you mean 'groups'?"),
         (("cube:9", "--to", "h1"), "cube needs a number from 1 to 7"),
     ],

@@ -47,7 +47,7 @@ def test_what_is_left_keeps_its_name_and_an_end_that_is_gone_is_not_mentioned() 
     again = parts(smaller, RAFT.make)
     assert again.without(["n4"])["without"] == ["n2"]
     assert names_of(again.without(["n4", "n3"])) == ["n1"]
-    with pytest.raises(TargetError, match="needs a node"):
+    with pytest.raises(TargetError, match="at least one node"):
         found.without(found.names)
 
 

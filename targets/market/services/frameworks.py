@@ -4,6 +4,7 @@ import sys
 
 
 def orders() -> None:
+    """Serve the orders service with FastAPI."""
     import uvicorn
     from fastapi import FastAPI, Response
     from orders import place
@@ -12,12 +13,14 @@ def orders() -> None:
 
     @app.post("/orders/{order}")
     def take(order: str) -> Response:
+        """Place an order, and respond with the resulting status code."""
         return Response(status_code=place(order))
 
     uvicorn.run(app, host="0.0.0.0", port=80, log_level="warning")
 
 
 def payments() -> None:
+    """Serve the payments service with Flask."""
     import flask
     import requests
     from payments import charged
@@ -26,6 +29,7 @@ def payments() -> None:
 
     @app.post("/charge/<order>")
     def charge(order: str) -> tuple[str, int]:
+        """Look up the card and charge the order, at most once."""
         if not requests.get("http://accounts/card", timeout=5).ok:
             return "", 502
         if order not in charged:
@@ -36,9 +40,11 @@ def payments() -> None:
 
 
 def accounts() -> None:
+    """Serve the accounts service with aiohttp."""
     from aiohttp import web
 
     async def look(request: web.Request) -> web.Response:
+        """Respond with the fixed card and address of the only account."""
         return web.json_response({"card": "4000", "address": "Harbour 1"})
 
     app = web.Application()

@@ -4,6 +4,7 @@ from services import call, redis, serve
 
 
 def place(order: str) -> int:
+    """Price, charge and enqueue an order, and return the HTTP status code."""
     if (
         call("GET", "catalog", "/price") is None
         or call("POST", "payments", f"/charge/{order}") is None

@@ -6,6 +6,7 @@ charged: list[str] = []
 
 
 def charge(order: str) -> int:
+    """Look up the card and charge the order at most once, and return the HTTP status code."""
     if call("GET", "accounts", "/card") is None:
         return 502
     if order not in charged:

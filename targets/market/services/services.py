@@ -14,13 +14,16 @@ def serve(handle: Callable[[str], int]) -> None:
     """Answer each POST with the status that `handle` gives for the last word of its path."""
 
     class Handler(BaseHTTPRequestHandler):
+        """An HTTP handler that passes each POST to `handle`."""
+
         def do_POST(self) -> None:
+            """Respond with the status that `handle` returns for the last segment of the path."""
             self.send_response(handle(self.path.rpartition("/")[2]))
             self.send_header("Content-Length", "0")
             self.end_headers()
 
         def log_message(self, *args: object) -> None:
-            pass
+            """Suppress the access log."""
 
     server = HTTPServer(("0.0.0.0", 80), Handler)
     while True:
@@ -28,7 +31,7 @@ def serve(handle: Callable[[str], int]) -> None:
 
 
 def call(method: str, service: str, path: str) -> str | None:
-    """The answer, None where there is none that is good."""
+    """Make an HTTP request to another service, and return the body, or None unless the status is 200."""
     connection = HTTPConnection(service, timeout=5)
     try:
         connection.request(method, path)
@@ -44,7 +47,7 @@ _connections: list[BufferedRWPair] = []
 
 
 def redis(*words: str) -> Any:
-    """A command to the queue, and its reply."""
+    """Send a command to the Redis queue, and return its reply."""
     if not _connections:
         _connections.append(socket.create_connection(("queue", 6379)).makefile("rwb"))
     (file,) = _connections
@@ -56,6 +59,7 @@ def redis(*words: str) -> Any:
 
 
 def _reply(file: BufferedRWPair) -> Any:
+    """Read and decode one Redis (RESP) reply."""
     line = file.readline()
     kind, said = line[:1], line[1:].decode().strip()
     if kind in b"$*" and said == "-1":

@@ -12,6 +12,7 @@ careful = "careful" in sys.argv
 
 
 def handle(task: str) -> None:
+    """Process a task from the queue: produce a report, or ship an order."""
     if task.startswith("report"):
         redis("LPUSH", task, call("GET", "shipping", "/parcels"))
     else:

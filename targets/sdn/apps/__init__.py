@@ -1,5 +1,4 @@
-"""Applications for os-ken, each one file, written as its users write them; they know nothing of demi.
+"""Example controller applications for os-ken, one per file. None of them depends on demi.
 
-A bug is a value of the option `--variant`, so the same application without it shows that
-the invariants hold.
+The option `--variant` switches on a bug. Without it, each application satisfies the invariants.
 """

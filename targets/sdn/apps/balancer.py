@@ -1,10 +1,11 @@
-"""A load balancer for os-ken: one address (`--service`) stands for several servers (`--server`, in turn).
+"""A load balancer for os-ken on a single switch.
 
-Each new flow, by client and UDP port, gets a server and two entries: there, with the server's addresses
-put in, and back, with the service's.  A switch may refuse an entry because its table is full; such a flow
-goes by the controller.  Other packets are flooded: this is for one switch.
+One address (`--service`) stands for several servers (`--server`), which are used round-robin. Each new
+flow, identified by client and UDP port, gets two flow entries that rewrite the addresses in each
+direction. If the switch rejects an entry because its table is full, the controller forwards that flow
+itself. Other packets are flooded.
 
-variant `careless`: nobody looks at what switches refuse.
+The variant `careless` ignores rejected entries.
 """
 
 from __future__ import annotations
@@ -30,9 +31,13 @@ Flow = tuple[str, int]
 
 
 class Balancer(app_manager.OSKenApp):
-    """seen: IP address -> (MAC address, port).  flows: which server a flow has.
+    """An os-ken application that spreads UDP flows over several servers.
 
-    asked: transaction -> the flow whose entry it makes.  made: how many entries it believes in.
+    Attributes:
+        seen: The MAC address and port of each IP address.
+        flows: The server assigned to each flow.
+        asked: The flow that each pending flow-mod transaction belongs to.
+        made: How many entries the application assumes on each switch.
     """
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
@@ -48,12 +53,14 @@ class Balancer(app_manager.OSKenApp):
         self.made: dict[int, int] = {}
 
     def believes(self) -> dict[int, int]:
-        """dpid -> number of entries, besides the one for misses."""
+        """Return how many flow entries the application assumes per datapath id, excluding the table-miss
+        entry.
+        """
         return dict(self.made)
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
-        """A switch is there: what it does not know it asks us."""
+        """Install the table-miss entry on a switch that has connected."""
         datapath = ev.msg.datapath
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         self.made[datapath.id] = 0
@@ -61,7 +68,7 @@ class Balancer(app_manager.OSKenApp):
         self.add(datapath, 0, parser.OFPMatch(), [send])
 
     def add(self, datapath: Any, priority: int, match: Any, actions: list[Any]) -> int:
-        """One entry; returns its transaction."""
+        """Install one flow entry, and return the transaction id of the request."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         todo = [parser.OFPInstructionActions(ofproto.OFPIT_APPLY_ACTIONS, actions)]
         mod = parser.OFPFlowMod(
@@ -73,7 +80,7 @@ class Balancer(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPacketIn, MAIN_DISPATCHER)
     def packet_in(self, ev: Any) -> None:
-        """A flow begins, or somebody talks to somebody else."""
+        """Learn the sender's location, then balance the packet if it is for the service, or else flood it."""
         msg, datapath = ev.msg, ev.msg.datapath
         found = packet.Packet(msg.data)
         frame, ip, datagram = (
@@ -95,7 +102,7 @@ class Balancer(app_manager.OSKenApp):
             self.balance(datapath, msg, (ip.src, datagram.dst_port), known)
 
     def balance(self, datapath: Any, msg: Any, flow: Flow, known: list[str]) -> None:
-        """The packet goes to the flow's server; a new flow gets one, and two entries."""
+        """Forward a packet to its flow's server. A new flow is first assigned a server and flow entries."""
         new = flow not in self.flows
         if new:
             self.flows[flow] = known[len(self.flows) % len(known)]
@@ -106,7 +113,7 @@ class Balancer(app_manager.OSKenApp):
         self.out(datapath, msg, msg.match["in_port"], self.seen[server][1], there[:-1])
 
     def install(self, datapath: Any, flow: Flow, server: str, there: list[Any]) -> None:
-        """Both entries of a flow."""
+        """Install the forward and reverse entries of a flow."""
         client = flow[0]
         back = self.rewrite(datapath, self.service, self.address, self.seen[client][1], source=True)
         for match, actions in zip(self.matches(datapath, flow, server), (there, back), strict=True):
@@ -114,7 +121,7 @@ class Balancer(app_manager.OSKenApp):
             self.made[datapath.id] += 1
 
     def matches(self, datapath: Any, flow: Flow, server: str) -> list[Any]:
-        """Packets of a flow, there and back."""
+        """Return the OpenFlow matches for the forward and reverse direction of a flow."""
         kind = {"eth_type": IPV4, "ip_proto": UDP}
         match, (client, number) = datapath.ofproto_parser.OFPMatch, flow
         return [
@@ -123,7 +130,7 @@ class Balancer(app_manager.OSKenApp):
         ]
 
     def rewrite(self, datapath: Any, ip: str, mac: str, port: int, *, source: bool) -> list[Any]:
-        """Put an end's addresses in, and send."""
+        """Return actions that rewrite the source or destination addresses and output the packet on `port`."""
         parser, end = datapath.ofproto_parser, "src" if source else "dst"
         return [
             parser.OFPActionSetField(**{f"eth_{end}": mac}),
@@ -132,18 +139,23 @@ class Balancer(app_manager.OSKenApp):
         ]
 
     def out(self, datapath: Any, msg: Any, port: int, to: int, rewrites: list[Any]) -> None:
-        """Send a packet on."""
+        """Send a packet out of port `to`, after applying the rewrite actions."""
         parser = datapath.ofproto_parser
         datapath.send_msg(
             parser.OFPPacketOut(
-                datapath=datapath, buffer_id=datapath.ofproto.OFP_NO_BUFFER, in_port=port,
-                actions=[*rewrites, parser.OFPActionOutput(to)], data=msg.data,
+                datapath=datapath,
+                buffer_id=datapath.ofproto.OFP_NO_BUFFER,
+                in_port=port,
+                actions=[*rewrites, parser.OFPActionOutput(to)],
+                data=msg.data,
             )
-        )  # fmt: skip
+        )
 
     @set_ev_cls(ofp_event.EventOFPErrorMsg, MAIN_DISPATCHER)
     def refused(self, ev: Any) -> None:
-        """A switch did not take an entry: its flow has neither, and stays with us."""
+        """Handle a rejected flow entry: remove the flow's other entry, so that the controller forwards the
+        flow.
+        """
         msg, datapath = ev.msg, ev.msg.datapath
         flow = self.asked.pop(msg.xid, None)
         if flow is None or self.careless:
@@ -156,7 +168,10 @@ class Balancer(app_manager.OSKenApp):
             for match in self.matches(datapath, flow, self.flows[flow]):
                 datapath.send_msg(
                     parser.OFPFlowMod(
-                        datapath=datapath, command=ofproto.OFPFC_DELETE, match=match,
-                        out_port=ofproto.OFPP_ANY, out_group=ofproto.OFPG_ANY,
+                        datapath=datapath,
+                        command=ofproto.OFPFC_DELETE,
+                        match=match,
+                        out_port=ofproto.OFPP_ANY,
+                        out_group=ofproto.OFPG_ANY,
                     )
-                )  # fmt: skip
+                )

@@ -1,8 +1,8 @@
-"""os-ken's own topology discovery and nothing else: who runs it expects probes of every link, for ever.
+"""An application that only runs os-ken's topology discovery, which should probe every link indefinitely.
 
-With os-ken 4.2.2 and its native hub they end after a second: `hub.Event.wait(timeout)` never times out.
-And who serves a switch that is gone waits for ever: `hub.kill()` does not end the thread that sends.
-variant `mended`: the wait is replaced by one that does, and the sending thread ends with the receiving one.
+With os-ken 4.2.2 and its native hub, probing stops after a second because `hub.Event.wait(timeout)`
+never times out. The handler of a disconnected switch also blocks forever, because `hub.kill()` does not
+end the sending thread. The variant `mended` patches both.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ CHECK = 0.1  # seconds between two looks of a mended wait
 
 
 def _wait(self: Any, timeout: float | None = None) -> bool:
+    """Replace `hub.Event.wait` with a polling version that honours its timeout."""
     waited = 0.0
     while not self.is_set() and (timeout is None or waited < timeout):
         hub.sleep(CHECK)
@@ -28,6 +29,7 @@ def _wait(self: Any, timeout: float | None = None) -> bool:
 
 
 def _receive(self: Any) -> None:
+    """Run os-ken's receive loop, and stop the sending thread when it ends."""
     _plain(self)
     self.send(b"", close_socket=True)
 
@@ -36,7 +38,7 @@ _plain = controller.Datapath._recv_loop
 
 
 class Discovery(app_manager.OSKenApp):
-    """Asks for the topology, so that the discovery of os-ken runs."""
+    """An os-ken application that subscribes to link events, which starts the topology discovery."""
 
     _EVENTS = (event.EventLinkAdd,)
 

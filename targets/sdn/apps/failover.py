@@ -1,8 +1,10 @@
-"""Shortest paths with a primary and a backup, for os-ken: several of these share one network and one file.
+"""Shortest-path routing for os-ken with primary and backup controllers that share one file.
 
-The leader writes to the file (`--store`) what it knows and that it lives.  When that is 3 s old, another
-one (`--member` is its name) takes over: it is master of every switch from then on, asks each which of its
-ports are up, and begins anew there.  variant `trusting`: it believes the file and asks no switch.
+The leader writes its state and a heartbeat to the file (`--store`). When the heartbeat is 3 seconds
+old, another controller (named by `--member`) takes over: it becomes master of every switch, queries
+their ports and reinstalls their entries.
+
+The variant `trusting` relies on the file and does not query the switches.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ SILENT = 3.0  # seconds after which a leader is gone
 
 
 class Failover(Paths):
-    """term: how many leaders there were before this one."""
+    """Shortest-path routing with leader failover. `term` counts the leaders so far."""
 
     leads = False
     term = 0
@@ -33,24 +35,24 @@ class Failover(Paths):
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
-        """A switch is there: it is told whether we lead."""
+        """Tell a newly connected switch whether this controller is its master."""
         self.role(ev.msg.datapath)
         super().greet(ev)
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
     def port_status(self, ev: Any) -> None:
-        """Whoever leads deals with it."""
+        """Handle a port change, if this controller is the leader."""
         if self.leads:
             super().port_status(ev)
 
     def role(self, datapath: Any) -> None:
-        """The only one that may change a switch, or one that watches."""
+        """Send a role request to a switch: master if this controller leads, otherwise slave."""
         ofproto = datapath.ofproto
         role = ofproto.OFPCR_ROLE_MASTER if self.leads else ofproto.OFPCR_ROLE_SLAVE
         datapath.send_msg(datapath.ofproto_parser.OFPRoleRequest(datapath, role, self.term))
 
     def beat(self) -> None:
-        """Say that we live, or see whether the leader does."""
+        """Write the leader's heartbeat or, as a backup, take over if that heartbeat has expired."""
         known = self.load()
         if self.leads and known["term"] == self.term:
             self.save()
@@ -65,7 +67,7 @@ class Failover(Paths):
         super().beat()
 
     def take_over(self, known: dict[str, Any]) -> None:
-        """From now on this one leads, with what the last leader knew."""
+        """Become the leader, starting from the state that the previous leader saved."""
         self.leads, self.term = True, known.get("term", 0) + 1
         self.links = {(a, p): (b, q) for a, p, b, q in known.get("links", ())}
         self.hosts = {mac: (dpid, number) for mac, dpid, number in known.get("hosts", ())}
@@ -80,13 +82,13 @@ class Failover(Paths):
         self.save()
 
     def rewire(self) -> None:
-        """The others may read what was changed."""
+        """Update the flow entries, and save the new state for the backups."""
         super().rewire()
         if self.leads:
             self.save()
 
     def load(self) -> dict[str, Any]:
-        """What the last leader wrote; {} when there was none."""
+        """Read the state that the last leader saved, or return {} if there is none."""
         try:
             with open(self.store, encoding="utf-8") as file:
                 found: dict[str, Any] = json.load(file)
@@ -95,12 +97,15 @@ class Failover(Paths):
         return found
 
     def save(self) -> None:
-        """Write what we know, and that we live."""
+        """Atomically write the leader's state and heartbeat to the shared file."""
         known = {
-            "leader": self.member, "term": self.term, "beat": time.time(), "given": self.given,
+            "leader": self.member,
+            "term": self.term,
+            "beat": time.time(),
+            "given": self.given,
             "links": [[*near, *far] for near, far in sorted(self.links.items())],
             "hosts": [[mac, *at] for mac, at in sorted(self.hosts.items())],
-        }  # fmt: skip
+        }
         with open(self.store + ".new", "w", encoding="utf-8") as file:
             json.dump(known, file)
         os.replace(self.store + ".new", self.store)

@@ -1,9 +1,7 @@
-"""A firewall and a forwarder for os-ken, side by side in one table.
+"""A firewall and a learning forwarder for os-ken that share one flow table.
 
-The firewall's entries say which pairs of addresses may not talk (`--deny FROM>TO`, addresses; repeatable);
-the forwarder's say by which port an address is reached.  A packet that both match is the firewall's.
-
-variant `overlap`: the forwarder's entries come first.
+The firewall's entries drop traffic between pairs of addresses (`--deny FROM>TO`, repeatable), and take
+priority over the forwarder's entries. In the variant `overlap`, the forwarder's take priority.
 """
 
 from __future__ import annotations
@@ -24,7 +22,7 @@ OVERLAPPED = 5
 
 
 class Firewall(app_manager.OSKenApp):
-    """denied: pairs of addresses.  macs: dpid -> address -> port."""
+    """An os-ken application that drops the `denied` address pairs and forwards by learned MAC address."""
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
@@ -37,26 +35,30 @@ class Firewall(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
+        """Register a newly connected switch, and install its initial flow entries."""
         self.switches[ev.msg.datapath.id] = ev.msg.datapath
         self.begin(ev.msg.datapath)
 
     def begin(self, datapath: Any) -> None:
-        """Nothing is learned; what is denied is denied."""
+        """Clear a switch's flow table, then install the table-miss entry and the deny rules."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         self.macs[datapath.id] = {}
         datapath.send_msg(
             parser.OFPFlowMod(
-                datapath=datapath, command=ofproto.OFPFC_DELETE, out_port=ofproto.OFPP_ANY,
-                out_group=ofproto.OFPG_ANY, match=parser.OFPMatch(),
+                datapath=datapath,
+                command=ofproto.OFPFC_DELETE,
+                out_port=ofproto.OFPP_ANY,
+                out_group=ofproto.OFPG_ANY,
+                match=parser.OFPMatch(),
             )
-        )  # fmt: skip
+        )
         send = parser.OFPActionOutput(ofproto.OFPP_CONTROLLER, ofproto.OFPCML_NO_BUFFER)
         self.install(datapath, 0, parser.OFPMatch(), [send])
         for src, dst in sorted(self.denied):
             self.install(datapath, self.priority, parser.OFPMatch(eth_src=src, eth_dst=dst), [])
 
     def install(self, datapath: Any, priority: int, match: Any, actions: list[Any]) -> None:
-        """One entry; without actions it drops."""
+        """Install one flow entry. An entry without actions drops its packets."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         todo = (
             [parser.OFPInstructionActions(ofproto.OFPIT_APPLY_ACTIONS, actions)] if actions else []
@@ -67,7 +69,7 @@ class Firewall(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPacketIn, MAIN_DISPATCHER)
     def packet_in(self, ev: Any) -> None:
-        """Learn the sender, and send on what may be."""
+        """Learn the sender's port, and forward the packet unless it is denied."""
         msg, datapath = ev.msg, ev.msg.datapath
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         port = msg.match["in_port"]
@@ -82,13 +84,16 @@ class Firewall(app_manager.OSKenApp):
         out = macs.get(frame.dst, ofproto.OFPP_FLOOD)
         datapath.send_msg(
             parser.OFPPacketOut(
-                datapath=datapath, buffer_id=ofproto.OFP_NO_BUFFER, in_port=port,
-                actions=[parser.OFPActionOutput(out)], data=msg.data,
+                datapath=datapath,
+                buffer_id=ofproto.OFP_NO_BUFFER,
+                in_port=port,
+                actions=[parser.OFPActionOutput(out)],
+                data=msg.data,
             )
-        )  # fmt: skip
+        )
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
     def port_status(self, ev: Any) -> None:
-        """Something was plugged in or out: begin anew, everywhere."""
+        """Reset the flow tables of all switches after a port change."""
         for _, datapath in sorted(self.switches.items()):
             self.begin(datapath)

@@ -1,8 +1,7 @@
-"""Fast failover for os-ken: every switch gets lists of ports and takes the first that is up, without us.
+"""Fast failover for os-ken: each switch uses the first live port of a list, without the controller.
 
-`--tables FILE` is what `demi resilience --out FILE` writes: a list for each address and port of entry.
-
-variant `one-list`: one list per address for all ports of entry, which is what most would write by hand.
+`--tables FILE` takes the output of `demi resilience --out FILE`, which has a list for each destination
+address and ingress port. The variant `one-list` uses one list per address for all ingress ports.
 """
 
 from __future__ import annotations
@@ -20,7 +19,11 @@ cfg.CONF.register_cli_opts([cfg.StrOpt("variant", default=""), cfg.StrOpt("table
 
 
 class Groups(app_manager.OSKenApp):
-    """rows: dpid, address, port of entry (0 for any other) and the ports to try."""
+    """An os-ken application that installs precomputed fast-failover groups.
+
+    Attributes:
+        rows: The datapath id, address, ingress port (0 for any other) and output ports of each group.
+    """
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
@@ -33,14 +36,14 @@ class Groups(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
-        """A switch is there: all that it needs for ever."""
+        """Install all of its failover groups on a newly connected switch."""
         datapath = ev.msg.datapath
         mine = [row for row in self.rows if row["dpid"] == datapath.id]
         for number, row in enumerate(mine, 1):
             self.install(datapath, number, row)
 
     def install(self, datapath: Any, group: int, row: dict[str, Any]) -> None:
-        """A fast-failover group, and the entry that leads to it."""
+        """Install a fast-failover group and the flow entry that points to it."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         came = row["in_port"]
         buckets = []
@@ -57,6 +60,9 @@ class Groups(app_manager.OSKenApp):
         ]
         datapath.send_msg(
             parser.OFPFlowMod(
-                datapath=datapath, priority=len(match), match=parser.OFPMatch(**match), instructions=todo
+                datapath=datapath,
+                priority=len(match),
+                match=parser.OFPMatch(**match),
+                instructions=todo,
             )
-        )  # fmt: skip
+        )

@@ -1,13 +1,13 @@
-"""A learning switch for os-ken: remember where each address was seen, install an entry for what is known.
+"""A learning switch for os-ken, which flushes what it has learned whenever a port changes.
 
-Without a variant it forgets everything when something is plugged in or out.  Variants, each a defect:
+Each variant has one bug:
 
-- `forgetful`: nothing is forgotten (as ryu's simple_switch_13 and POX's l2_learning);
-- `alias`: all switches share one table, made with `dict.fromkeys`;
-- `premature`: a switch is known only when it has described itself, and may ask before;
-- `leak`: every packet seen is kept;
-- `race`: one entry per address, counted in threads that read, rest and write;
-- `lease`: entries live 10 s and are renewed by a timer; what is told to have expired is renewed no more.
+    forgetful  never flushes, like ryu's simple_switch_13 and POX's l2_learning
+    alias      shares one address table among all switches
+    premature  registers a switch only after its description, although packets may arrive earlier
+    leak       keeps every packet that it has seen
+    race       counts entries in threads that read, sleep and then write
+    lease      renews 10-second entries by timer, but stops renewing one that was reported expired
 """
 
 from __future__ import annotations
@@ -33,7 +33,12 @@ LEASE = 10  # seconds
 
 
 class Learning(app_manager.OSKenApp):
-    """macs: dpid -> address -> port.  entries: what it gave each switch, besides the one for misses."""
+    """An os-ken application that learns MAC addresses and installs flow entries for them.
+
+    Attributes:
+        macs: For each datapath id, the port of each address.
+        entries: The entries installed on each switch, excluding the table-miss entry.
+    """
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
 
@@ -51,7 +56,9 @@ class Learning(app_manager.OSKenApp):
             hub.spawn(self.renew)
 
     def believes(self) -> dict[int, int]:
-        """dpid -> number of entries, besides the one for misses."""
+        """Return how many flow entries the application assumes per datapath id, excluding the table-miss
+        entry.
+        """
         if self.variant == "lease":
             return {d: sum(1 for lease in self.leases if lease[0] == d) for d in self.switches}
         if self.variant == "race":
@@ -60,7 +67,7 @@ class Learning(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
-        """A switch is there: what it does not know it asks us."""
+        """Register a newly connected switch, and install its table-miss entry."""
         datapath = ev.msg.datapath
         if self.variant != "premature":
             self.know(datapath)
@@ -70,10 +77,11 @@ class Learning(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPDescStatsReply, MAIN_DISPATCHER)
     def described(self, ev: Any) -> None:
+        """Register a switch once its description has arrived (variant `premature`)."""
         self.know(ev.msg.datapath)
 
     def know(self, datapath: Any) -> None:
-        """A switch, with nothing learned."""
+        """Register a switch with an empty address table."""
         self.switches[datapath.id] = datapath
         self.macs[datapath.id] = self.shared if self.variant == "alias" else {}
         self.entries[datapath.id] = set()
@@ -81,6 +89,7 @@ class Learning(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPStateChange, DEAD_DISPATCHER)
     def gone(self, ev: Any) -> None:
+        """Forget a switch that has disconnected."""
         dpid = ev.datapath.id
         if self.switches.get(dpid) is not ev.datapath:
             return
@@ -88,7 +97,7 @@ class Learning(app_manager.OSKenApp):
             known.pop(dpid, None)
 
     def ask_for_everything(self, datapath: Any) -> None:
-        """The entry for misses."""
+        """Install the table-miss entry, which sends unmatched packets to the controller."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         send = parser.OFPActionOutput(ofproto.OFPP_CONTROLLER, ofproto.OFPCML_NO_BUFFER)
         self.install(datapath, 0, parser.OFPMatch(), [send])
@@ -102,7 +111,12 @@ class Learning(app_manager.OSKenApp):
         hard: int = 0,
         told: bool = False,
     ) -> None:
-        """One entry.  hard: seconds it lives, 0 for ever.  told: whether its end is reported."""
+        """Install one flow entry.
+
+        Args:
+            hard: Its hard timeout in seconds, or 0 for none.
+            told: Whether the switch reports its removal.
+        """
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         todo = [parser.OFPInstructionActions(ofproto.OFPIT_APPLY_ACTIONS, actions)]
         datapath.send_msg(
@@ -118,7 +132,7 @@ class Learning(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPacketIn, MAIN_DISPATCHER)
     def packet_in(self, ev: Any) -> None:
-        """Learn the sender, and send on."""
+        """Learn the sender's port, and forward or flood the packet."""
         msg, datapath = ev.msg, ev.msg.datapath
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         port = msg.match["in_port"]
@@ -138,13 +152,16 @@ class Learning(app_manager.OSKenApp):
             self.learned(datapath, port, frame, out)
         datapath.send_msg(
             parser.OFPPacketOut(
-                datapath=datapath, buffer_id=ofproto.OFP_NO_BUFFER, in_port=port,
-                actions=[parser.OFPActionOutput(out)], data=msg.data,
+                datapath=datapath,
+                buffer_id=ofproto.OFP_NO_BUFFER,
+                in_port=port,
+                actions=[parser.OFPActionOutput(out)],
+                data=msg.data,
             )
-        )  # fmt: skip
+        )
 
     def learned(self, datapath: Any, port: int, frame: Any, out: int) -> None:
-        """Both ends are known: an entry."""
+        """Install a flow entry for a frame whose source and destination ports are both known."""
         parser = datapath.ofproto_parser
         match = parser.OFPMatch(in_port=port, eth_dst=frame.dst, eth_src=frame.src)
         actions = [parser.OFPActionOutput(out)]
@@ -156,13 +173,13 @@ class Learning(app_manager.OSKenApp):
         self.entries[datapath.id].add((port, frame.src, frame.dst))
 
     def count_in_the_background(self, dpid: int) -> None:
-        """One more; the rest stands for a call to a database."""
+        """Increment a switch's entry count without a lock. The sleep stands for a database call."""
         count = self.counted[dpid]
         hub.sleep(0.001)
         self.counted[dpid] = count + 1
 
     def renew(self) -> None:
-        """Entries are made anew as they expire."""
+        """Reinstall all leased entries periodically, as they expire."""
         while True:
             hub.sleep(LEASE)
             for datapath, match, actions in list(self.leases.values()):
@@ -170,13 +187,13 @@ class Learning(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPFlowRemoved, MAIN_DISPATCHER)
     def flow_removed(self, ev: Any) -> None:
-        """An entry expired: nobody needs it any more."""
+        """Stop renewing an entry that the switch reports as expired."""
         match, dpid = ev.msg.match, ev.msg.datapath.id
         self.leases.pop((dpid, match["eth_src"], match["eth_dst"], match["in_port"]), None)
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
     def port_status(self, ev: Any) -> None:
-        """Something was plugged in or out: begin anew, everywhere."""
+        """Flush all learned addresses and flow entries after a port change."""
         if self.variant == "forgetful":
             return
         self.shared.clear()
@@ -187,8 +204,11 @@ class Learning(app_manager.OSKenApp):
             self.entries[dpid], self.counted[dpid] = set(), 0
             datapath.send_msg(
                 parser.OFPFlowMod(
-                    datapath=datapath, command=ofproto.OFPFC_DELETE, out_port=ofproto.OFPP_ANY,
-                    out_group=ofproto.OFPG_ANY, match=parser.OFPMatch(),
+                    datapath=datapath,
+                    command=ofproto.OFPFC_DELETE,
+                    out_port=ofproto.OFPP_ANY,
+                    out_group=ofproto.OFPG_ANY,
+                    match=parser.OFPMatch(),
                 )
-            )  # fmt: skip
+            )
             self.ask_for_everything(datapath)

@@ -1,11 +1,8 @@
-"""A shortest path for each pair of hosts, for os-ken, computed before any packet comes.
+"""Proactive routing for os-ken: a shortest path for each pair of hosts.
 
-Which cables there are is known (`--cabling`), and ports say which of them are whole.  Each switch on the
-path of a pair has an entry for it.
-
-`--order`: which of several shortest paths is taken.  `sorted`: by the numbers of switches, so the same
-links give the same entries.  `heard`: by the order in which the links became whole, as this controller
-heard of them.
+`--cabling` gives the topology, and port status shows which links are up. `--order` breaks ties between
+shortest paths: `sorted` uses the switch numbers, so the same links always give the same entries, and
+`heard` uses the order in which this controller saw the links come up.
 """
 
 from __future__ import annotations
@@ -24,18 +21,23 @@ from os_ken.controller.handler import (
 )
 from os_ken.ofproto import ofproto_v1_3
 
-cfg.CONF.register_cli_opts([
-    cfg.StrOpt("cabling", default='{"hosts": {}, "links": []}'),
-    cfg.StrOpt("order", default="sorted", choices=["sorted", "heard"]),
-])  # fmt: skip
+cfg.CONF.register_cli_opts(
+    [
+        cfg.StrOpt("cabling", default='{"hosts": {}, "links": []}'),
+        cfg.StrOpt("order", default="sorted", choices=["sorted", "heard"]),
+    ]
+)
 Place = tuple[int, int]
 Entries = dict[tuple[str, str], int]
 
 
 class Pairs(app_manager.OSKenApp):
-    """up: ports with a link.  links: whole cables, both ways, in the order in which they became so.
+    """An os-ken application that installs a shortest path for each pair of hosts.
 
-    given: dpid -> (from, to) -> port, the entries.
+    Attributes:
+        up: The ports that have a link.
+        links: The working links in both directions, in the order in which they came up.
+        given: For each datapath id, the output port installed for each (source, destination).
     """
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
@@ -56,7 +58,7 @@ class Pairs(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPortDescStatsReply, [CONFIG_DISPATCHER, MAIN_DISPATCHER])
     def described(self, ev: Any) -> None:
-        """A switch is there, with these ports."""
+        """Register a switch and the state of its ports, then recompute the routes."""
         datapath = ev.msg.datapath
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         self.switches[datapath.id], self.given[datapath.id] = datapath, {}
@@ -67,6 +69,7 @@ class Pairs(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPStateChange, DEAD_DISPATCHER)
     def gone(self, ev: Any) -> None:
+        """Forget a disconnected switch and its links, then recompute the routes."""
         dpid = ev.datapath.id
         if self.switches.get(dpid) is ev.datapath:
             del self.switches[dpid], self.given[dpid]
@@ -76,7 +79,7 @@ class Pairs(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
     def port_status(self, ev: Any) -> None:
-        """A port came, went, or got or lost its link."""
+        """Record a port change, and recompute the routes."""
         msg = ev.msg
         ofproto = msg.datapath.ofproto
         up = msg.reason != ofproto.OFPPR_DELETE and not msg.desc.state & ofproto.OFPPS_LINK_DOWN
@@ -84,7 +87,7 @@ class Pairs(app_manager.OSKenApp):
         self.rewire()
 
     def port(self, dpid: int, number: int, up: bool) -> None:
-        """A cable is whole while both its ends are up."""
+        """Record whether a port is up. A link works while both of its ports are up."""
         near = (dpid, number)
         far = self.cables.get(near)
         (self.up.add if up else self.up.discard)(near)
@@ -98,7 +101,7 @@ class Pairs(app_manager.OSKenApp):
     # ---- entries
 
     def rewire(self) -> None:
-        """Every switch gets the entries that it should have."""
+        """Recompute all paths, and send each switch the flow entries that have changed."""
         wanted: dict[int, Entries] = {dpid: {} for dpid in self.switches}
         for src, (start, _) in sorted(self.hosts.items()):
             before = self.ways(start)
@@ -120,7 +123,9 @@ class Pairs(app_manager.OSKenApp):
             self.given[dpid] = entries
 
     def ways(self, start: int) -> dict[int, Place]:
-        """Switch -> the port before it on a shortest way from `start`, breadth first; (0, 0) at the start."""
+        """Search breadth-first from `start`, and return each switch's predecessor port ((0, 0) for
+        `start`).
+        """
         before: dict[int, Place] = {start: (0, 0)}
         links = sorted(self.links.items()) if cfg.CONF.order == "sorted" else [*self.links.items()]
         todo = [start]
@@ -132,13 +137,18 @@ class Pairs(app_manager.OSKenApp):
         return before
 
     def change(self, datapath: Any, command: int, match: Any, port: int) -> None:
-        """An entry that sends to a port is added, or entries are deleted."""
+        """Send a flow-mod that adds an entry with output `port`, or deletes the matching entries."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         out = [parser.OFPActionOutput(port)] if port else []
         todo = [parser.OFPInstructionActions(ofproto.OFPIT_APPLY_ACTIONS, out)] if out else []
         datapath.send_msg(
             parser.OFPFlowMod(
-                datapath=datapath, command=command, priority=1, match=match, instructions=todo,
-                out_port=ofproto.OFPP_ANY, out_group=ofproto.OFPG_ANY,
+                datapath=datapath,
+                command=command,
+                priority=1,
+                match=match,
+                instructions=todo,
+                out_port=ofproto.OFPP_ANY,
+                out_group=ofproto.OFPG_ANY,
             )
-        )  # fmt: skip
+        )

@@ -1,13 +1,11 @@
-"""Shortest paths for os-ken: links are discovered by probes, hosts are known by what they send, and each
-switch has one entry per host, with the port on a shortest way there.
+"""Shortest-path routing for os-ken, with one flow entry per host on each switch.
 
-What is for an unknown host is handed to every port at the edge and never into a link, so nothing
-circles.  A port is at the edge when it is up and two probes of it met no switch.
+Links are discovered by LLDP probes, and hosts by the packets they send. Packets for unknown hosts go to
+edge ports only, so they cannot loop. An edge port is one that is up and whose two probes reached no
+switch.
 
-Variants, each a defect:
-
-- `inflight`: a host is wherever it was heard of last, links included;
-- `failed`: a switch that is gone is still given entries.
+The variant `inflight` locates a host wherever it was last seen, even on a link between switches. The
+variant `failed` keeps sending entries to a switch that has disconnected.
 """
 
 from __future__ import annotations
@@ -36,9 +34,13 @@ Place = tuple[int, int]
 
 
 class Paths(app_manager.OSKenApp):
-    """ports: dpid -> port that is up -> probes of it.  links: where the wire of a port ends.
+    """An os-ken application that discovers the topology and routes along shortest paths.
 
-    hosts: address -> where it is.  given: dpid -> address -> port, the entries.
+    Attributes:
+        ports: For each datapath id, how often each live port has been probed.
+        links: The far end of each port's link.
+        hosts: The location of each MAC address.
+        given: For each datapath id, the output port installed for each address.
     """
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
@@ -55,13 +57,14 @@ class Paths(app_manager.OSKenApp):
         hub.spawn(self.live)
 
     def believes(self) -> dict[int, int]:
-        """dpid -> number of entries, besides the one for misses; of the leader only."""
+        """Return how many flow entries the leader assumes per datapath id, excluding the table-miss entry."""
         return {dpid: len(given) for dpid, given in self.given.items()} if self.leads else {}
 
     # ---- switches and ports
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
+        """Register a newly connected switch, and reset its flow table if this controller leads."""
         datapath = ev.msg.datapath
         self.switches[datapath.id] = datapath
         self.ports[datapath.id] = {}
@@ -69,7 +72,7 @@ class Paths(app_manager.OSKenApp):
             self.begin(datapath)
 
     def begin(self, datapath: Any) -> None:
-        """No entry but the one for misses."""
+        """Clear a switch's flow table, and install only the table-miss entry."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         self.given[datapath.id] = {}
         self.change(datapath, ofproto.OFPFC_DELETE, parser.OFPMatch(), [])
@@ -78,7 +81,7 @@ class Paths(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPortDescStatsReply, [CONFIG_DISPATCHER, MAIN_DISPATCHER])
     def described(self, ev: Any) -> None:
-        """It says which of its ports are up."""
+        """Record which ports a switch reports as up, and probe them."""
         dpid, known = ev.msg.datapath.id, self.ports.get(ev.msg.datapath.id, {})
         down = ev.msg.datapath.ofproto.OFPPS_LINK_DOWN
         up = [port.port_no for port in ev.msg.body if not port.state & down]
@@ -89,6 +92,7 @@ class Paths(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPStateChange, DEAD_DISPATCHER)
     def gone(self, ev: Any) -> None:
+        """Forget a disconnected switch, with its links and hosts."""
         dpid = ev.datapath.id
         if self.switches.get(dpid) is ev.datapath:
             for known in (self.switches, self.ports, self.given):
@@ -99,7 +103,7 @@ class Paths(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
     def port_status(self, ev: Any) -> None:
-        """A port came, went, or got or lost its link."""
+        """Forget a port that went down, or probe one that came up."""
         msg, dpid = ev.msg, ev.msg.datapath.id
         ofproto, number = msg.datapath.ofproto, msg.desc.port_no
         if msg.reason == ofproto.OFPPR_DELETE or msg.desc.state & ofproto.OFPPS_LINK_DOWN:
@@ -110,28 +114,29 @@ class Paths(app_manager.OSKenApp):
             self.probe(dpid, number)
 
     def unplugged(self) -> None:
-        """Links and hosts at ports that are not up any more are forgotten."""
+        """Forget the links and hosts at ports that are down, and recompute the routes."""
         self.hosts = {mac: at for mac, at in self.hosts.items() if self.up(at)}
         self.links = {a: b for a, b in self.links.items() if self.up(a) and self.up(b)}
         self.rewire()
 
     def up(self, at: Place) -> bool:
+        """Return whether a port is known to be up."""
         return at[1] in self.ports.get(at[0], {})
 
     def edge(self, at: Place) -> bool:
-        """Is it a port where hosts are?"""
+        """Return whether a port is an edge port, that is, one whose probes reached no other switch."""
         return self.ports.get(at[0], {}).get(at[1], 0) >= EDGE and at not in self.links
 
     # ---- discovery
 
     def live(self) -> None:
-        """Probe every port, again and again."""
+        """Probe all ports periodically, forever."""
         while True:
             self.beat()
             hub.sleep(BEAT)
 
     def beat(self) -> None:
-        """One round of probes; where nothing answers, hosts may be."""
+        """Probe every port once, and recompute the routes if a new edge port was identified."""
         found = False
         for dpid in sorted(self.switches):
             for number in sorted(self.ports[dpid]):
@@ -141,7 +146,7 @@ class Paths(app_manager.OSKenApp):
             self.rewire()
 
     def probe(self, dpid: int, number: int) -> None:
-        """An LLDP frame leaves by a port."""
+        """Send an LLDP probe out of a port."""
         if self.leads:
             self.ports[dpid][number] += 1
             source = f"0e:00:00:00:{dpid % 256:02x}:{number % 256:02x}"
@@ -149,7 +154,7 @@ class Paths(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPacketIn, MAIN_DISPATCHER)
     def packet_in(self, ev: Any) -> None:
-        """A probe has arrived, or a host asks."""
+        """Record a link if the packet is an LLDP probe; otherwise learn the sender and forward the packet."""
         msg, dpid = ev.msg, ev.msg.datapath.id
         at = (dpid, msg.match["in_port"])
         frame = packet.Packet(msg.data).get_protocol(ethernet.ethernet)
@@ -170,7 +175,7 @@ class Paths(app_manager.OSKenApp):
             self.hand(each, [n for n in ports if (each, n) != at], msg.data)
 
     def linked(self, start: tuple[int, int], far: Place) -> None:
-        """A probe came through."""
+        """Record the link that a probe has crossed, and recompute the routes."""
         near = (start[0], start[1])
         if self.links.get(near) == far or not self.up(near):
             return
@@ -183,7 +188,7 @@ class Paths(app_manager.OSKenApp):
     # ---- entries
 
     def rewire(self) -> None:
-        """Every switch gets the entries that it should have."""
+        """Send each switch the flow-mods that bring it in line with the current shortest paths."""
         if not self.leads:
             return
         for dpid in sorted(self.given.keys() & self.switches.keys()):
@@ -199,7 +204,7 @@ class Paths(app_manager.OSKenApp):
             self.given[dpid] = wanted
 
     def wanted(self, dpid: int) -> dict[str, int]:
-        """Address -> port on a shortest way from this switch; what cannot be reached is left out."""
+        """Return this switch's output port for each reachable host address."""
         first = self.ways(dpid) if self.hosts else {}
         found = {}
         for mac, at in self.hosts.items():
@@ -212,7 +217,7 @@ class Paths(app_manager.OSKenApp):
         return found
 
     def ways(self, start: int) -> dict[int, int]:
-        """Switch -> the port by which a shortest way there leaves `start` (breadth first)."""
+        """Search breadth-first, and return the port of `start` that leads to each other switch."""
         first: dict[int, int] = {}
         todo = [start]
         for dpid in todo:
@@ -224,27 +229,34 @@ class Paths(app_manager.OSKenApp):
         return first
 
     def change(self, datapath: Any, command: int, match: Any, actions: list[Any]) -> None:
-        """An entry is added, or all of a match are deleted."""
+        """Send a flow-mod that adds an entry or deletes all matching entries."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         todo = (
             [parser.OFPInstructionActions(ofproto.OFPIT_APPLY_ACTIONS, actions)] if actions else []
         )
         datapath.send_msg(
             parser.OFPFlowMod(
-                datapath=datapath, command=command, priority=1 if "eth_dst" in match else 0,
-                match=match, out_port=ofproto.OFPP_ANY, out_group=ofproto.OFPG_ANY, instructions=todo,
+                datapath=datapath,
+                command=command,
+                priority=1 if "eth_dst" in match else 0,
+                match=match,
+                out_port=ofproto.OFPP_ANY,
+                out_group=ofproto.OFPG_ANY,
+                instructions=todo,
             )
-        )  # fmt: skip
+        )
 
     def hand(self, dpid: int, numbers: list[int], data: bytes) -> None:
-        """A packet leaves a switch by these ports."""
+        """Send a packet out of the given ports of a switch."""
         datapath = self.switches[dpid]
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         if numbers:
             datapath.send_msg(
                 parser.OFPPacketOut(
-                    datapath=datapath, buffer_id=ofproto.OFP_NO_BUFFER,
-                    in_port=ofproto.OFPP_CONTROLLER, data=data,
+                    datapath=datapath,
+                    buffer_id=ofproto.OFP_NO_BUFFER,
+                    in_port=ofproto.OFPP_CONTROLLER,
+                    data=data,
                     actions=[parser.OFPActionOutput(number) for number in numbers],
                 )
-            )  # fmt: skip
+            )

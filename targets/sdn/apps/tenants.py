@@ -1,13 +1,12 @@
-"""Tenants that must not talk to each other, on a network with a controller for each half, for os-ken.
+"""Tenant isolation for os-ken, on a network with one controller for each half.
 
-A host has an address of the place where it is (10.SWITCH.SWITCH.PORT) and says so when it is plugged in.
-The controller of that switch hears it and tells the others (`--others`), by a datagram at once and then
-every second, since datagrams are lost.
-Packets are filtered where they enter the network: there the sender is known by its port, and the receiver
-by its address.  Pairs of `--apart` (`MAC-MAC`, with commas between pairs) must not reach each other.
+A host's IP address depends on its location (10.SWITCH.SWITCH.PORT), and the host announces it when it
+is plugged in. Its controller passes that on to the others (`--others`) by datagram, immediately and
+then every second. Packets are filtered at ingress, by the sender's port and the receiver's address.
 
-`--unknown`: what becomes of packets to an address of which nobody said whose it is, `drop` or `forward`.
-`--label`: packets carry who they are for, here as hardware addresses, which then decide instead.
+`--apart` lists the comma-separated `MAC-MAC` pairs that must not reach each other. `--unknown` says
+whether to `drop` or `forward` packets for an address with no known owner. With `--label`, filtering
+uses the MAC addresses in the packet instead.
 """
 
 from __future__ import annotations
@@ -25,13 +24,15 @@ from os_ken.lib import hub
 from os_ken.lib.packet import arp, packet
 from os_ken.ofproto import ofproto_v1_3
 
-cfg.CONF.register_cli_opts([
-    cfg.StrOpt("cabling", default='{"hosts": {}, "links": []}'),
-    cfg.StrOpt("others", default=""),
-    cfg.StrOpt("apart", default=""),
-    cfg.StrOpt("unknown", default="forward", choices=["drop", "forward"]),
-    cfg.BoolOpt("label", default=False),
-])  # fmt: skip
+cfg.CONF.register_cli_opts(
+    [
+        cfg.StrOpt("cabling", default='{"hosts": {}, "links": []}'),
+        cfg.StrOpt("others", default=""),
+        cfg.StrOpt("apart", default=""),
+        cfg.StrOpt("unknown", default="forward", choices=["drop", "forward"]),
+        cfg.BoolOpt("label", default=False),
+    ]
+)
 ARP, IP = 0x0806, 0x0800
 PORT, BEAT = 7100, 1.0
 Fields = tuple[tuple[str, Any], ...]
@@ -39,9 +40,12 @@ Place = tuple[str, int, int]
 
 
 class Tenants(app_manager.OSKenApp):
-    """here: hardware address -> (address, dpid, port), of hosts at switches of this controller.
+    """An os-ken application that isolates tenants and shares host locations with other controllers.
 
-    told: the same of others, with the time when their controller said so.  given: dpid -> the entries.
+    Attributes:
+        here: The (IP address, datapath id, port) of each local host, by MAC address.
+        told: The same for remote hosts, with the time of their controller's announcement.
+        given: The flow entries installed on each switch.
     """
 
     OFP_VERSIONS = (ofproto_v1_3.OFP_VERSION,)
@@ -67,7 +71,7 @@ class Tenants(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPSwitchFeatures, CONFIG_DISPATCHER)
     def greet(self, ev: Any) -> None:
-        """A switch is there; entries that it may have are of an earlier connection."""
+        """Clear the stale entries of a newly connected switch, and install the current ones."""
         datapath = ev.msg.datapath
         self.switches[datapath.id], self.given[datapath.id] = datapath, {}
         self.change(datapath, datapath.ofproto.OFPFC_DELETE, 0, (), 0)
@@ -75,7 +79,7 @@ class Tenants(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPacketIn, MAIN_DISPATCHER)
     def packet_in(self, ev: Any) -> None:
-        """A host says which address it has; it is known by its port that nobody else is there."""
+        """Learn a host's address and port from its ARP announcement, and tell the other controllers."""
         said = packet.Packet(ev.msg.data).get_protocol(arp.arp)
         at = (ev.msg.datapath.id, ev.msg.match["in_port"])
         if said is not None and at not in self.links:
@@ -85,7 +89,7 @@ class Tenants(app_manager.OSKenApp):
 
     @set_ev_cls(ofp_event.EventOFPPortStatus, MAIN_DISPATCHER)
     def port_status(self, ev: Any) -> None:
-        """No way leads over a link that failed, and who was at that port is there no longer."""
+        """Record a port change, forget any host at a failed port, and recompute the entries."""
         at = (ev.msg.datapath.id, ev.msg.desc.port_no)
         failed = ev.msg.desc.state & ev.msg.datapath.ofproto.OFPPS_LINK_DOWN
         (self.down.add if failed else self.down.discard)(at)
@@ -94,7 +98,7 @@ class Tenants(app_manager.OSKenApp):
         self.rewire()
 
     def listen(self) -> None:
-        """Other controllers say what they know."""
+        """Receive host locations from the other controllers, forever."""
         while True:
             now, hosts = json.loads(self.box.recvfrom(65536)[0])
             for mac, (address, dpid, port) in hosts.items():
@@ -103,25 +107,25 @@ class Tenants(app_manager.OSKenApp):
             self.rewire()
 
     def speak(self) -> None:
-        """Who is here, again and again."""
+        """Announce the local hosts periodically, forever."""
         while True:
             self.tell()
             hub.sleep(BEAT)
 
     def tell(self) -> None:
-        """Who is here, to the other controllers."""
+        """Send the locations of the local hosts to the other controllers."""
         said = json.dumps([time.time(), self.here], sort_keys=True).encode()
         for other in filter(None, cfg.CONF.others.split(",") if self.here else ()):
             self.box.sendto(said, (other, PORT))
 
     def where(self) -> list[tuple[str, Place]]:
-        """Where hosts are; what is seen here counts more than what others say."""
+        """Return all known host locations. Local observations override remote announcements."""
         return sorted(({mac: place for mac, (_, place) in self.told.items()} | self.here).items())
 
     # ---- entries
 
     def wanted(self, dpid: int) -> dict[tuple[int, Fields], int]:
-        """(priority, what it matches) -> port, 0 to drop; for one switch."""
+        """Compute the flow entries of one switch, as a map from (priority, match) to port; port 0 drops."""
         found: dict[tuple[int, Fields], int] = {(50, (("eth_type", ARP),)): -1}
         for far, port in self.ways(dpid).items():
             net = (f"10.{far >> 8}.{far & 255}.0", "255.255.255.0")
@@ -136,7 +140,7 @@ class Tenants(app_manager.OSKenApp):
         return found
 
     def filtered(self, dpid: int, mac: str, port: int) -> dict[tuple[int, Fields], int]:
-        """What a host may send to, as far as its controller knows."""
+        """Return the ingress filter entries for one host, based on the known host locations."""
         enters: Fields = (("in_port", port), ("eth_type", IP))
         found = {(20, enters): 0} if cfg.CONF.unknown == "drop" else {}
         ways = self.ways(dpid)
@@ -148,7 +152,7 @@ class Tenants(app_manager.OSKenApp):
         return found
 
     def ways(self, start: int) -> dict[int, int]:
-        """Switch -> the port by which a shortest way there leaves `start`."""
+        """Search breadth-first, and return the port of `start` that leads to each other switch."""
         first: dict[int, int] = {}
         todo = [start]
         for dpid in todo:
@@ -160,7 +164,7 @@ class Tenants(app_manager.OSKenApp):
         return first
 
     def rewire(self) -> None:
-        """Every switch of this controller gets the entries that it should have."""
+        """Send each of this controller's switches the flow entries that have changed."""
         for dpid, datapath in sorted(self.switches.items()):
             ofproto, given, wanted = datapath.ofproto, self.given[dpid], self.wanted(dpid)
             for key in sorted(given.keys() - wanted.keys(), key=repr):
@@ -171,14 +175,18 @@ class Tenants(app_manager.OSKenApp):
             self.given[dpid] = wanted
 
     def change(self, datapath: Any, command: int, priority: int, fields: Fields, port: int) -> None:
-        """An entry comes or goes; port -1 is the controller."""
+        """Send a flow-mod that adds or deletes an entry. Port -1 means the controller."""
         ofproto, parser = datapath.ofproto, datapath.ofproto_parser
         to = parser.OFPActionOutput(ofproto.OFPP_CONTROLLER if port < 0 else port)
         todo = [parser.OFPInstructionActions(ofproto.OFPIT_APPLY_ACTIONS, [to])] if port else []
         datapath.send_msg(
             parser.OFPFlowMod(
-                datapath=datapath, command=command, priority=priority, instructions=todo,
-                match=parser.OFPMatch(**dict(fields)), out_port=ofproto.OFPP_ANY,
+                datapath=datapath,
+                command=command,
+                priority=priority,
+                instructions=todo,
+                match=parser.OFPMatch(**dict(fields)),
+                out_port=ofproto.OFPP_ANY,
                 out_group=ofproto.OFPG_ANY,
             )
-        )  # fmt: skip
+        )

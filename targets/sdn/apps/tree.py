@@ -1,10 +1,9 @@
-"""Learning switches on a spanning tree of the discovered links, for os-ken: rings and meshes are allowed.
+"""Learning switches for os-ken on a spanning tree of the discovered links, so the topology may have cycles.
 
-Each switch learns by which port an address is reached; what is for an unknown one is flooded along the
-tree and to the edge.  A port that may turn out to be a link is closed until then, and when the tree
-changes everything is learned anew.
+Packets for unknown addresses are flooded along the tree and to edge ports. A port stays blocked until
+probing has classified it, and all addresses are relearned when the tree changes.
 
-variant `eager`: a port is at the edge until a probe comes through, and what was learned is kept.
+The variant `eager` treats a port as an edge port until a probe crosses it, and never relearns.
 """
 
 from __future__ import annotations
@@ -18,7 +17,10 @@ from paths import LLDP, Paths, Place
 
 
 class Tree(Paths):
-    """tree: ports of links that belong to it.  `given` says what each switch has learned."""
+    """A learning switch on a spanning tree.
+
+    `tree` holds the tree's ports, and `given` the learned addresses.
+    """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -26,7 +28,7 @@ class Tree(Paths):
 
     @set_ev_cls(ofp_event.EventOFPPacketIn, MAIN_DISPATCHER)
     def packet_in(self, ev: Any) -> None:
-        """Learn the sender, and send on."""
+        """Learn the sender's port, and forward the packet along the spanning tree."""
         msg, dpid = ev.msg, ev.msg.datapath.id
         number = msg.match["in_port"]
         frame = packet.Packet(msg.data).get_protocol(ethernet.ethernet)
@@ -39,13 +41,13 @@ class Tree(Paths):
             self.hand(dpid, [n for n in everywhere if n != number and out in (None, n)], msg.data)
 
     def open(self, at: Place) -> bool:
-        """Do packets of hosts pass here?"""
+        """Return whether a port carries host traffic: it is an edge port or part of the tree."""
         if at in self.links:
             return at in self.tree
         return bool(self.edge(at) or (self.variant == "eager" and self.up(at)))
 
     def learn(self, datapath: Any, mac: str, number: int) -> None:
-        """An address is reached by this port."""
+        """Record the port of a MAC address, and install a flow entry if it has changed."""
         given = self.given[datapath.id]
         if given.get(mac) != number:
             given[mac] = number
@@ -54,7 +56,7 @@ class Tree(Paths):
             self.change(datapath, datapath.ofproto.OFPFC_ADD, parser.OFPMatch(eth_dst=mac), out)
 
     def rewire(self) -> None:
-        """Links came or went: another tree, and everything is learned anew."""
+        """Recompute the spanning tree, and reset all switches if it has changed."""
         tree = self.spanned()
         if tree == self.tree:
             return
@@ -63,7 +65,7 @@ class Tree(Paths):
             self.begin(datapath)
 
     def spanned(self) -> set[Place]:
-        """Both ends of the links of a spanning tree of each part of the network (breadth first)."""
+        """Return the ports of a breadth-first spanning tree of each connected component."""
         tree: set[Place] = set()
         seen: set[int] = set()
         for root in sorted(self.switches):

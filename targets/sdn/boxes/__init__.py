@@ -1,13 +1,11 @@
-"""The target `boxes`: firewalls, NATs, caches, balancers and detectors on the links of a network.
+"""The `boxes` target: a network with middleboxes (firewalls, NATs, caches, balancers, detectors).
 
-Whether a packet may pass depends on what passed before, so a policy is broken by a
-*sequence* of packets; a decision procedure proposes the shortest one, and the simulated network confirms
-it.
+Middleboxes are stateful, so it takes a sequence of packets to violate a policy. A decision procedure
+proposes the shortest such sequence, and the simulated network confirms it. Switches and controllers are
+those of the `sdn` target.
 
     demi decide boxes --set topology=office:100
     demi fuzz boxes --bug deleted-rule
-
-Not here: switches and controllers, which are those of the target `sdn`.
 """
 
 from __future__ import annotations
@@ -43,10 +41,12 @@ INPUTS = ("send", "cut", "sever", "wait", "drop")
 
 
 def _plan(config: Config) -> Plan:
+    """Load the network and policy that the configuration names."""
     return find_plan(*(config[word] for word in _WHAT))
 
 
 def _make(config: Config) -> World:
+    """Build the simulated network with its middleboxes and controllers."""
     from demi.targets.sdn.boxes.world import BoxWorld
     from demi.targets.sdn.controllers.chosen import chosen
     from demi.targets.sdn.controllers.interface import Controller
@@ -64,12 +64,14 @@ def _make(config: Config) -> World:
 
 
 def _invariants(config: Config) -> Sequence[Invariant]:
+    """Return the invariants for the rules of the configured policy."""
     from demi.targets.sdn.boxes.invariants import rule_invariants
 
     return rule_invariants(_plan(config).rules)
 
 
 def _profile(config: Config) -> Profile:
+    """Return the fuzzing profile: which packets and failures are generated."""
     from demi.targets.sdn.profile import profile, read_inputs
 
     topology = _plan(config).topology
@@ -78,10 +80,11 @@ def _profile(config: Config) -> Profile:
 
 
 def _parts(config: Config) -> Parts:
-    """Hosts may be left out; boxes and switches are the question."""
+    """Return the parts that minimization may remove: hosts, but no middleboxes or switches."""
     gone = [name for name in config["without"].split(",") if name]
 
     def without(more: Sequence[str]) -> Config:
+        """Return the configuration without these hosts. Raises TargetError if the policy needs one."""
         less = {**config, "without": ",".join(dict.fromkeys([*gone, *more]))}
         _plan(less)  # raises TargetError where a rule or a box names one of them
         return less
@@ -90,6 +93,7 @@ def _parts(config: Config) -> Parts:
 
 
 def _decide(config: Config, world: World) -> Decision:
+    """Decide which policy rules can be violated, for `demi decide`."""
     from demi.targets.sdn.boxes.decision import decide
 
     return decide(config, world)
@@ -100,15 +104,21 @@ _CASES = (
     (
         "backup-rule",
         "office",
-        "a rule is missing in the firewall of the second way",
+        "a rule is missing from the firewall on the backup path",
         "FlowIsolation",
         1,
     ),
     ("open-cache", "library", "a cache answers everybody", "DataIsolation", 0),
-    ("way-round", "lab", "a shorter way leads past the detector", "Traversal", 0),
+    ("way-round", "lab", "a shorter path bypasses the intrusion detector", "Traversal", 0),
     ("bridged", "home", "hosts are reached from outside", "FlowIsolation", 0),
-    ("wrong-server", "shop", "a balancer hands questions on to the database", "DataIsolation", 0),
-    ("forgotten-ban", "hotel", "a firewall forgets whom it has banned", "DataIsolation", 0),
+    (
+        "wrong-server",
+        "shop",
+        "a load balancer forwards requests to the database",
+        "DataIsolation",
+        0,
+    ),
+    ("forgotten-ban", "hotel", "a firewall forgets which hosts it has banned", "DataIsolation", 0),
 )
 BUGS = {
     name: Bug(name, doc, {"topology": topology, "defect": name, "failures": failures}, finds)
@@ -117,7 +127,7 @@ BUGS = {
 
 TARGET = Target(
     name="boxes",
-    doc="firewalls, NATs, caches, balancers and detectors: who reaches whom, after which packets",
+    doc="reachability and isolation in networks with firewalls, NATs, caches and other middleboxes",
     make=_make,
     invariants=_invariants,
     profile=_profile,

@@ -1,10 +1,8 @@
-"""Can a policy be broken, now or after failures?  Few hosts stand for all.
+"""Decide whether a middlebox policy can be violated, with or without link failures.
 
-Hosts that no table, box or rule tells apart can do the same, so two of each kind are
-enough, and the time does not depend on how many there are (slices and symmetry; Panda et al., NSDI'17,
-section 4).
-
-Not here: what can happen (`saturation.py`), the run that confirms it (`demi decide`).
+Hosts that no table, middlebox or rule distinguishes are equivalent, so two of each class suffice and
+the time does not depend on the number of hosts (slices and symmetry; Panda et al., NSDI'17, section 4).
+`saturation.py` computes the reachable packets, and `demi decide` confirms each result with a run.
 """
 
 from __future__ import annotations
@@ -36,36 +34,39 @@ Link = tuple[str, str]
 
 
 def decide(config: Config, world: World) -> Decision:
-    """For every rule of the policy, the shortest way to break it with the fewest failed links."""
+    """Find, for each policy rule, the shortest violating packet sequence with the fewest failed links."""
     network = cast(BoxWorld, world)
     if not network.plan.rules:
         raise TargetError(
-            "there is no policy, so nothing can be decided", where=network.plan.topology.name,
+            "there is no policy, so nothing can be decided",
+            where=network.plan.topology.name,
             remedy='add "policy": {"isolate": [["guests", "db"]]}',
-        )  # fmt: skip
+        )
     plan, found, questions = network.plan, dict[Rule, Proposal](), 0
     hosts: Sequence[str] = ()
     limited = any(box.size or box.bans for box in plan.boxes.values())
     by, notes = {"saturation": None}, dict[str, None]()
-    cuts = list(_cuts(plan, config["failures"]))
+    cuts = list(_failure_sets(plan, config["failures"]))
     for cut in cuts:
-        _fail(network, cut)
+        _fail_links(network, cut)
         every = Saturation(plan, network.wiring)
         hosts = hosts or representatives(every)
         every.run(hosts)
         questions += len(every.steps)
         for rule in plan.rules:
-            broken = None if rule in found else _broken(rule, every, hosts)
+            broken = None if rule in found else _find_violation(rule, every, hosts)
             if broken is not None and limited and rule.invariant != "Reachability":
-                broken = _ordered(rule, every, broken, by, notes)
+                broken = _refine_with_solver(rule, every, broken, by, notes)
             if broken is not None:
                 asked, text = broken
                 down = f" while {' and '.join(map('-'.join, cut))} is down" if cut else ""
-                inputs = number([*(External(Kind.CUT, link) for link in cut), *map(_send, asked)])
+                inputs = number(
+                    [*(External(Kind.CUT, link) for link in cut), *map(_send_input, asked)]
+                )
                 found[rule] = Proposal(rule.invariant, inputs, text + down)
     about = {
         "decided": f"by {' and '.join(by)}; rules: {len(plan.rules)}, packets: {questions}",
-        "slice": _said(hosts, len(plan.topology.hosts)),
+        "slice": _describe_slice(hosts, len(plan.topology.hosts)),
     }
     if config["failures"]:
         about["failures"] = f"up to {config['failures']} at a time; sets of links: {len(cuts) - 1}"
@@ -74,32 +75,34 @@ def decide(config: Config, world: World) -> Decision:
     return Decision(tuple(found.values()), about)
 
 
-def _said(hosts: Sequence[str], total: int) -> str:
-    """The slice for people."""
+def _describe_slice(hosts: Sequence[str], total: int) -> str:
+    """Describe which representative hosts were analysed, out of `total`."""
     if len(hosts) == total:
         return f"all {total} hosts"
     named = ", ".join(hosts) if len(hosts) <= NAMED_MAX else f"{len(hosts)} hosts"
     return f"{named} stand for all {total} hosts"
 
 
-def _send(asked: tuple[str, str]) -> External:
+def _send_input(asked: tuple[str, str]) -> External:
+    """Return the input event that sends a request from the first host to the second."""
     return External(Kind.INJECT, asked[:1], "send", {"to": asked[1]})
 
 
-def _cuts(plan: Plan, most: int) -> Iterator[tuple[Link, ...]]:
-    """No failure first, then one, and so on.  Raises TargetError for too many."""
+def _failure_sets(plan: Plan, most: int) -> Iterator[tuple[Link, ...]]:
+    """Yield every set of at most `most` failed links, smallest first. Raises TargetError for too many."""
     links = [(a, b) for a, _, b, _ in plan.topology.links]
     sets = [cut for size in range(most + 1) for cut in combinations(links, size)]
     if len(sets) > CUTS_MAX:
         raise TargetError(
-            f"{len(links)} links fail in {len(sets)} ways, which are too many",
-            where=plan.topology.name, remedy=f"--failures {most - 1}",
-        )  # fmt: skip
+            f"{len(links)} links give {len(sets)} combinations of failures, which is too many",
+            where=plan.topology.name,
+            remedy=f"--failures {most - 1}",
+        )
     yield from sets
 
 
-def _fail(world: BoxWorld, cut: Iterable[Link]) -> None:
-    """A new run, in which these links are cut and the controller has done what it does then."""
+def _fail_links(world: BoxWorld, cut: Iterable[Link]) -> None:
+    """Reset the world, cut these links, and run until the controller has finished reacting."""
     world.reset(0)
     for link in cut:
         world.step(world.offer([External(Kind.CUT, link)])[0])
@@ -114,19 +117,19 @@ def _fail(world: BoxWorld, cut: Iterable[Link]) -> None:
 
 
 def representatives(every: Saturation) -> tuple[str, ...]:
-    """Two hosts of each kind; all where tables look at more than destinations."""
+    """Return two hosts of each equivalence class, or all hosts if tables match on more than destinations."""
     plan, wiring = every.plan, every.wiring
     if not every.fields <= ONLY_DESTINATIONS:
         return plan.topology.hosts
     kinds: dict[object, list[str]] = {}
     for host in wiring.hosts.values():
-        kinds.setdefault(_kind(plan, wiring, every, host), []).append(host.name)
+        kinds.setdefault(_host_class(plan, wiring, every, host), []).append(host.name)
     chosen = {name for kind in kinds.values() for name in kind[:EACH]}
     return tuple(name for name in plan.topology.hosts if name in chosen)
 
 
-def _kind(plan: Plan, wiring: Wiring, every: Saturation, host: Host) -> str:
-    """All by which anything tells this host from others."""
+def _host_class(plan: Plan, wiring: Wiring, every: Saturation, host: Host) -> str:
+    """Return a key that is equal for hosts that no table, middlebox or rule distinguishes."""
     headers = every.headers(host, host, 0)
     ways = []
     for name, switch in wiring.switches.items():
@@ -141,11 +144,11 @@ def _kind(plan: Plan, wiring: Wiring, every: Saturation, host: Host) -> str:
 
 
 Broken = tuple[list[tuple[str, str]], str]
-"""The questions to ask, in order, and what is wrong then."""
+"""The (source, destination) requests to send, in order, and a description of the resulting violation."""
 
 
-def _broken(rule: Rule, every: Saturation, hosts: Sequence[str]) -> Broken | None:
-    """How to break a rule; None if nothing can."""
+def _find_violation(rule: Rule, every: Saturation, hosts: Sequence[str]) -> Broken | None:
+    """Return the shortest request sequence found that violates a rule, or None if there is none."""
     if rule.invariant == "Reachability":
         return _unreachable(rule, every, hosts)
     ways = []
@@ -158,12 +161,13 @@ def _broken(rule: Rule, every: Saturation, hosts: Sequence[str]) -> Broken | Non
     return min(ways, key=lambda way: len(way[0]), default=None)
 
 
-def _ordered(
+def _refine_with_solver(
     rule: Rule, every: Saturation, broken: Broken, by: dict[str, None], notes: dict[str, None]
 ) -> Broken | None:
-    """The same where boxes forget or ban: with an order of questions in which they let it happen.
+    """Refine a proposed violation with z3, for middleboxes that forget state or ban hosts.
 
-    Where the solver does not know, the proposal stays, and only a run can show whether it is right.
+    Returns None if no packet order causes it. If the solver gives up, the proposal is returned
+    unchanged.
     """
     try:
         order = find_order(every, rule)
@@ -180,7 +184,7 @@ def _ordered(
 def _unreachable(
     rule: Rule, every: Saturation, hosts: Sequence[str]
 ) -> tuple[list[tuple[str, str]], str] | None:
-    """A question that no order lets arrive or be answered by a cache, or that comes too late: after a ban."""
+    """Find a request that a reachability rule requires, but that never arrives or is blocked by a ban."""
     arrived: dict[tuple[str, str], int] = {}
     for at_step, host, packet in every.arrivals():
         arrived.setdefault((packet.by, host) if packet.asks else (host, packet.origin), at_step)
@@ -190,7 +194,7 @@ def _unreachable(
             if dst not in rule.dst or src == dst:
                 continue
             if (src, dst) in arrived:
-                before = _banned(every, arrived[src, dst], (src, dst))
+                before = _requests_causing_ban(every, arrived[src, dst], (src, dst))
                 if before:
                     return [*before, (src, dst)], rule.unreachable(src, dst)
             elif parts.get(at[src].at[0]) == parts.get(at[dst].at[0]):
@@ -198,8 +202,10 @@ def _unreachable(
     return None
 
 
-def _banned(every: Saturation, step: int, hosts: Iterable[str]) -> list[tuple[str, str]]:
-    """Questions after which a box on the way to a step has banned one of the hosts, if there are any."""
+def _requests_causing_ban(
+    every: Saturation, step: int, hosts: Iterable[str]
+) -> list[tuple[str, str]]:
+    """Return requests that make a middlebox on the path to `step` ban one of the hosts, if any."""
     while step >= 0:
         box = every.steps[step].place.name
         for host in hosts:

@@ -1,7 +1,6 @@
-"""The policy as invariants of a run: what arrives is judged as soon as it does.
+"""Invariants that check each arriving packet against the middlebox policy.
 
-The same sentence of a `Rule` judges a packet of a run and one of the decision, so a
-proposal and its confirmation cannot mean different things.
+They use the same `Rule` methods as the decision procedure, so the two cannot disagree about a rule.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from demi.targets.sdn.check.fates import islands
 
 @dataclass(frozen=True, slots=True)
 class Arrivals:
-    """Rules about what may arrive.  The memory is how many arrivals were judged."""
+    """The invariant that no arriving packet violates a rule. Its memory counts the packets checked."""
 
     name: str
     doc: str
@@ -27,6 +26,7 @@ class Arrivals:
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Check the packets that have arrived since the previous step."""
         assert isinstance(view, BoxView)
         arrived = view.world.arrived
         for host, packet in arrived[memory:]:
@@ -39,7 +39,7 @@ class Arrivals:
 
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """A question that was asked at rest has arrived, or a cache has answered it, at the next rest."""
+    """The invariant that a request sent in a quiescent network is delivered, or answered by a cache."""
 
     name: str
     doc: str
@@ -49,6 +49,7 @@ class Reached:
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Report a required request that has not arrived by the time the network is quiescent again."""
         assert isinstance(view, BoxView)
         world = view.world
         if not view.settled or not world.asked:
@@ -68,7 +69,7 @@ class Reached:
 
 
 def rule_invariants(rules: Sequence[Rule]) -> list[Invariant]:
-    """One invariant for each kind of rule that the policy has."""
+    """Return one invariant for each kind of rule in the policy."""
     found: list[Invariant] = []
     for name, doc in DOCS.items():
         mine = [rule for rule in rules if rule.invariant == name]

@@ -1,19 +1,18 @@
-"""Boxes between switches, each as one function of a packet and of what the box remembers.
+"""Middlebox models, each a function of a packet and of the facts that the box remembers.
 
-A box asks for single facts (`does this flow exist?`), so the same function runs in the
-simulated network, where memories are few and forgotten, and in the decision, where they only grow.
+A box queries one fact at a time ("does this flow exist?"). The same function therefore serves the
+simulation, where memory is bounded, and the decision procedure, where facts only accumulate.
 
-    firewall  "deny": [["outside", "office"]] or "allow": [...]; answers to what it let through pass always
-              "ban": [["guests", "trap"]]: a guest who asks the trap is cut off, in both directions
-    nat       "address": HOST; what leaves the first end of its link seems to come from that host
-    cache     answers for servers whose data it has seen; "deny": [["guests", "db"]] are not answered
-    balancer  on the link of a host: hands what is for it to one of "servers", by sender
-    ids       sends what comes from "suspect" to the host "scrubber", towards the second end of its link
-    scrubber  on the link of a host: hands what is for it on to where it was going
+    firewall  "deny": [["outside", "office"]] or "allow": [...]; responses to allowed flows always pass
+              "ban": [["guests", "trap"]]: a guest who contacts the trap is blocked in both directions
+    nat       "address": HOST; packets from the first end of its link appear to come from that host
+    cache     responds for servers whose data it has seen, except for "deny": [["guests", "db"]]
+    balancer  sits on a host's link and forwards its requests to one of "servers", chosen by sender
+    ids       diverts packets from "suspect" to the host "scrubber", towards the second end of its link
+    scrubber  sits on a host's link and forwards diverted packets to their original destination
 
-"size": N on any of them: it remembers N facts, and forgets the oldest for a new one.
-After the models of Panda et al., "Verifying reachability in networks with mutable datapaths", NSDI'17.
-Not here: where boxes are (`plan.py`), frames (`world.py`), the decision (`saturation.py`).
+With "size": N, a box remembers N facts and evicts the oldest. The models follow Panda et al.,
+"Verifying reachability in networks with mutable datapaths", NSDI'17.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 ECHO, CLIENT = 7, 1000
-"""UDP ports of questions: a host answers what reaches the first, and asks from the second."""
+"""The UDP ports of requests: hosts serve the first and send from the second."""
 TRANSLATED = 20_000  # and above: ports of a box that speaks for a host, one for each host
 Pairs = tuple[tuple[frozenset[str], frozenset[str]], ...]
 Fact = tuple[str, ...]
@@ -31,11 +30,17 @@ Knows = Callable[[Fact], bool]
 
 
 class Packet(NamedTuple):
-    """src, sport, dst, dport: what switches and boxes see; hosts by name.  asks: a question, else an answer.
+    """An abstract UDP packet, with the history that the policy is checked against.
 
-    by: who really sent it.  origin: whose data an answer holds.  asker: whom an answer is for. via: the
-    boxes it passed.  goal: where it goes after a scrubber.  back: whom boxes spoke for on the way, which is
-    what they look up in their tables when the answer comes.
+    Attributes:
+        src, sport, dst, dport: The header that switches and boxes see, with hosts by name.
+        asks: Whether it is a request rather than a response.
+        by: The host that really sent it.
+        origin: The host whose data a response holds.
+        asker: The host that a response is for.
+        via: The middleboxes that it has passed.
+        goal: Its destination after a scrubber.
+        back: The senders that boxes have rewritten on the way, for translating the response.
     """
 
     src: str
@@ -52,20 +57,27 @@ class Packet(NamedTuple):
 
 
 def question(src: str, dst: str) -> Packet:
-    """A host asks another one for its data."""
+    """Return a request packet from `src` to `dst`."""
     return Packet(src, CLIENT, dst, ECHO, True, src)
 
 
 def answer(packet: Packet, by: str) -> Packet:
-    """The answer to a question, which seems to come from where the question went."""
+    """Return the response that `by` sends to a request. Its source address is the request's destination."""
     return Packet(
-        packet.dst, packet.dport, packet.src, packet.sport, False, by, packet.dst, packet.by,
+        packet.dst,
+        packet.dport,
+        packet.src,
+        packet.sport,
+        False,
+        by,
+        packet.dst,
+        packet.by,
         back=packet.back,
-    )  # fmt: skip
+    )
 
 
 class Done(NamedTuple):
-    """Packets with the ends of the link by which they leave (0 or 1), and new facts."""
+    """The result of a middlebox: the packets it emits, each with its link end (0 or 1), and new facts."""
 
     out: tuple[tuple[int, Packet], ...] = ()
     learned: tuple[Fact, ...] = ()
@@ -76,10 +88,13 @@ DROPPED = Done()
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """One box.  take(packet, end, knows): what it does with a packet that comes in by an end of its link.
+    """One middlebox.
 
-    size: how many facts it remembers, 0 for all.  bans: can what it learns stop what it let through?
-    tells(host): what it can tell hosts apart by.
+    Attributes:
+        take: Processes a packet, given the link end it enters by and a way to query facts.
+        size: How many facts it remembers, or 0 for no limit.
+        bans: Whether learning a fact can block packets that passed before.
+        tells: Returns the features by which the box distinguishes a host.
     """
 
     name: str
@@ -90,7 +105,7 @@ class Box:
     tells: Callable[[str], object] = lambda host: None
 
     def handle(self, packet: Packet, end: int, knows: Knows) -> Done:
-        """`take`, and packets note that they were here."""
+        """Process a packet, and add this box to the `via` field of every packet emitted."""
         done = self.take(packet, end, knows)
         out = [(to, one._replace(via=tuple(sorted({*one.via, self.name})))) for to, one in done.out]
         return Done(tuple(out), done.learned)
@@ -98,7 +113,7 @@ class Box:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a file says of one box, checked.  numbers: of all hosts."""
+    """The validated settings of one middlebox. `numbers` gives each host's index."""
 
     name: str
     numbers: Mapping[str, int]
@@ -113,23 +128,27 @@ class Settings:
 
 
 def among(pairs: Pairs, src: str, dst: str) -> bool:
-    """Is there a rule for packets from one host to another?"""
+    """Return whether any of the (sources, destinations) pairs covers packets from `src` to `dst`."""
     return any(src in sources and dst in destinations for sources, destinations in pairs)
 
 
 def _firewall(given: Settings) -> Callable[[Packet, int, Knows], Done]:
+    """Return the packet handler of a stateful firewall."""
     watched = frozenset[str]().union(*(sources for sources, _ in given.ban))
 
     def take(packet: Packet, end: int, knows: Knows) -> Done:
+        """Pass allowed packets and responses to known flows; drop the rest, and all traffic of banned
+        hosts.
+        """
         src, dst = packet.src, packet.dst
         if any(host in watched and knows(ban_of(host)) for host in (src, dst)):
             return DROPPED
         banned = (ban_of(src),) if among(given.ban, src, dst) else ()
         allowed = given.allow is None or among(given.allow, src, dst)
         if allowed and not among(given.deny, src, dst):
-            flow = _flow(src, packet.sport, dst, packet.dport)
+            flow = _flow_fact(src, packet.sport, dst, packet.dport)
             return Done(((1 - end, packet),), (*banned, flow))
-        if knows(_flow(dst, packet.dport, src, packet.sport)):
+        if knows(_flow_fact(dst, packet.dport, src, packet.sport)):
             return Done(((1 - end, packet),))
         return DROPPED
 
@@ -137,24 +156,25 @@ def _firewall(given: Settings) -> Callable[[Packet, int, Knows], Done]:
 
 
 def ban_of(host: str) -> Fact:
-    """What a firewall knows that lets a host send and get nothing any more."""
+    """Return the fact that a firewall has banned this host."""
     return ("banned", host)
 
 
-def _flow(src: str, sport: int, dst: str, dport: int) -> Fact:
+def _flow_fact(src: str, sport: int, dst: str, dport: int) -> Fact:
+    """Return the fact that a firewall has let this flow through."""
     return ("flow", f"{src}:{sport}", f"{dst}:{dport}")
 
 
-def _speaks(packet: Packet, given: Settings, word: str) -> tuple[Packet, Fact]:
-    """The packet as one of the box itself, and what the box remembers for the answer."""
+def _translate_source(packet: Packet, given: Settings, word: str) -> tuple[Packet, Fact]:
+    """Rewrite a packet's source to the box's address. Also return the fact needed to translate back."""
     own = TRANSLATED + given.numbers[packet.src]
     sender = (packet.src, packet.sport)
     there = packet._replace(src=given.address, sport=own, back=(*packet.back, sender))
     return there, (word, f"{packet.src}:{packet.sport}")
 
 
-def _spoken_for(packet: Packet, word: str, knows: Knows) -> Packet | None:
-    """An answer as it goes on to whom the box spoke for; None for what answers nothing that it knows."""
+def _translate_back(packet: Packet, word: str, knows: Knows) -> Packet | None:
+    """Readdress a response to the original sender, or return None if the box knows no such sender."""
     if not packet.back:
         return None
     host, port = packet.back[-1]
@@ -164,18 +184,24 @@ def _spoken_for(packet: Packet, word: str, knows: Knows) -> Packet | None:
 
 
 def _nat(given: Settings) -> Callable[[Packet, int, Knows], Done]:
+    """Return the packet handler of a NAT."""
+
     def take(packet: Packet, end: int, knows: Knows) -> Done:
+        """Translate outgoing packets, and let in only the responses to them."""
         if end == 0:
-            outside, fact = _speaks(packet, given, "inside")
+            outside, fact = _translate_source(packet, given, "inside")
             return Done(((1, outside),), (fact,))
-        inside = _spoken_for(packet, "inside", knows) if packet.dst == given.address else None
+        inside = _translate_back(packet, "inside", knows) if packet.dst == given.address else None
         return DROPPED if inside is None else Done(((0, inside),))
 
     return take
 
 
 def _cache(given: Settings) -> Callable[[Packet, int, Knows], Done]:
+    """Return the packet handler of a cache."""
+
     def take(packet: Packet, end: int, knows: Knows) -> Done:
+        """Remember passing responses, and answer permitted requests for data that is cached."""
         if not packet.asks:
             return Done(((1 - end, packet),), (("data", packet.origin),))
         if not among(given.deny, packet.src, packet.dst) and knows(("data", packet.dst)):
@@ -186,14 +212,17 @@ def _cache(given: Settings) -> Callable[[Packet, int, Knows], Done]:
 
 
 def _balancer(given: Settings) -> Callable[[Packet, int, Knows], Done]:
+    """Return the packet handler of a load balancer."""
+
     def take(packet: Packet, end: int, knows: Knows) -> Done:
+        """Forward a request to the server chosen by its sender, or a response back to the client."""
         if packet.dst != given.address:
             return Done(((1 - end, packet),))
         if packet.asks:
             server = given.servers[given.numbers[packet.src] % len(given.servers)]
-            there, fact = _speaks(packet, given, "client")
+            there, fact = _translate_source(packet, given, "client")
             return Done(((1, there._replace(dst=server)),), (fact,))
-        back = _spoken_for(packet, "client", knows)
+        back = _translate_back(packet, "client", knows)
         if back is None:
             return DROPPED
         return Done(((1, back._replace(src=given.address, sport=ECHO)),))
@@ -202,7 +231,10 @@ def _balancer(given: Settings) -> Callable[[Packet, int, Knows], Done]:
 
 
 def _ids(given: Settings) -> Callable[[Packet, int, Knows], Done]:
+    """Return the packet handler of an intrusion detector."""
+
     def take(packet: Packet, end: int, knows: Knows) -> Done:
+        """Divert packets from suspect hosts to the scrubber, unless they are already scrubbed."""
         if packet.src in given.suspect and not packet.goal and CLEAN not in packet.via:
             return Done(((1, packet._replace(dst=given.scrubber, goal=packet.dst)),))
         return Done(((1 - end, packet),))
@@ -211,11 +243,14 @@ def _ids(given: Settings) -> Callable[[Packet, int, Knows], Done]:
 
 
 CLEAN = "clean"
-"""Among the boxes that a packet passed: a scrubber."""
+"""The marker in `Packet.via` for a packet that has passed a scrubber."""
 
 
 def _scrubber(given: Settings) -> Callable[[Packet, int, Knows], Done]:
+    """Return the packet handler of a scrubber."""
+
     def take(packet: Packet, end: int, knows: Knows) -> Done:
+        """Mark a diverted packet as clean, and send it to its original destination."""
         if packet.dst != given.address or not packet.goal:
             return DROPPED
         clean = packet._replace(dst=packet.goal, goal="", via=(*packet.via, CLEAN))
@@ -234,23 +269,24 @@ KINDS: Mapping[
     "ids": (_ids, ("suspect", "scrubber")),
     "scrubber": (_scrubber, ()),
 }
-"""Kind -> how it works, and what a file must say of it."""
+"""For each kind of middlebox, the factory of its packet handler and its required settings."""
 ON_HOSTS = ("balancer", "scrubber")
-"""Kinds that are on the link of a host, and speak for it."""
+"""The kinds of middlebox that sit on a host's link and use that host's address."""
 
 
 def build(kind: str, given: Settings) -> Box:
-    """The box that a file describes."""
+    """Build a middlebox of the given kind from its settings."""
     rules = (*given.deny, *(given.allow or ()), *given.ban)
 
-    def tells(host: str) -> object:
+    def host_features(host: str) -> object:
+        """Return everything in the settings that distinguishes this host from others."""
         turn = given.numbers[host] % len(given.servers) if given.servers else 0
         named = host in (given.address, given.scrubber, *given.servers) and host
         return turn, named, host in given.suspect, [(host in a, host in b) for a, b in rules]
 
-    return Box(given.name, kind, KINDS[kind][0](given), given.size, bool(given.ban), tells)
+    return Box(given.name, kind, KINDS[kind][0](given), given.size, bool(given.ban), host_features)
 
 
 def said(fact: Fact) -> tuple[str, str]:
-    """A fact for people: what it is about, and what it says."""
+    """Format a fact for display, as its subject and its value."""
     return f"{fact[0]} {fact[1]}", fact[2] if len(fact) > 2 else "known"

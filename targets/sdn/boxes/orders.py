@@ -1,11 +1,11 @@
-"""Is there an order of packets that breaks a rule, where boxes forget facts or ban hosts?  Decided by z3.
+"""Use z3 to decide whether some packet order violates a rule, when middleboxes forget facts or ban hosts.
 
-Hosts may ask again and the network may delay, so a packet that was possible once stays
-possible, and all that an order needs is a moment for each thing that happens: after what makes it possible,
-and before a box learns what forbids it.  If z3 finds no such moments, no order breaks the rule.  Otherwise it
-looks for the fewest packets that do, with the exact memory of each box.
+Hosts may resend and the network may delay, so a packet that was possible once stays possible. An order
+then only needs a time for each event: after its causes, and before a box learns a fact that forbids it.
+If z3 finds no such times, the rule holds. Otherwise it searches for the fewest packets that violate it,
+modelling each box's memory exactly, and a run confirms that proposal.
 
-That order is a proposal, which a run confirms.  When z3 gives up, the answer is unknown.  Needs z3-solver.
+If z3 gives up, the result is unknown. This module needs the package z3-solver.
 """
 
 from __future__ import annotations
@@ -25,15 +25,21 @@ SECONDS = 10  # for each question to z3
 INSTALL = "pip install 'demi-debugger[solver]'"
 
 Known = tuple[str, Fact]
-"""A box, and what it knows."""
+"""The name of a middlebox, and a fact that it knows."""
 Visit = tuple[Place, Packet]
-"""A packet at a box."""
+"""A packet arriving at a middlebox."""
 Questions = dict[Visit, tuple[str, str]]
-"""The first boxes that questions come to."""
+"""The first middlebox visit of each request, mapped to the request's source and destination."""
 
 
 class Order(NamedTuple):
-    """possible: None is unknown.  asked: the questions, as (from, to).  text: what is wrong then."""
+    """The solver's answer to whether a rule can be violated.
+
+    Attributes:
+        possible: Whether it can, or None if that is unknown.
+        asked: The requests to send, as (source, destination).
+        text: A description of the violation.
+    """
 
     possible: bool | None
     asked: tuple[tuple[str, str], ...] = ()
@@ -42,9 +48,11 @@ class Order(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A box deals with a packet while it knows some facts and does not know others.
+    """A middlebox processing a packet while it knows the `known` facts and not the `unknown` ones.
 
-    makes: visits that are possible from then on.  breaks: what is wrong by the rule, "" for nothing.
+    Attributes:
+        makes: The visits that become possible as a result.
+        breaks: A description of the resulting violation, or "".
     """
 
     visit: Visit
@@ -56,11 +64,11 @@ class Event:
 
 
 def find_order(every: Saturation, rule: Rule) -> Order:
-    """Can any order break the rule?  every: saturated.  Raises TargetError where z3 is not installed."""
-    z3 = _z3()
+    """Search a saturated network for a packet order that violates `rule`. Raises TargetError without z3."""
+    z3 = _import_z3()
     asked: Questions = {}
     for src, dst in every.asked:
-        visits, breaks = _onward(every, rule, [(every.entrance(src), question(src, dst))])
+        visits, breaks = _next_visits(every, rule, [(every.entrance(src), question(src, dst))])
         if breaks:
             return Order(True, ((src, dst),), breaks)  # no box is on the way
         asked |= dict.fromkeys(visits, (src, dst))
@@ -68,24 +76,29 @@ def find_order(every: Saturation, rule: Rule) -> Order:
     events = _relevant(_events(every, rule), sizes)
     if len(events) > EVENTS_MAX:
         return Order(None)
-    if _never(z3, events, asked, sizes):
+    if _is_impossible(z3, events, asked, sizes):
         return Order(False)
     return _shortest(z3, events, asked, sizes)
 
 
-def _z3() -> Any:
+def _import_z3() -> Any:
+    """Import z3, or raise TargetError with the command that installs it."""
     try:
         import z3
     except ImportError:
-        raise TargetError("boxes that forget or ban need a solver", remedy=INSTALL) from None
+        raise TargetError(
+            "middleboxes that forget state or ban hosts need the z3 solver", remedy=INSTALL
+        ) from None
     return z3
 
 
 # ---- what can happen at boxes
 
 
-def _onward(every: Saturation, rule: Rule, out: Iterable[Visit]) -> tuple[tuple[Visit, ...], str]:
-    """The boxes that packets come to next, and how one breaks the rule before."""
+def _next_visits(
+    every: Saturation, rule: Rule, out: Iterable[Visit]
+) -> tuple[tuple[Visit, ...], str]:
+    """Follow packets to the next middleboxes. Also return any violation that they cause on the way."""
     todo, visits, breaks = list(out), dict[Visit, None](), ""
     while todo:
         place, packet = todo.pop()
@@ -99,6 +112,7 @@ def _onward(every: Saturation, rule: Rule, out: Iterable[Visit]) -> tuple[tuple[
 
 
 def _events(every: Saturation, rule: Rule) -> list[Event]:
+    """List every outcome of every middlebox visit as an `Event`."""
     visits = dict.fromkeys(
         (step.place, step.packet) for step in every.steps if step.place.name in every.plan.boxes
     )
@@ -110,13 +124,13 @@ def _events(every: Saturation, rule: Rule) -> list[Event]:
                 tuple([(name, fact) for fact in some])
                 for some in (outcome.known, outcome.unknown, outcome.learned)
             )
-            makes, breaks = _onward(every, rule, outcome.out)
+            makes, breaks = _next_visits(every, rule, outcome.out)
             found.append(Event(visit, known, unknown, learned, makes, breaks))
     return found
 
 
 def _relevant(events: Sequence[Event], sizes: dict[str, int]) -> list[Event]:
-    """Those that can contribute to an event that breaks the rule."""
+    """Return the events that can contribute to a violation of the rule."""
     chosen = {at for at, event in enumerate(events) if event.breaks}
     while True:
         visits = {events[at].visit for at in chosen}
@@ -136,10 +150,13 @@ def _relevant(events: Sequence[Event], sizes: dict[str, int]) -> list[Event]:
 # ---- z3
 
 
-def _never(z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[str, int]) -> bool:
-    """Is there no order that breaks the rule?  A box with a size may forget anything at any time.
+def _is_impossible(
+    z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[str, int]
+) -> bool:
+    """Return whether z3 proves that no order violates the rule.
 
-    Each event is needed once, since what it makes possible stays so.
+    A box with bounded memory may forget anything at any time here. Each event is needed at most once,
+    because what it enables stays enabled.
     """
     solver = z3.Solver()
     solver.set("timeout", SECONDS * 1000)
@@ -163,7 +180,7 @@ def _never(z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[str, 
 
 
 def _shortest(z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[str, int]) -> Order:
-    """The fewest events that break the rule, one a moment; a fact has the moment when it was learned."""
+    """Find the fewest events that violate the rule, by bounded model checking with one event per step."""
     solver = z3.Solver()
     solver.set("timeout", SECONDS * 1000)
     facts = dict.fromkeys(
@@ -175,7 +192,7 @@ def _shortest(z3: Any, events: Sequence[Event], asked: Questions, sizes: dict[st
     taken: list[list[Any]] = []
 
     def knows(fact: Known) -> Any:
-        """Fewer facts are newer than the box remembers."""
+        """Return the z3 formula that a fact was learned and has not been evicted since."""
         size = sizes[fact[0]]
         newer = [z3.If(since[one] > since[fact], 1, 0) for one in facts if one[0] == fact[0]]
         return z3.And(since[fact] > 0, z3.Sum(newer) < size) if size else since[fact] > 0

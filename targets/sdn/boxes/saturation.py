@@ -1,15 +1,12 @@
-"""Which packets can ever arrive?  Decided without search: everything happens, and nothing is forgotten.
+"""Compute all packets that can ever arrive, as a fixed point in which middleboxes never forget.
 
-If a packet meets each box both before and after the box learned what others taught it, the
-order of packets does not matter, and one growing set of packets and facts contains everything that any run
-can reach.  A packet that a box drops for want of a fact waits for that fact.
+If each packet meets each box both before and after the box has learned a fact, packet order is
+irrelevant. One growing set of packets and facts then covers every run. A packet that was dropped for
+lack of a fact is retried when that fact is learned. Packets follow the switches' real flow tables.
 
-The answer "never" is always right.  The answer "can" is a proposal, which a run confirms or not: where a box
-forgets (`size`) or bans hosts, there may be no order of packets that leads there (`orders.py`).  Complexity:
-Velner et al., "Some complexity results for stateful network verification", TACAS'16.
-
-Packets take the real flow tables of the switches.  Not here: the choice of hosts that stand for all
-(`decision.py`).
+"Never arrives" is always correct. "Can arrive" is a proposal that a run must confirm, because boxes
+that forget or ban may allow no such order (see `orders.py`). For the complexity, see Velner et al.,
+"Some complexity results for stateful network verification", TACAS'16.
 """
 
 from __future__ import annotations
@@ -31,7 +28,7 @@ PACKETS_MAX = 2_000_000  # different packets at different places: some gigabytes
 
 
 class Place(NamedTuple):
-    """Where a packet comes in: a host, a port of a switch, or an end of the link that a box is on."""
+    """Where a packet arrives: a host, a switch port, or one end of a middlebox's link."""
 
     name: str
     port: int = 0
@@ -39,7 +36,7 @@ class Place(NamedTuple):
 
 @dataclass(slots=True)
 class Step:
-    """A packet at a place.  before: the step that led here, -1 for none.  used: facts that it took then."""
+    """A packet at a place, with its predecessor step (`before`, or -1) and the facts that step `used`."""
 
     place: Place
     packet: Packet
@@ -48,7 +45,9 @@ class Step:
 
 
 class Outcome(NamedTuple):
-    """What happens to a packet at a place if a box knows some facts and does not know others."""
+    """One possible result of processing a packet: the facts assumed, those learned, and the packets
+    emitted.
+    """
 
     known: tuple[Fact, ...]
     unknown: tuple[Fact, ...]
@@ -58,9 +57,11 @@ class Outcome(NamedTuple):
 
 @dataclass
 class Saturation:
-    """Everything that can happen if these hosts ask these others.
+    """The fixed point of all packets and middlebox facts that requests between hosts can produce.
 
-    steps: each once.  learned: (box, fact) -> the step that first made it so.
+    Attributes:
+        steps: Every reachable pair of a packet and a place.
+        learned: For each (box, fact), the step that first established it.
     """
 
     plan: Plan
@@ -69,6 +70,7 @@ class Saturation:
     learned: dict[tuple[str, Fact], int] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
+        """Find the header fields that the flow tables match on, and set up the caches."""
         switches = self.wiring.switches.values()
         tables = [switch.forwarding for switch in switches if switch is not None]
         self.fields = frozenset[int]().union(*(deciding(table) for table in tables))
@@ -80,38 +82,39 @@ class Saturation:
         self._ways: dict[tuple[Port, Headers], tuple[Place, ...]] = {}
 
     def run(self, hosts: Sequence[str]) -> None:
-        """Each of the hosts asks each other one; until nothing new happens."""
+        """Send a request between every pair of hosts, and propagate packets until nothing new happens."""
         self.asked = tuple([(src, dst) for src in hosts for dst in hosts if src != dst])
         for src, dst in self.asked:
-            self._reaches(self.entrance(src), question(src, dst), -1)
+            self._add_step(self.entrance(src), question(src, dst), -1)
         done = 0
         while done < len(self.steps):
             step = self.steps[done]
             for outcome in self.outcomes(step.place, step.packet):
                 for place, packet in outcome.out:
-                    self._reaches(place, packet, done, outcome.known)
+                    self._add_step(place, packet, done, outcome.known)
                 for fact in outcome.unknown:
                     if (step.place.name, fact) not in self.learned:
                         self._waiting.setdefault((step.place.name, fact), []).append(done)
                 for fact in outcome.learned:
-                    self._learns(step.place.name, fact, done)
+                    self._add_fact(step.place.name, fact, done)
             done += 1
             if done > PACKETS_MAX:
                 raise TargetError(
-                    f"more than {PACKETS_MAX} packets: boxes may change packets without end",
+                    f"more than {PACKETS_MAX} distinct packets; the middleboxes may be "
+                    "rewriting packets endlessly",
                     where=self.plan.topology.name,
                 )
 
     def arrivals(self) -> Iterator[tuple[int, str, Packet]]:
-        """(step, host, packet) for all that arrives."""
+        """Yield (step number, host, packet) for every packet that reaches its destination."""
         for number, step in enumerate(self.steps):
             if step.place.name == step.packet.dst:
                 yield number, step.place.name, step.packet
 
     def history(self, number: int) -> list[tuple[str, str]]:
-        """Questions (from, to) that lead to a step, each after those whose facts it needs."""
+        """Return the (source, destination) requests that lead to a step, in dependency order."""
         found: list[tuple[str, str]] = []
-        for fact, box in self._needs(number):
+        for fact, box in self._needed_facts(number):
             earlier = self.history(self.learned[box, fact])
             found += [one for one in earlier if one not in found]
         while self.steps[number].before >= 0:
@@ -119,8 +122,8 @@ class Saturation:
         packet = self.steps[number].packet
         return [*found, (packet.src, packet.dst)]
 
-    def _needs(self, number: int) -> list[tuple[Fact, str]]:
-        """Facts that boxes on the way to a step needed, of other questions, the first first."""
+    def _needed_facts(self, number: int) -> list[tuple[Fact, str]]:
+        """Return the facts from other requests that boxes needed on the path to a step, earliest first."""
         needed: list[tuple[Fact, str]] = []
         way = {number}
         while number >= 0:
@@ -132,14 +135,16 @@ class Saturation:
 
     # ---- places
 
-    def _reaches(
+    def _add_step(
         self, place: Place, packet: Packet, before: int, used: tuple[Fact, ...] = ()
     ) -> None:
+        """Add a step for a packet at a place, unless it is already known."""
         if (place, packet) not in self._known:
             self._known[place, packet] = len(self.steps)
             self.steps.append(Step(place, packet, before, used))
 
-    def _learns(self, box: str, fact: Fact, number: int) -> None:
+    def _add_fact(self, box: str, fact: Fact, number: int) -> None:
+        """Record that a box has learned a fact, and retry the packets that waited for it."""
         if (box, fact) not in self.learned:
             self.learned[box, fact] = number
             for waiting in self._waiting.pop((box, fact), ()):
@@ -147,13 +152,13 @@ class Saturation:
                 self.steps.append(Step(again.place, again.packet, again.before, again.used))
 
     def entrance(self, host: str) -> Place:
-        """Where comes what a host sends."""
+        """Return the first place that a host's packets arrive at."""
         return Place(*self.plan.enters.get(host, self.wiring.hosts[host].at))
 
     def outcomes(self, place: Place, packet: Packet) -> Iterable[Outcome]:
-        """All that can happen to a packet there, by what is learned so far."""
+        """Return every possible result for a packet at a place, given the facts learned so far."""
         if place.name in self.plan.boxes:
-            return self._in_box(place, packet)
+            return self._box_outcomes(place, packet)
         if place.name not in self.wiring.hosts:
             out = tuple([(to, packet) for to in self._through_switches(place, packet)])
             return (Outcome((), (), (), out),)
@@ -161,20 +166,20 @@ class Saturation:
             return ()
         return (Outcome((), (), (), ((self.entrance(place.name), answer(packet, place.name)),)),)
 
-    def _in_box(self, place: Place, packet: Packet) -> Iterator[Outcome]:
-        """One outcome for each set of facts that the box may know when the packet comes."""
+    def _box_outcomes(self, place: Place, packet: Packet) -> Iterator[Outcome]:
+        """Yield one outcome for each combination of facts that the middlebox may know."""
         todo: list[dict[Fact, bool]] = [{}]
         while todo:
             given = todo.pop()
             told = dict(given)
-            yield self._told(place, packet, told)
+            yield self._run_box(place, packet, told)
             asked = list(told)
             for at in range(len(given), len(asked)):
                 if (place.name, asked[at]) in self.learned:
                     todo.append({**{fact: told[fact] for fact in asked[:at]}, asked[at]: True})
 
-    def _told(self, place: Place, packet: Packet, told: dict[Fact, bool]) -> Outcome:
-        """What the box does if it knows that; what it asks besides is added as unknown."""
+    def _run_box(self, place: Place, packet: Packet, told: dict[Fact, bool]) -> Outcome:
+        """Run a middlebox under the assumed facts. Other facts that it queries are added as unknown."""
         box = self.plan.boxes[place.name]
         done = box.handle(packet, place.port, lambda fact: told.setdefault(fact, False))
         out = []
@@ -185,7 +190,10 @@ class Saturation:
                 raise TargetError(
                     f"boxes hand packets round in a circle: {', '.join(one.via)}",
                     where=self.plan.topology.name,
-                    remedy="the servers of a balancer are hosts that no box speaks for",
+                    remedy=(
+                        "a balancer's servers must be hosts without a balancer or scrubber on "
+                        "their link"
+                    ),
                 )
             arrives = self.plan.leaves[box.name, end]
             if isinstance(arrives, str):
@@ -199,7 +207,7 @@ class Saturation:
     # ---- switches
 
     def _through_switches(self, place: Place, packet: Packet) -> tuple[Place, ...]:
-        """Where a packet leaves the switches that it comes to, by their real tables."""
+        """Return the hosts and middleboxes that a packet reaches through the switches' flow tables."""
         start = (place.name, place.port)
         hosts = self.wiring.hosts
         headers = self.headers(hosts[packet.src], hosts[packet.dst], start[1])
@@ -213,20 +221,21 @@ class Saturation:
         return found
 
     def headers(self, src: Host, dst: Host, port: int) -> Headers:
-        """The class of datagrams between two hosts that come in by a port."""
+        """Return the header class of datagrams from `src` to `dst` that enter by `port`."""
         between = self._classes.get((src.name, dst.name))
         if between is None:
             between = self._classes[src.name, dst.name] = self._traffic.between(src, dst)
         return (port, *between[1:])
 
     def _walk(self, start: Port, headers: Headers) -> Iterator[Place]:
+        """Follow the flow tables from a port, and yield each host or middlebox reached."""
         todo = [(start[0], headers)]
         seen = set(todo)
         while todo:
             name, headers = todo.pop()
             switch = self.wiring.switches[name]
             for out in switch.forwarding.process(headers).outputs if switch is not None else ():
-                for place in self._beyond(name, out):
+                for place in self._far_end(name, out):
                     if place.name not in self.wiring.switches:
                         yield place
                         continue
@@ -235,7 +244,8 @@ class Saturation:
                         seen.add(onward)
                         todo.append(onward)
 
-    def _beyond(self, name: str, out: Output) -> Iterator[Place]:
+    def _far_end(self, name: str, out: Output) -> Iterator[Place]:
+        """Yield the middlebox, host or switch port that an output leads to, if it is connected."""
         met = self.plan.enters.get((name, out.port))
         far = self.wiring.far_end((name, out.port))
         if far is None:

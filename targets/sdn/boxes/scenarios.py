@@ -1,9 +1,7 @@
-"""Networks with boxes that come with demi, as the files that describe them, each with its defects.
+"""Built-in middlebox scenarios, each a function that returns the contents of a plan file.
 
-A defect is a change of the file, such as a rule that somebody deleted, so each scenario is
-a function that writes the file.
-
-After the scenarios of Panda et al., NSDI'17, section 5.  The number of hosts is free: `office:100`.
+A defect is a change to that file, such as a deleted rule. The number of hosts is a parameter, as in
+`office:100`. The scenarios follow Panda et al., NSDI'17, section 5.
 """
 
 from __future__ import annotations
@@ -19,10 +17,7 @@ HOSTS = 8  # where none are asked for
 
 
 def office(count: int, defect: str) -> File:
-    """A firewall between the outside and an office with servers, private and quarantined hosts.
-
-    There is a second way in, with a firewall of its own.
-    """
+    """Return an office with public, private and quarantined hosts, and two firewalled paths from outside."""
     groups = _groups(count, ("outside", "public", "private", "quarantined"))
     deny = [["outside", "private"], ["outside", "quarantined"], ["quarantined", "outside"]]
     less = [row for row in deny if row != ["outside", "private"]]
@@ -43,7 +38,7 @@ def office(count: int, defect: str) -> File:
 
 
 def library(count: int, defect: str) -> File:
-    """A cache and a firewall between readers and a server whose data guests may not see."""
+    """Return a network with a cache and a firewall in front of a server whose data guests may not see."""
     groups = _groups(count, ("members", "guests"))
     cache: dict[str, Any] = {"kind": "cache", "on": ["s1", "s2"], "deny": [["guests", "db"]]}
     if defect == "open-cache":
@@ -58,7 +53,7 @@ def library(count: int, defect: str) -> File:
 
 
 def lab(count: int, defect: str) -> File:
-    """What suspicious hosts send is sent to a scrubber first; there may be a way round the detector."""
+    """Return a network whose detector diverts suspect traffic to a scrubber. A defect adds a bypass."""
     groups = _groups(count, ("suspects", "servers"))
     links = [["s1", "s2"], ["s2", "s3"]] + ([["s1", "s3"]] if defect == "way-round" else [])
     return {
@@ -67,7 +62,10 @@ def lab(count: int, defect: str) -> File:
         "groups": groups,
         "boxes": {
             "ids": {
-                "kind": "ids", "on": ["s1", "s2"], "suspect": ["suspects"], "scrubber": "scrub",
+                "kind": "ids",
+                "on": ["s1", "s2"],
+                "suspect": ["suspects"],
+                "scrubber": "scrub",
             },
             "scrubber": {"kind": "scrubber", "on": ["scrub", "s2"]},
         },
@@ -75,11 +73,11 @@ def lab(count: int, defect: str) -> File:
             "reach": [["suspects", "servers"]],
             "traverse": [["suspects", "servers", "scrubber"]],
         },
-    }  # fmt: skip
+    }
 
 
 def home(count: int, defect: str) -> File:
-    """Hosts behind a NAT, which nobody outside can begin to talk to."""
+    """Return a home network behind a NAT, which must block connections from outside."""
     groups = _groups(count, ("home", "internet"))
     nat = {"nat": {"kind": "nat", "on": ["s1", "s2"], "address": "public"}}
     return {
@@ -92,10 +90,10 @@ def home(count: int, defect: str) -> File:
 
 
 def shop(count: int, defect: str) -> File:
-    """Staff and servers in an office, and a balancer outside that hands questions on to servers inside.
+    """Return an office whose servers are reached through a load balancer outside its firewall.
 
-    wrong-server: it hands some to the database, which staff may not read.  full-table: so it does, but the
-    firewall remembers one flow only, and such a question needs two.
+    With the defect `wrong-server`, the balancer also forwards to the database, which staff may not
+    read. With `full-table` it does so too, but the firewall remembers only one of the two flows needed.
     """
     groups = _groups(count, ("staff",))
     firewall: dict[str, Any] = {"kind": "firewall", "on": ["office", "dmz"]}
@@ -117,7 +115,10 @@ def shop(count: int, defect: str) -> File:
 
 
 def hotel(count: int, defect: str) -> File:
-    """A guest who asks the trap is banned before an answer comes.  forgotten-ban: until others are banned."""
+    """Return a network whose firewall bans guests that contact a trap.
+
+    With `forgotten-ban`, bans get evicted.
+    """
     groups = _groups(count, ("guests", "servers"))
     firewall: dict[str, Any] = {"kind": "firewall", "on": ["rooms", "dmz"]}
     firewall["ban"] = [["guests", "trap"]]
@@ -133,7 +134,7 @@ def hotel(count: int, defect: str) -> File:
 
 
 def chain(count: int, defect: str) -> File:
-    """So many firewalls in a row, the last of which keeps a from asking b."""
+    """Return a chain of `count` firewalls, the last of which blocks requests from a to b."""
     boxes = {f"fw{at}": _firewall(f"s{at}", f"s{at + 1}", []) for at in range(1, count + 1)}
     if defect != "deleted-rule":
         boxes[f"fw{count}"]["deny"] = [["a", "b"]]
@@ -154,11 +155,11 @@ SCENARIOS: Mapping[str, tuple[Callable[[int, str], File], tuple[str, ...]]] = {
     "hotel": (hotel, ("forgotten-ban",)),
     "chain": (chain, ("deleted-rule",)),
 }
-"""Name -> the function, and its defects."""
+"""The function and the available defects of each scenario."""
 
 
 def scenario(text: str, defect: str) -> File:
-    """The file of `NAME` or `NAME:HOSTS`.  Raises TargetError."""
+    """Return the plan data of the scenario `NAME` or `NAME:HOSTS`. Raises TargetError."""
     named = re.fullmatch(r"(\w+)(?::([1-9]\d{0,3}))?", text)
     if named is None or named[1] not in SCENARIOS:
         known = nearest(text.partition(":")[0], list(SCENARIOS))
@@ -173,7 +174,7 @@ def scenario(text: str, defect: str) -> File:
 
 
 def _groups(count: int, names: Sequence[str]) -> dict[str, list[str]]:
-    """So many hosts, shared out among groups."""
+    """Distribute `count` hosts round-robin among the named groups."""
     found: dict[str, list[str]] = {name: [] for name in names}
     for number in range(max(count, len(names))):
         found[names[number % len(names)]].append(f"h{number + 1}")
@@ -181,9 +182,10 @@ def _groups(count: int, names: Sequence[str]) -> dict[str, list[str]]:
 
 
 def _hosts(groups: Mapping[str, list[str]], at: Mapping[str, str], other: str) -> dict[str, str]:
-    """host -> switch."""
+    """Map each host to its switch: the one that `at` gives for its group, or else `other`."""
     return {host: at.get(name, other) for name, hosts in groups.items() for host in hosts}
 
 
 def _firewall(a: str, b: str, deny: Sequence[Sequence[str]]) -> File:
+    """Return the settings of a firewall on the link between switches `a` and `b`."""
     return {"kind": "firewall", "on": [a, b], "deny": [list(row) for row in deny]}

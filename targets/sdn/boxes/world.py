@@ -1,10 +1,8 @@
-"""The simulated network with boxes on its links: frames pass them between real switches, and hosts answer.
+"""The simulated network of the `sdn` target, extended with middleboxes on its links.
 
-A box is one more node between two ports, so the switches, the controller and all inputs
-are those of the target `sdn`, and only a frame that would enter a link with a box enters the box instead.
-
-What a datagram is about (`kinds.Packet`) stands in its payload, because switches do not look there. A box
-that is full forgets its oldest fact.  Not here: what boxes do (`kinds.py`), where they are (`plan.py`).
+A middlebox is an extra node between two ports: a frame that would enter its link enters the box. The
+abstract packet (`kinds.Packet`) travels in the UDP payload, which switches ignore. Hosts respond to
+requests, and a full box evicts its oldest fact.
 """
 
 from __future__ import annotations
@@ -32,9 +30,11 @@ ASK = b"demi"  # what the input `send` sends: a question
 
 
 class BoxWorld(NetworkWorld):
-    """arrived: (host, datagram) in order.
+    """A simulated OpenFlow network with middleboxes.
 
-    asked: host, whom it asks, and the state of all links then, for questions that were asked at rest.
+    Attributes:
+        arrived: The (host, datagram) deliveries, in order.
+        asked: The source, destination and wiring version of each request sent while quiescent.
     """
 
     def __init__(self, plan: Plan, controllers: Sequence[Controller], **options: Any) -> None:
@@ -47,9 +47,11 @@ class BoxWorld(NetworkWorld):
         self.asked: list[tuple[str, str, int]] = []
 
     def kind(self, name: str) -> str:
+        """Return the one-letter kind of a node, which is "b" for a middlebox."""
         return "b" if name in self.plan.boxes else super().kind(name)
 
     def reset(self, seed: int) -> Step:
+        """Start a new run with empty middlebox memories."""
         self._memories = {name: {} for name in self.plan.boxes}
         self.arrived, self.asked = [], []
         step = super().reset(seed)
@@ -58,26 +60,29 @@ class BoxWorld(NetworkWorld):
         return step
 
     def memory(self, box: str) -> Sequence[Fact]:
-        """What a box remembers, the oldest first."""
+        """Return the facts that a middlebox remembers, oldest first."""
         return tuple(self._memories[box])
 
     # ---- hosts
 
     def host_sends(self, host: Host, data: bytes) -> None:
+        """Send a frame from a host. A UDP test datagram becomes a tracked request."""
         packet = parse(data)
         if udp_payload(data) == ASK and packet.headers[oxm.IP_PROTO] == UDP:
             to = self.hosts.get(packet.headers[oxm.ETH_DST], "")
             if to:
                 if self.view.settled:
                     self.asked.append((host.name, to, self.wiring.version))
-                self._sends(host, question(host.name, to))
+                self._send_datagram(host, question(host.name, to))
                 return
-        self._leaves(host, packet)
+        self._send_frame(host, packet)
 
-    def _sends(self, host: Host, datagram: Datagram) -> None:
-        self._leaves(host, self._framed(datagram))
+    def _send_datagram(self, host: Host, datagram: Datagram) -> None:
+        """Wrap an abstract datagram in a frame, and send it from a host."""
+        self._send_frame(host, self._encode_frame(datagram))
 
-    def _leaves(self, host: Host, packet: Packet) -> None:
+    def _send_frame(self, host: Host, packet: Packet) -> None:
+        """Put a host's frame in flight, to the middlebox on its link or else to its switch."""
         met = self.plan.enters.get(host.name)
         if met is None:
             where, port = host.at
@@ -87,17 +92,19 @@ class BoxWorld(NetworkWorld):
             self.push(self.index[host.name], self.index[met[0]], Frame(packet, met[1]))
 
     def _hear(self, host: Host, packet: Packet) -> None:
+        """Record a datagram that reaches its host, and respond if it is a request."""
         super()._hear(host, packet)
-        datagram = self._datagram(packet)
+        datagram = self._decode_frame(packet)
         if datagram is None or datagram.dst != host.name:
             return
         self.arrived.append((host.name, datagram))
         if datagram.asks:
-            self._sends(host, answer(datagram, host.name))
+            self._send_datagram(host, answer(datagram, host.name))
 
     # ---- boxes
 
     def _onto(self, node: int, name: str, effect: ToWire) -> None:
+        """Put a switch's outgoing frame on its link, or into the middlebox on that link."""
         met = self.plan.enters.get((name, effect.port))
         if met is None:
             super()._onto(node, name, effect)
@@ -105,15 +112,16 @@ class BoxWorld(NetworkWorld):
             self.push(node, self.index[met[0]], Frame(effect.packet, met[1]))
 
     def _deliver(self, node: int, peer: int, item: Item) -> None:
+        """Deliver an item to a node. A middlebox processes the frame and updates its memory."""
         box = self.plan.boxes.get(self.names[node])
         if box is None:
             super()._deliver(node, peer, item)
             return
         assert isinstance(item, Frame)  # nothing else is on a link
         self.frames += 1
-        datagram = self._datagram(item.packet)
+        datagram = self._decode_frame(item.packet)
         if datagram is None:  # a probe, or a question for an address
-            self._emerges(box, 1 - item.port, item.packet)
+            self._emit_frame(box, 1 - item.port, item.packet)
             return
         memory = self._memories[box.name]
         done = box.handle(datagram, item.port, memory.__contains__)
@@ -123,10 +131,10 @@ class BoxWorld(NetworkWorld):
             if box.size and len(memory) > box.size:
                 del memory[next(iter(memory))]
         for end, one in done.out:
-            self._emerges(box, end, self._framed(one))
+            self._emit_frame(box, end, self._encode_frame(one))
 
-    def _emerges(self, box: Box, end: int, packet: Packet) -> None:
-        """A frame leaves a box by an end of its link."""
+    def _emit_frame(self, box: Box, end: int, packet: Packet) -> None:
+        """Send a frame out of one end of a middlebox's link."""
         to: Port | str = self.plan.leaves[box.name, end]
         node = self.index[box.name]
         if isinstance(to, str):
@@ -137,20 +145,23 @@ class BoxWorld(NetworkWorld):
     # ---- datagrams as frames
 
     def payload(self, event: Event) -> Any:
+        """Return the displayed payload of an event, noting whether a datagram is a request or data."""
         shown = super().payload(event)
         item = self._item(event) if event[0] == DELIVER else None
-        datagram = self._datagram(item.packet) if isinstance(item, Frame) else None
+        datagram = self._decode_frame(item.packet) if isinstance(item, Frame) else None
         if datagram is not None:
             shown["says"] = "a question" if datagram.asks else f"data of {datagram.origin}"
         return shown
 
-    def _framed(self, datagram: Datagram) -> Packet:
+    def _encode_frame(self, datagram: Datagram) -> Packet:
+        """Encode an abstract datagram as a UDP frame."""
         hosts = self.wiring.hosts
         ends = hosts[datagram.src].ends, hosts[datagram.dst].ends
         payload = msgspec.json.encode(datagram)
         return parse(udp_frame(*ends, datagram.dport, payload, sport=datagram.sport))
 
-    def _datagram(self, packet: Packet) -> Datagram | None:
+    def _decode_frame(self, packet: Packet) -> Datagram | None:
+        """Decode the abstract datagram in a frame, or return None if it holds none."""
         if packet.headers[oxm.IP_PROTO] != UDP:
             return None
         try:
@@ -160,11 +171,12 @@ class BoxWorld(NetworkWorld):
 
 
 class BoxView(NetworkView):
-    """A box shows what it remembers, one field each."""
+    """The invariants' view of a network, in which each middlebox shows its facts as fields."""
 
     world: BoxWorld
 
     def fields(self, node: int) -> dict[str, Any] | None:
+        """Return a node's observable fields: for a middlebox, the facts that it remembers."""
         name = self.names[node]
         if name not in self.world.plan.boxes:
             return super().fields(node)

@@ -1,1 +1,1 @@
-"""What must hold of a network, computed from its tables and never from packets that happened to be sent."""
+"""Network invariants. They are computed from the flow tables, so they do not depend on the traffic sent."""

@@ -1,11 +1,8 @@
-"""What becomes of *every* packet: sets of headers pushed through tables, groups and links as BDDs.
+"""Check every possible packet at once, by pushing sets of headers through the network as BDDs.
 
-The metadata of a packet is constant on each way through the tables, so only header bits
-are symbolic, and reachability over (switch, port) is a small fixpoint of sets.
-
-`Ends` of a set are those that the walk finds for one class, with the packets they hold for.  A loop is
-what an infinite way needs: the limit of images of the reachable states is not empty.  Of a group that
-selects, each bucket may be the one.  Not here: sets (`symbols.py`), concrete classes (`walk.py`).
+Metadata is constant along each path through the tables, so only header bits are symbolic, and
+reachability over (switch, port) is a small fixed point. There is a loop if repeatedly taking the image
+of the reachable states never gives the empty set. Any bucket of a select group may be chosen.
 """
 
 from __future__ import annotations
@@ -30,14 +27,19 @@ from demi.targets.sdn.view import NetworkView
 
 @dataclass
 class Ends:
-    """ends: how packets end -> which.  loops: (switch, port) -> packets that come by for ever."""
+    """Where a set of packets ends up.
+
+    Attributes:
+        ends: The packets for each kind of ending.
+        loops: The packets that pass each (switch, port) forever.
+    """
 
     ends: dict[End, Set] = field(default_factory=dict)
     loops: dict[Port, Set] = field(default_factory=dict)
 
 
 class AllHeaders:
-    """The tables of a network as they are now."""
+    """A symbolic model of the network's current flow tables, over all possible packet headers."""
 
     def __init__(self, wiring: Wiring) -> None:
         self._wiring = wiring
@@ -46,14 +48,14 @@ class AllHeaders:
         self.symbols = Symbols(fields - {oxm.METADATA})
 
     def everything(self, src: Host | None = None) -> Set:
-        """Every packet that can be, or every one with a host's address as its source."""
+        """Return the set of all valid packets, or only those with the source address of `src`."""
         symbols, found = self.symbols, self.symbols.tags()
         if src is not None and oxm.ETH_SRC in symbols.fields:
             found &= symbols.exactly(oxm.ETH_SRC, src.mac)
         return found
 
     def follow(self, start: Port, some: Set) -> Ends:
-        """What becomes of a set of packets that come in by a port."""
+        """Compute where a set of packets that enters at a port ends up, including loops."""
         none, found = self.symbols.none, Ends()
         reached: dict[Port, Set] = {}
         todo: dict[Port, Set] = {start: some}
@@ -72,6 +74,9 @@ class AllHeaders:
         return found
 
     def _loops(self, reached: dict[Port, Set]) -> dict[Port, Set]:
+        """Return the packets that circulate forever, by port: the limit of repeatedly forwarding
+        `reached`.
+        """
         none, now = self.symbols.none, reached
         while now:
             image: dict[Port, Set] = {}
@@ -85,6 +90,9 @@ class AllHeaders:
         return now
 
     def _hop(self, at: Port, some: Set) -> list[tuple[End | Port, Set]]:
+        """Forward a set of packets through one switch, and return each subset with its ending or
+        next port.
+        """
         name, port = at
         switch = self._wiring.switches[name]
         if switch is None:
@@ -109,41 +117,51 @@ Outcome = tuple[str, int | str, Set]
 
 
 class _Run:
-    """One set on its way through one switch."""
+    """The symbolic run of one set of packets through the pipeline of one switch."""
 
     def __init__(self, symbols: Symbols, forwarding: Forwarding, port: int) -> None:
         self._symbols, self._forwarding, self._port = symbols, forwarding, port
         self._found: list[Outcome] = []
 
     def outcomes(self, some: Set) -> list[Outcome]:
+        """Run the packets through the pipeline, and return each outcome with the subset that it
+        applies to.
+        """
         self._tables(0, some, {}, 0, False)
         return self._found
 
     def _tables(
         self, table: int, some: Set, written: dict[Action, Action], metadata: int, told: bool
     ) -> None:
-        """told: something came of these packets already."""
+        """Split the packets among the entries of a table. `told` means that they already had an outcome."""
         symbols, left = self._symbols, some
         entries = sorted(self._forwarding.tables[table], key=lambda entry: -entry.priority)
         for entry in entries:
-            if not self._concrete(entry.match, metadata):
+            if not self._matches_port_and_metadata(entry.match, metadata):
                 continue
             match = symbols.match(_without_metadata(entry.match))
             hit = left & match
             if hit != symbols.none:
                 left &= ~match
-                self._entry(entry, table, hit, written, metadata, told)
+                self._run_entry(entry, table, hit, written, metadata, told)
         if left != symbols.none:
             self._found.append(("lost", "miss", left))
 
-    def _concrete(self, match: Match, metadata: int) -> bool:
+    def _matches_port_and_metadata(self, match: Match, metadata: int) -> bool:
+        """Return whether a match accepts this run's ingress port and the given metadata."""
         known = {oxm.IN_PORT: self._port, oxm.METADATA: metadata}
         return all(known[at] & mask == value for at, value, mask in match if at in known)
 
-    def _entry(
-        self, entry: Entry, table: int, some: Set, written: dict[Action, Action], metadata: int,
+    def _run_entry(
+        self,
+        entry: Entry,
+        table: int,
+        some: Set,
+        written: dict[Action, Action],
+        metadata: int,
         told: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
+        """Execute a flow entry's instructions on the packets that it matches."""
         todo, count = entry.instructions, len(self._found)
         some = self._apply(todo.apply, some, 0)
         told = told or len(self._found) > count
@@ -160,6 +178,7 @@ class _Run:
             self._found.append(("lost", "drop", some))
 
     def _apply(self, actions: Sequence[Action], some: Set, depth: int) -> Set:
+        """Apply a list of actions to a set of packets, and return the rewritten set."""
         symbols = self._symbols
         for action in actions:
             match action:
@@ -177,6 +196,7 @@ class _Run:
         return some
 
     def _output(self, port: int, some: Set) -> None:
+        """Record the outcome of an output action, including flooding and other reserved ports."""
         ports, came, found = self._forwarding.ports, self._port, self._found
         if port <= Ports.MAX:
             if port == came:
@@ -198,6 +218,7 @@ class _Run:
             found.append(("lost", f"no port {port:#x}", some))
 
     def _group(self, group: int, some: Set, depth: int) -> None:
+        """Apply the buckets of a group to a set of packets."""
         mod, ports = self._forwarding.groups.get(group), self._forwarding.ports
         if mod is None or depth >= DEPTH_MAX:
             why = f"no group {group}" if mod is None else "group loop"
@@ -214,21 +235,23 @@ class _Run:
 
 
 def _without_metadata(match: Match) -> Match:
+    """Return a match without its metadata term."""
     return tuple([term for term in match if term[0] != oxm.METADATA])
 
 
 @dataclass(slots=True)
 class EveryPacket:
-    """No packet at all loops, leaves by a dead port, or passes between isolated hosts."""
+    """The invariant that no possible packet loops, leaves by a dead port or violates isolation."""
 
     policy: Policy
     name: str = "EveryPacket"
-    doc: str = "no packet at all loops, leaves by a dead port or crosses what the policy parts"
+    doc: str = "no possible packet loops, leaves by a dead port or passes between isolated hosts"
 
     def start(self) -> Memory:
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Check all packets from each host, if the network is quiescent and its tables have changed."""
         assert isinstance(view, NetworkView)
         wiring = view.world.wiring
         stamp = (wiring.version, view.world.tables_version())
@@ -240,13 +263,16 @@ class EveryPacket:
                 continue
             found = network.follow(src.at, network.everything(src))
             for role, at, those in self._wrong(src, found):
-                text = f"packets of {src.name} {_WORDS[role]} {at}, such as {_such(network, those)}"
+                text = f"packets of {src.name} {_WORDS[role]} {at}, such as {_describe_example(network, those)}"
                 return stamp, Detail((at.split(":")[0],), text, role)
         return stamp, None
 
     def _wrong(self, src: Host, found: Ends) -> list[tuple[str, str, Set]]:
-        wrong = [("loop", name, those) for (name, _), those in sorted(found.loops.items(), key=_at)]
-        for end, those in sorted(found.ends.items(), key=_at):
+        """List the loops, dead ports and isolation violations in `found`, as (role, location, packets)."""
+        wrong = [
+            ("loop", name, those) for (name, _), those in sorted(found.loops.items(), key=_sort_key)
+        ]
+        for end, those in sorted(found.ends.items(), key=_sort_key):
             if end.kind == "lost" and end.why.startswith(("down ", "no port")):
                 wrong.append(("dead port", end.at, those))
             elif end.kind == "delivered" and (src.name, end.at) in self.policy.isolate:
@@ -257,15 +283,17 @@ class EveryPacket:
 _WORDS = {"loop": "loop at", "dead port": "leave by a dead port of", "isolation": "reach"}
 
 
-def _at(item: tuple[tuple[object, ...], Set]) -> list[str]:
+def _sort_key(item: tuple[tuple[object, ...], Set]) -> list[str]:
+    """Return a sort key that orders results by their ending or port."""
     return [str(part) for part in item[0]]
 
 
-def _such(network: AllHeaders, those: Set) -> str:
+def _describe_example(network: AllHeaders, those: Set) -> str:
+    """Describe one example packet from a set, as field=value pairs."""
     example = network.symbols.example(those)
     return ", ".join(f"{name}={value:#x}" for name, value in example.items()) or "any"
 
 
 def every_packet(policy: Policy) -> Invariant:
-    """The invariant about all headers."""
+    """Return the invariant that checks all possible packet headers against the policy."""
     return EveryPacket(policy)

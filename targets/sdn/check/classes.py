@@ -1,10 +1,7 @@
-"""Header classes: packets that no switch of the network can tell apart.
+"""Header classes: sets of packets that no switch in the network distinguishes.
 
-Where a packet goes depends only on the fields that some entry, action or group looks at,
-so headers projected on those fields stand for all packets that share them, and a few classes stand for
-all traffic between hosts.  (Header classes as in Yang, Lam, ICNP'13, made from concrete packets.)
-
-Not here: walking them (`walk.py`), classes of all headers (`all_headers.py`).
+Forwarding depends only on the fields that some entry, action or group reads. Projecting headers onto
+those fields reduces all traffic between hosts to a few classes (Yang and Lam, ICNP'13).
 """
 
 from __future__ import annotations
@@ -22,7 +19,7 @@ _VLAN = (oxm.VLAN_VID, oxm.VLAN_PCP)
 
 
 def deciding(forwarding: Forwarding) -> frozenset[int]:
-    """Fields that this switch looks at, in matches, rewrites and the choice of a bucket."""
+    """Return the header fields that a switch reads in matches, rewrites and bucket selection."""
     found: set[int] = set()
     for table in forwarding.tables:
         if not table.entries:
@@ -41,6 +38,7 @@ def deciding(forwarding: Forwarding) -> frozenset[int]:
 
 
 def _read(found: set[int], actions: Iterable[Action]) -> None:
+    """Add the header fields that these actions modify to `found`."""
     for action in actions:
         if action[0] == "set":
             found.add(int(action[1]))
@@ -51,12 +49,12 @@ def _read(found: set[int], actions: Iterable[Action]) -> None:
 
 
 def project(headers: Headers, fields: frozenset[int]) -> Headers:
-    """The class of these headers; the port of entry and metadata are kept."""
+    """Reduce headers to their class by blanking all but `fields`, the ingress port and the metadata."""
     return tuple([value if at < 2 or at in fields else ABSENT for at, value in enumerate(headers)])
 
 
 class Traffic:
-    """The classes of datagrams between hosts, without parsing a frame for each pair."""
+    """Builds the header class of datagrams between two hosts, without parsing a frame for each pair."""
 
     def __init__(self, fields: frozenset[int]) -> None:
         self._model = [*project((ABSENT, 0, *traffic_between((1, 1), (2, 2))[2:]), fields)]
@@ -69,7 +67,7 @@ class Traffic:
         self._ends = [end for end in ends if end[0] in fields]
 
     def between(self, src: Host, dst: Host) -> Headers:
-        """The class of a datagram from one host to another, where it enters the network."""
+        """Return the header class of a datagram from `src` to `dst` as it enters the network."""
         headers, hosts = self._model.copy(), ((src.mac, src.ip), (dst.mac, dst.ip))
         headers[oxm.IN_PORT] = src.at[1]
         for index, who, which in self._ends:
@@ -78,5 +76,5 @@ class Traffic:
 
 
 def traffic_between(src: tuple[int, int], dst: tuple[int, int], port: int = 7) -> Headers:
-    """The headers of a datagram between two (mac, ipv4) ends."""
+    """Return the headers of a UDP datagram between two (MAC, IPv4) addresses."""
     return parse(udp_frame(src, dst, port, b"demi")).headers

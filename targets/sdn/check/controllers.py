@@ -1,9 +1,7 @@
-"""What must hold of the controllers themselves: they keep probing, they know their entries, they do not grow.
+"""Invariants about the controllers: they keep probing, track their flow entries and do not leak memory.
 
-A controller that has stopped sending breaks nothing a packet would notice, so its duties are
-checked as such, at rest, with virtual time as the witness.
-
-Not here: a controller that dies or raises (the built-in `crash`).
+These failures do not affect any packet immediately, so they are checked directly, whenever the network
+is quiescent.
 """
 
 from __future__ import annotations
@@ -17,16 +15,17 @@ from demi.targets.sdn.view import NetworkView
 
 @dataclass(slots=True)
 class Discovery:
-    """Every port between two switches sends a probe (LLDP) at least every `seconds`."""
+    """The invariant that every link between switches is probed by LLDP at least every `seconds`."""
 
     seconds: float
     name: str = "Discovery"
-    doc: str = "every working link is probed again and again"
+    doc: str = "every working link is probed periodically"
 
     def start(self) -> Memory:
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Report a working link whose last LLDP probe is older than the limit."""
         assert isinstance(view, NetworkView)
         world = view.world
         if not view.settled or world.clock.now < self.seconds:
@@ -45,15 +44,16 @@ class Discovery:
 
 @dataclass(slots=True)
 class Correspondence:
-    """Applications that say how many entries they believe in (`believes()`) are right."""
+    """The invariant that each switch has as many flow entries as the application's `believes()` reports."""
 
     name: str = "Correspondence"
-    doc: str = "the entries that an application believes in are those that the switches have"
+    doc: str = "each switch has as many flow entries as the application assumes"
 
     def start(self) -> Memory:
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Compare each application's entry counts with the switches' tables, when quiescent."""
         assert isinstance(view, NetworkView)
         if not view.settled:
             return memory, None
@@ -62,7 +62,7 @@ class Correspondence:
                 believes = getattr(app, "believes", None)
                 for dpid, count in sorted(believes().items()) if believes else ():
                     name = view.world.topology.switch(dpid)
-                    has = _entries(view, name)
+                    has = _count_entries(view, name)
                     if has is not None and has != count:
                         text = (
                             f"{controller.name} believes in {count} entries of {name}, it has {has}"
@@ -72,8 +72,8 @@ class Correspondence:
         return memory, None
 
 
-def _entries(view: NetworkView, name: str) -> int | None:
-    """How many entries a switch has, besides those for misses."""
+def _count_entries(view: NetworkView, name: str) -> int | None:
+    """Count a switch's flow entries, excluding table-miss entries. Returns None if it is down."""
     switch = view.world.wiring.switches.get(name)
     if switch is None:
         return None
@@ -82,16 +82,17 @@ def _entries(view: NetworkView, name: str) -> int | None:
 
 @dataclass(slots=True)
 class Growth:
-    """No more than `limit` objects more than at the first rest."""
+    """The invariant that a controller gains at most `limit` objects after it is first quiescent."""
 
     limit: int
     name: str = "MemoryGrowth"
-    doc: str = "a controller does not hold more and more"
+    doc: str = "a controller's memory does not keep growing"
 
     def start(self) -> Memory:
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Compare each controller's object count with the first one measured, when quiescent."""
         assert isinstance(view, NetworkView)
         if not view.settled:
             return memory, None
@@ -106,7 +107,13 @@ class Growth:
 
 
 def controller_invariants(probes: float, believes: bool, memory: int) -> Sequence[Invariant]:
-    """Those that are asked for: seconds between probes, whether, objects; 0 for not."""
+    """Return the enabled controller invariants.
+
+    Args:
+        probes: The most seconds between two link probes, or 0 to not check.
+        believes: Whether to compare the application's entry counts with the switches.
+        memory: How many objects a controller may gain, or 0 to not check.
+    """
     asked: list[Invariant] = []
     if probes:
         asked.append(Discovery(probes))

@@ -1,13 +1,8 @@
-"""Eventual correctness: what must hold of several controllers some time after the last event.
+"""Eventual correctness of several controllers, after Panda et al. (NSDI'17).
 
-After Panda et al. (NSDI'17).  A *part* are controllers that reach each other, with the switches that one
-of them reaches.  Nothing is asked of controllers in different parts, nor of a switch that two parts reach:
-no design can keep that promise.
-
-Coordination may do what it likes in between, so all is asked at rest, when the time that
-it was given has passed.
-
-Not here: what packets do (`invariants.py`).
+A part is a group of controllers that can reach each other, with the switches that only they reach.
+Nothing is required across parts, since no design could guarantee it. The invariants are checked only
+when the network is quiescent and the time allowed for convergence has passed.
 """
 
 from __future__ import annotations
@@ -29,14 +24,14 @@ if TYPE_CHECKING:
 
 
 class Part(NamedTuple):
-    """controllers: name -> what it knows.  switches: those that one of them reaches, and no other part."""
+    """A partition of the control network: connected controllers, and the switches that only they reach."""
 
     controllers: Mapping[str, Informed]
     switches: Mapping[str, Switch]
 
 
 def parts(world: NetworkWorld) -> list[Part]:
-    """The parts of the control network, in order of their first controllers."""
+    """Return the partitions of the control network, ordered by their first controller."""
     alive = [node for node, one in enumerate(world.controllers) if one.alive]
     groups: list[list[int]] = []
     while alive:
@@ -62,7 +57,7 @@ def parts(world: NetworkWorld) -> list[Part]:
 
 
 def at_rest(world: NetworkWorld) -> bool:
-    """Is nothing in flight, nothing kept from arriving, and all time used that was given?"""
+    """Return whether the network is quiescent, with no blocked channel or paused controller."""
     return is_quiescent(world.events) and not world.held and not world.paused
 
 
@@ -71,7 +66,7 @@ Question = Callable[[Part], Iterator[Detail]]
 
 @dataclass(slots=True)
 class Eventually:
-    """One question about every part, at rest."""
+    """An invariant that runs the check `ask` on every control-network partition, when quiescent."""
 
     name: str
     doc: str
@@ -81,6 +76,7 @@ class Eventually:
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Return the first problem in any partition, if the network is quiescent."""
         assert isinstance(view, NetworkView)
         if not at_rest(view.world):
             return memory, None
@@ -88,14 +84,16 @@ class Eventually:
         return memory, next(found, None)
 
 
-def _awareness(part: Part) -> Iterator[Detail]:
+def _check_awareness(part: Part) -> Iterator[Detail]:
+    """Yield the ports whose state a controller's machine has not learned correctly."""
     for name, switch in part.switches.items():
         for who, informed in part.controllers.items():
             known = informed.heard(switch.dpid)
             yield from _wrong_ports(who, name, known, switch, "has not heard")
 
 
-def _responsive(part: Part) -> Iterator[Detail]:
+def _check_responsiveness(part: Part) -> Iterator[Detail]:
+    """Yield the ports whose state a controller's application has not been told correctly."""
     for name, switch in part.switches.items():
         for who, informed in part.controllers.items():
             known = informed.told(switch.dpid)
@@ -105,6 +103,7 @@ def _responsive(part: Part) -> Iterator[Detail]:
 def _wrong_ports(
     who: str, name: str, known: Mapping[int, bool], switch: Switch, what: str
 ) -> Iterator[Detail]:
+    """Yield a violation for each port of a switch whose real state differs from `known`."""
     ports = switch.forwarding.ports
     for port in sorted(known.keys() | ports.keys()):
         up = ports.get(port, False)
@@ -113,7 +112,8 @@ def _wrong_ports(
             yield Detail((who, name), f"port {port} of {name} {state}, and {who} {what}")
 
 
-def _agreement(part: Part) -> Iterator[Detail]:
+def _check_agreement(part: Part) -> Iterator[Detail]:
+    """Yield the switches for which two controllers want different flow entries."""
     for name, switch in part.switches.items():
         (first, one), *others = part.controllers.items()
         for second, other in others:
@@ -123,7 +123,8 @@ def _agreement(part: Part) -> Iterator[Detail]:
                 yield Detail((first, second, name), text)
 
 
-def _installed(part: Part) -> Iterator[Detail]:
+def _check_installed(part: Part) -> Iterator[Detail]:
+    """Yield the switches whose flow entries differ from what a controller wants."""
     for name, switch in part.switches.items():
         has = content(switch)
         for who, informed in part.controllers.items():
@@ -136,16 +137,19 @@ def _installed(part: Part) -> Iterator[Detail]:
 
 @dataclass(slots=True)
 class Churn:
-    """No table changes in the last moments before rest: what is put right for ever is never right."""
+    """The invariant that flow tables stop changing, rather than being repaired endlessly."""
 
     name: str = "Churn"
-    doc: str = "tables stop changing some time after the last event"
+    doc: str = "flow tables stop changing some time after the last event"
 
     def start(self) -> Memory:
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        """memory: for each switch, the version of its tables and since when it is that."""
+        """Report a table that changed shortly before quiescence.
+
+        `memory` has each table's version and time.
+        """
         assert isinstance(view, NetworkView)
         world = view.world
         now, switches = world.clock.now, world.wiring.switches
@@ -165,14 +169,21 @@ class Churn:
 
 
 def eventual_invariants() -> Sequence[Invariant]:
+    """Return the invariants that several controllers must eventually satisfy."""
     return [
         Eventually(
-            "Awareness", "controllers that reach each other heard of the same links", _awareness
+            "Awareness", "connected controllers have learned the same link states", _check_awareness
         ),
         Churn(),
         Eventually(
-            "Agreement", "controllers that reach each other want the same entries", _agreement
+            "Agreement", "connected controllers want the same flow entries", _check_agreement
         ),
-        Eventually("Installed", "switches have the entries that controllers want", _installed),
-        Eventually("Responsive", "controllers act on the links that there are", _responsive),
+        Eventually(
+            "Installed",
+            "each switch has the flow entries that its controllers want",
+            _check_installed,
+        ),
+        Eventually(
+            "Responsive", "controllers act on the current link states", _check_responsiveness
+        ),
     ]

@@ -1,9 +1,6 @@
-"""The fate of every pair of hosts, kept up to date from one check to the next.
+"""Track where the packets of every pair of hosts end up, incrementally from one check to the next.
 
-A change of one table changes the fates of few pairs, and only about those need anything
-be asked; the others' answers are remembered.
-
-Not here: the walk (`walk.py`), the questions (`invariants.py`).
+A table change affects few pairs. Only those are checked again, and the other results are cached.
 """
 
 from __future__ import annotations
@@ -18,7 +15,7 @@ from demi.targets.sdn.network.wiring import Host, Wiring
 
 
 class Broken(NamedTuple):
-    """An answer: what is wrong.  role: for the fingerprint.  nodes: involved."""
+    """A violation for one pair of hosts: its `role` in the fingerprint, the nodes involved and a text."""
 
     role: str
     nodes: tuple[str, ...]
@@ -26,9 +23,11 @@ class Broken(NamedTuple):
 
 
 class Pair(NamedTuple):
-    """An ordered pair of hosts.  start: where its packets enter, and as which class.
+    """An ordered pair of hosts.
 
-    connected: working cables lead from one to the other.
+    Attributes:
+        start: The switch at which their packets enter, with the packets' header class.
+        connected: Whether working links connect the two hosts.
     """
 
     src: Host
@@ -41,7 +40,7 @@ Question = Callable[[Policy, Pair, Fate], Broken | None]
 
 
 class Fates:
-    """One walker per run; the answers of all questions about all pairs."""
+    """A cache of the forwarding outcome and the check results for every pair of hosts."""
 
     def __init__(self, policy: Policy, questions: Mapping[str, Question]) -> None:
         self._policy = policy
@@ -53,7 +52,7 @@ class Fates:
         self._broken: dict[str, dict[int, Broken]] = {}
 
     def update(self, wiring: Wiring) -> None:
-        """Ask again about each pair whose fate may be another one."""
+        """Recompute the outcomes, and recheck each pair whose outcome has changed."""
         if self._wiring is not wiring:
             self._wiring, self.walker, self._stamp = wiring, Walker(wiring), (-1, -1)
         walker = self.walker
@@ -70,6 +69,7 @@ class Fates:
                 self._ask(at, pair, fate)
 
     def _ask(self, at: int, pair: Pair, fate: Fate) -> None:
+        """Run every check on one pair of hosts, and store the results."""
         for name, question in self._questions.items():
             found = question(self._policy, pair, fate)
             if found is not None:
@@ -78,26 +78,28 @@ class Fates:
                 self._broken[name].pop(at, None)
 
     def known(self) -> Iterator[tuple[Pair, Fate]]:
+        """Yield each pair of hosts with its forwarding outcome."""
         for pair, fate in zip(self.pairs, self.fates, strict=True):
             assert fate is not None  # after `update`
             yield pair, fate
 
     @property
     def hosts(self) -> list[Host]:
+        """The hosts of the network that was last checked."""
         return list(self._wiring.hosts.values()) if self._wiring is not None else []
 
     def position(self, question: str) -> int | None:
-        """Which pair is the first of which something is wrong."""
+        """Return the index of the first pair that fails the named check, or None."""
         return min(self._broken[question], default=None)
 
     def first(self, question: str) -> Broken | None:
-        """The answer about the first pair, in order of hosts, of which something is wrong."""
+        """Return the violation of the first pair that fails the named check, or None."""
         at = self.position(question)
         return None if at is None else self._broken[question][at]
 
 
 def _pairs(wiring: Wiring, traffic: Traffic) -> list[Pair]:
-    """Every ordered pair of hosts that are plugged in where there is a switch, in order."""
+    """List the ordered pairs of plugged-in hosts whose source is at a running switch."""
     parts = islands(wiring)
     there = [
         host
@@ -116,7 +118,7 @@ def _pairs(wiring: Wiring, traffic: Traffic) -> list[Pair]:
 
 
 def islands(wiring: Wiring) -> dict[str, int]:
-    """Switch -> number of its island of working cables."""
+    """Map each running switch to the number of its connected component of working links."""
     next_to: dict[str, list[str]] = {name: [] for name in wiring.switches}
     for near, far in wiring.cables.items():
         if near not in wiring.out and wiring.linked(near):

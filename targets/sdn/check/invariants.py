@@ -1,10 +1,7 @@
-"""The invariants of a network.
+"""The forwarding invariants: no loops or black holes, and reachability, isolation and waypoints.
 
-Each is a question to the walker about a pair of hosts, asked when the network is
-settled, so a violation is *persistent* by construction; `transient` asks after every change of a table
-and says so in what it reports.
-
-Not here: the walk (`walk.py`), keeping its answers (`fates.py`), who may reach whom (`policy.py`).
+Each is checked for every pair of hosts when the network is quiescent, so a violation is persistent.
+With `transient`, they are checked after every table change, and the report says so.
 """
 
 from __future__ import annotations
@@ -24,9 +21,11 @@ CHATTER, CHATTER_EACH = 2000, 200  # control messages that may follow an input: 
 
 @dataclass(slots=True)
 class PairInvariant:
-    """One question about every pair of hosts; the detail of the first of which something is wrong.
+    """An invariant that applies one check to every pair of hosts, and reports the first failure.
 
-    transient: asked at every change.  after: how many inputs happen before it is asked at all.
+    Attributes:
+        transient: Check after every change, not only when the network is quiescent.
+        after: The number of inputs before checking starts.
     """
 
     name: str
@@ -39,6 +38,7 @@ class PairInvariant:
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Check all pairs of hosts, if the tables or links have changed since the last check."""
         assert isinstance(view, NetworkView)
         if not (view.settled or self.transient) or view.world.outside.taken < self.after:
             return memory, None
@@ -55,28 +55,30 @@ class PairInvariant:
 
 
 def _loop(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+    """Report a forwarding loop on the path between a pair of hosts."""
     loops = fate.of("loop")
     if not loops:
         return None
-    text = f"packets {_ways(pair)} loop at {loops[0].at} (way: {' '.join(fate.path)})"
+    text = f"packets {_pair_label(pair)} loop at {loops[0].at} (way: {' '.join(fate.path)})"
     return Broken("", (loops[0].at,), text)
 
 
-def _black_hole(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+def _check_black_hole(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+    """Report packets between a pair of hosts that are lost although they should arrive."""
     lost = fate.of("lost")
-    if not lost or _fine(policy, pair, fate):
+    if not lost or _is_acceptable(policy, pair, fate):
         return None
     end = next((end for end in lost if _dead(end)), lost[0])
     dead = _dead(end)
     if not dead and not pair.connected:
         return None
     why = f"its entry names port {dead}, where nothing is" if dead else _WORDS.get(end.why, end.why)
-    text = f"packets {_ways(pair)} vanish at {end.at}: {why} (way: {' '.join(fate.path)})"
+    text = f"packets {_pair_label(pair)} vanish at {end.at}: {why} (way: {' '.join(fate.path)})"
     return Broken(DEAD if dead else end.why, (end.at,), text)
 
 
-def _fine(policy: Policy, pair: Pair, fate: Fate) -> bool:
-    """They arrive, or may yet, or need not."""
+def _is_acceptable(policy: Policy, pair: Pair, fate: Fate) -> bool:
+    """Return whether the packets arrive, go to the controller, or are not required to arrive."""
     return (
         fate.reaches(pair.dst.name)
         or fate.undecided()
@@ -84,20 +86,27 @@ def _fine(policy: Policy, pair: Pair, fate: Fate) -> bool:
     )
 
 
-def _ways(pair: Pair) -> str:
+def _pair_label(pair: Pair) -> str:
+    """Format a pair of hosts as `h1 > h2`."""
     return f"{pair.src.name} > {pair.dst.name}"
 
 
 def _dead(end: End) -> str:
-    """The port behind which nothing is; "" for another end."""
+    """Return the down or missing port at which packets are lost, or "" for any other ending."""
     return end.why.rpartition(" ")[2] if end.why.startswith(("down ", "no port")) else ""
 
 
 _WORDS = {"in_port": "an entry sends them back where they came from", "miss": "no entry matches"}
 
 
-def _unreachable(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
-    if not pair.connected or _fine(policy, pair, fate) or fate.of("lost") or fate.of("loop"):
+def _check_reachability(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+    """Report a connected pair whose packets are dropped or misdelivered against the policy."""
+    if (
+        not pair.connected
+        or _is_acceptable(policy, pair, fate)
+        or fate.of("lost")
+        or fate.of("loop")
+    ):
         return None
     src, dst = pair.src.name, pair.dst.name
     ends = ", ".join(f"{end.kind} at {end.at}" for end in fate.ends) or "nowhere"
@@ -106,30 +115,35 @@ def _unreachable(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
     return Broken(role, nodes, f"{dst} should be reachable from {src}; packets end: {ends}")
 
 
-def _isolation(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+def _check_isolation(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+    """Report packets that arrive although the policy isolates the two hosts."""
     src, dst = pair.src.name, pair.dst.name
     if (src, dst) not in policy.isolate or not fate.reaches(dst):
         return None
     return Broken("", (dst,), f"{src} must not reach {dst}, and does ({' '.join(fate.path)})")
 
 
-def _waypoint(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+def _check_waypoint(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
+    """Report packets that arrive without passing the switch that the policy requires."""
     src, dst = pair.src.name, pair.dst.name
     point = (policy.waypoint or {}).get((src, dst))
     if point is None or not fate.reaches(dst) or point in fate.path:
         return None
     return Broken(
-        "", (point,), f"packets {_ways(pair)} do not pass {point} ({' '.join(fate.path)})"
+        "", (point,), f"packets {_pair_label(pair)} do not pass {point} ({' '.join(fate.path)})"
     )
 
 
 QUESTIONS: dict[str, Question] = {
-    "ForwardingLoop": _loop, "BlackHole": _black_hole, "Reachability": _unreachable,
-    "Isolation": _isolation, "Waypoint": _waypoint,
-}  # fmt: skip
+    "ForwardingLoop": _loop,
+    "BlackHole": _check_black_hole,
+    "Reachability": _check_reachability,
+    "Isolation": _check_isolation,
+    "Waypoint": _check_waypoint,
+}
 _DOCS = {
-    "ForwardingLoop": "no packet meets the same switch again in the same way",
-    "BlackHole": "no entry sends packets where nothing is",
+    "ForwardingLoop": "no packet is forwarded in a loop",
+    "BlackHole": "no flow entry sends packets into a black hole",
     "Reachability": "hosts reach one another if cables connect them and the policy allows it",
     "Isolation": "hosts that the policy isolates do not reach one another",
     "Waypoint": "packets pass the switch that the policy names",
@@ -138,16 +152,17 @@ _DOCS = {
 
 @dataclass(slots=True)
 class Storm:
-    """No input causes more hops than flooding a loop-free network, or control messages without end."""
+    """The invariant that no input causes a broadcast storm or an endless exchange of control messages."""
 
     limit: int
     name: str = "BroadcastStorm"
-    doc: str = "no input sets off more than a bounded number of hops"
+    doc: str = "no input causes more than a bounded number of packet hops"
 
     def start(self) -> Memory:
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Report too many packet hops or control messages since the last input."""
         assert isinstance(view, NetworkView)
         world = view.world
         if world.frames > self.limit:
@@ -160,6 +175,6 @@ class Storm:
 
 
 def pair_invariants(policy: Policy, transient: bool, after: int = 0) -> Sequence[Invariant]:
-    """Those about pairs of hosts, sharing one walk."""
+    """Return the invariants about pairs of hosts, which share one forwarding analysis."""
     shared = Fates(policy, QUESTIONS)
     return [PairInvariant(name, doc, shared, transient, after) for name, doc in _DOCS.items()]

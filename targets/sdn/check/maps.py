@@ -1,11 +1,9 @@
-"""The controller's map against the network: what it believes in, and what is there.
+"""Compare the controller's view of the topology with the real network.
 
-A map is wrong long before a packet is lost by it, so it is compared as such: what the
-applications keep (`links`, `hosts`) and what os-ken's own topology component keeps (`dps` too), unmodified.
-(The correspondence invariant of STS, SIGCOMM'14, section 4.)
-
-A link, host or switch that is not there is wrong at rest; a link that is there and not believed in is wrong
-when nothing was changed for `seconds`, since discovery takes time.  Not here: counts of entries.
+This reads the `links` and `hosts` of applications, and the `dps` of os-ken's topology component.
+Something that does not exist is reported as soon as the network is quiescent. A missing link is
+reported only after `seconds` without changes, since discovery takes time. This is the correspondence
+invariant of STS (SIGCOMM'14, section 4).
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ Links = set[tuple[Port, Port]]
 
 
 def believed_links(app: Any, topology: Topology) -> Links | None:
-    """(from, to) of each link that an application believes in; None for one that keeps none."""
+    """Return the links in an application's topology as (from, to) ports, or None if it keeps none."""
     links = getattr(app, "links", None)
     if not isinstance(links, dict):
         return None
@@ -39,7 +37,7 @@ def believed_links(app: Any, topology: Topology) -> Links | None:
 
 
 def believed_hosts(app: Any, topology: Topology) -> Mapping[str, Port]:
-    """Host -> where an application believes it is plugged in; only hosts of the network."""
+    """Return the port at which an application locates each host of the network."""
     hosts = getattr(app, "hosts", None)
     found: dict[str, Port] = {}
     for mac, value in hosts.items() if isinstance(hosts, dict) else ():
@@ -51,13 +49,13 @@ def believed_hosts(app: Any, topology: Topology) -> Mapping[str, Port]:
 
 
 def believed_switches(app: Any, topology: Topology) -> set[str]:
-    """Switches that os-ken's topology component believes to be connected."""
+    """Return the switches that os-ken's topology component considers connected."""
     known = getattr(app, "dps", None)
     return {topology.switch(dpid) for dpid in known} if isinstance(known, dict) else set()
 
 
 def real_links(wiring: Wiring) -> Links:
-    """Links between switches that are up, over cables that are whole."""
+    """Return the working links between running switches."""
     return {
         (near, far)
         for near, far in wiring.cables.items()
@@ -67,16 +65,19 @@ def real_links(wiring: Wiring) -> Links:
 
 @dataclass(slots=True)
 class ControllerMap:
-    """The links and hosts that a controller believes in are there, and no link is missing for long."""
+    """The invariant that a controller's topology has nothing that does not exist, and lacks no link for
+    long.
+    """
 
     seconds: float
     name: str = "ControllerMap"
-    doc: str = "what the controller believes of links and hosts is so"
+    doc: str = "the controller's view of links and hosts matches the network"
 
     def start(self) -> Memory:
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Compare each application's topology with the real one, when the network is quiescent."""
         assert isinstance(view, NetworkView)
         if not view.settled:
             return memory, None
@@ -89,7 +90,10 @@ class ControllerMap:
             connected = {world.names[switch] for who, switch in world.open if who == node}
             for name, app in sorted(controller.apps().items()):
                 ghosts = believed_switches(app, world.topology) - connected
-                for role, nodes, text in (*_ghosts(ghosts), *_wrong(app, world.wiring, late)):
+                for role, nodes, text in (
+                    *_ghost_switches(ghosts),
+                    *_map_errors(app, world.wiring, late),
+                ):
                     who = f"{controller.name} ({name})"
                     return memory, Detail((controller.name, *nodes), f"{who} {text}", role)
         return memory, None
@@ -98,31 +102,41 @@ class ControllerMap:
 Wrong = tuple[str, tuple[str, ...], str]
 
 
-def _ghosts(names: set[str]) -> Iterator[Wrong]:
+def _ghost_switches(names: set[str]) -> Iterator[Wrong]:
+    """Yield a violation for each switch that the controller wrongly considers connected."""
     for name in sorted(names):
         yield "ghost switch", (name,), f"believes in {name}, which is not connected"
 
 
-def _wrong(app: Any, wiring: Wiring, late: bool) -> Iterator[Wrong]:
+def _map_errors(app: Any, wiring: Wiring, late: bool) -> Iterator[Wrong]:
+    """Yield the differences between an application's topology and the real one.
+
+    Links that the application lacks are included only if `late` is set.
+    """
     believed, real = believed_links(app, wiring.topology), real_links(wiring)
     if believed is not None:
         for a, b in sorted(believed - real):
             yield (
                 "ghost link",
                 (a[0],),
-                f"believes in the link {_at(a)} > {_at(b)}, which is not there",
+                f"believes in the link {_port_label(a)} > {_port_label(b)}, which is not there",
             )
         for a, b in sorted(real - believed) if late else ():
-            yield "unknown link", (a[0],), f"does not know of the link {_at(a)} > {_at(b)}"
+            yield (
+                "unknown link",
+                (a[0],),
+                f"does not know of the link {_port_label(a)} > {_port_label(b)}",
+            )
     for name, at in sorted(believed_hosts(app, wiring.topology).items()):
         host = wiring.hosts[name]
         if host.at != at:
             yield (
                 "misplaced host",
                 (name,),
-                f"believes {name} at {_at(at)}; it is at {_at(host.at)}",
+                f"believes {name} at {_port_label(at)}; it is at {_port_label(host.at)}",
             )
 
 
-def _at(port: Port) -> str:
+def _port_label(port: Port) -> str:
+    """Format a port as `s1:2`."""
     return f"{port[0]}:{port[1]}"

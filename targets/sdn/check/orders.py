@@ -1,12 +1,8 @@
-"""Do the tables that an application wants depend on the order in which switches speak?
+"""Check whether an application's flow tables depend on the order of messages from different switches.
 
-What switches told a controller is told to fresh copies of its application in other orders; the messages of
-one switch keep theirs.  Two such copies are two controllers that hear the same and disagree, so the defect
-shows with one controller and without luck.  The k-th message comes when the k-th came in the run.
-
-Imagined switches answer an application, so a copy needs no network.
-
-Not here: the orders (`demi/authoring/order_independence.py`).
+The recorded messages are replayed to fresh copies of the application in other orders, keeping each
+switch's own order and the original arrival times. Two copies that disagree reveal the bug without a
+second controller. Shadow switches answer each copy, so it needs no network.
 """
 
 from __future__ import annotations
@@ -31,7 +27,7 @@ Tables = dict[int, frozenset[bytes]]
 
 
 class Copy:
-    """A fresh copy of an application; times: when the k-th message comes."""
+    """A fresh copy of a controller application. It receives its k-th message at `times[k]`."""
 
     def __init__(self, controller: Controller, seed: int, times: list[float]) -> None:
         controller.start(seed)
@@ -40,7 +36,7 @@ class Copy:
         self.imagined = Imagined(controller)
 
     def feed(self, told: Told) -> None:
-        """A switch says something."""
+        """Deliver one recorded switch message to the copy, and let it react."""
         controller, dpid = self._controller, told.dpid
         controller.advance(max(0.0, next(self._times) - controller.now))
         if told.ports is not None:
@@ -56,19 +52,24 @@ class Copy:
         self.imagined.run()
 
     def tables(self) -> Tables:
-        """What the application wants of each switch."""
+        """Return the flow entries that the application has installed, by datapath id."""
         return {dpid: content(it) for dpid, it in sorted(self.imagined.switches.items())}
 
 
 @dataclass(slots=True)
 class OrderIndependent:
-    """Asked at rest, of what the first controller was told.  make: another controller like it."""
+    """The invariant that the first controller's flow entries do not depend on the order of switch messages.
+
+    Attributes:
+        make: Creates another instance of the controller.
+    """
 
     orders: int
     make: Callable[[], Controller]
     name: str = "OrderDependent"
     doc: str = (
-        "what an application wants of its switches does not depend on the order of their messages"
+        "an application's flow entries do not depend on the order of messages from different "
+        "switches"
     )
     _spare: list[Controller] = field(default_factory=list)
 
@@ -76,28 +77,31 @@ class OrderIndependent:
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Replay the recorded messages in other orders, and report a swap that changes the flow tables."""
         assert isinstance(view, NetworkView)
-        first = _observed(view.world.controllers[0])
+        first = _find_observer(view.world.controllers[0])
         if not at_rest(view.world) or first is None or len(first.notes) == memory:
             return memory, None
         if not self._spare:
             self._spare.append(self.make())
         notes, seed = tuple(first.notes), view.world.seed
 
-        def shown(order: Order) -> Tables:
+        def tables_after(order: Order) -> Tables:
+            """Return the flow tables that a fresh copy installs when it gets the messages in this order."""
             copy = Copy(self._spare[0], seed, [told.now for told in notes])
             for at in order:
                 copy.feed(notes[at])
             return copy.tables()
 
-        found = one_swap([told.dpid for told in notes], shown, self.orders, seed)
+        found = one_swap([told.dpid for told in notes], tables_after, self.orders, seed)
         if found is None:
             return len(notes), None
         pair = next((notes[a], notes[b]) for a, b in zip(*found, strict=True) if a != b)
-        return len(notes), _detail(view, pair, *map(shown, found))
+        return len(notes), _detail(view, pair, *map(tables_after, found))
 
 
-def _observed(controller: Controller) -> Observed | None:
+def _find_observer(controller: Controller) -> Observed | None:
+    """Return the `Observed` wrapper around a controller, or None."""
     while isinstance(controller, Wrapped):
         if isinstance(controller, Observed):
             return controller
@@ -106,7 +110,7 @@ def _observed(controller: Controller) -> Observed | None:
 
 
 def _detail(view: NetworkView, pair: tuple[Told, Told], first: Tables, second: Tables) -> Detail:
-    """pair: those whose order matters.  first, second: the tables after either order."""
+    """Describe a pair of messages whose two orders lead to the tables `first` and `second`."""
     one, other = pair
     name = view.world.topology.switch
     differ = [
@@ -120,7 +124,7 @@ def _detail(view: NetworkView, pair: tuple[Told, Told], first: Tables, second: T
 
 
 def _brief(told: Told) -> str:
-    """What a switch said, in a few words."""
+    """Describe a recorded switch message in a few words."""
     if told.ports is not None:
         return "connects"
     if not told.data:

@@ -1,12 +1,9 @@
-"""Policy: who may reach whom, who must not, and through which switch.
-
-The default (everybody reaches everybody) needs no file, so a policy only lists what is
-special.
+"""Network policies: which hosts must and must not reach each other, and through which switch.
 
     {"isolate": [["h1", "h3"]], "waypoint": [["h1", "h2", "s3"]], "reach": [["h1", "h2"]]}
 
-Pairs are ordered: from, to.  With "reach", only those pairs must be reachable; without it all others.
-Rules that contradict each other are refused: whichever won, the other would never be checked.
+Pairs are ordered as (from, to). With "reach", only those pairs must be reachable; otherwise all pairs
+that are not isolated must be. Contradictory rules are rejected, since one would never be checked.
 """
 
 from __future__ import annotations
@@ -25,7 +22,13 @@ Pair = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """isolate: pairs that must not reach one another.  waypoint: pair -> switch.  reach: None for all."""
+    """A network's reachability policy.
+
+    Attributes:
+        isolate: The (source, destination) pairs that must not be reachable.
+        waypoint: The switch that a pair's packets must pass.
+        reach: The pairs that must be reachable, or None for all.
+    """
 
     isolate: frozenset[Pair] = frozenset()
     waypoint: Mapping[Pair, str] | None = None
@@ -39,7 +42,7 @@ class Policy:
 
 
 def find_policy(text: str, topology: Topology) -> Policy:
-    """A policy from a file or from inline JSON, "" for the default.  Raises TargetError."""
+    """Load a policy from a file or inline JSON; "" gives the default. Raises TargetError."""
     if not text:
         return Policy()
     where = "policy" if text.startswith("{") else text
@@ -51,7 +54,9 @@ def find_policy(text: str, topology: Topology) -> Policy:
         raise TargetError(f"the policy is not JSON: {error}", where=where) from error
     words = ("isolate", "waypoint", "reach")
     if not isinstance(found, dict):
-        raise TargetError("a policy is an object", where=where, remedy="known: " + ", ".join(words))
+        raise TargetError(
+            "a policy must be a JSON object", where=where, remedy="known: " + ", ".join(words)
+        )
     for word in found:
         if word not in words:
             raise TargetError(f"no rule {word!r}", where=where, remedy=nearest(word, words))
@@ -69,41 +74,47 @@ def find_policy(text: str, topology: Topology) -> Policy:
 def _check_consistent(
     where: str, isolate: list[list[str]], points: list[list[str]], reach: list[list[str]]
 ) -> None:
+    """Raise TargetError if a pair is both required and isolated, or has two different waypoints."""
     parted = {(row[0], row[1]) for row in isolate}
     ways: dict[Pair, str] = {}
     for word, rows in (("reach", reach), ("waypoint", points)):
         for src, dst, *point in rows:
             if (src, dst) in parted:
                 raise TargetError(
-                    f"{src} must reach {dst} ({word}) and must not (isolate)", where=where,
-                    remedy="take one of the two out",
-                )  # fmt: skip
+                    f"{src} must reach {dst} ({word}) and must not (isolate)",
+                    where=where,
+                    remedy="remove one of the two rules",
+                )
             if point and ways.setdefault((src, dst), point[0]) != point[0]:
                 raise TargetError(
                     f"{src} must reach {dst} through {ways[src, dst]} and through {point[0]}",
-                    where=where, remedy="a pair has one waypoint",
-                )  # fmt: skip
+                    where=where,
+                    remedy="give each pair of hosts at most one waypoint",
+                )
 
 
 def _rows(
     where: str, topology: Topology, word: str, found: Mapping[str, object], size: int
 ) -> list[list[str]]:
+    """Return the validated rules that the policy lists under `word`."""
     rows = found.get(word, [])
     if not isinstance(rows, list):
-        raise TargetError(f"{word} is a list of rules, not {rows!r}", where=where)
+        raise TargetError(f"{word} must be a list of rules, not {rows!r}", where=where)
     return [_row(where, topology, word, row, size) for row in rows]
 
 
 def _row(where: str, topology: Topology, word: str, row: object, size: int) -> list[str]:
+    """Validate one rule: two different known hosts and, for a waypoint, a known switch."""
     if not isinstance(row, list) or len(row) != size:
-        raise TargetError(f"a rule of {word} has {size} names, not {row!r}", where=where)
+        raise TargetError(f"each rule of {word} must have {size} names, not {row!r}", where=where)
     if row[0] == row[1]:
         raise TargetError(f"a rule of {word} is about two hosts, not {row[0]!r} twice", where=where)
     for name, known in zip(row, (topology.hosts, topology.hosts, topology.switches), strict=False):
         if name not in known:
             kind = "switch" if known is topology.switches else "host"
             raise TargetError(
-                f"{word} names an unknown {kind} {name!r}", where=where,
+                f"{word} names an unknown {kind} {name!r}",
+                where=where,
                 remedy=nearest(str(name), list(known)),
-            )  # fmt: skip
+            )
     return [str(name) for name in row]

@@ -1,11 +1,8 @@
-"""Sets of headers as BDDs: one Boolean variable per bit of every field that some switch looks at.
+"""Sets of packet headers as BDDs, with one variable for each bit of the fields that switches read.
 
-A flow table partitions headers into a few sets that a BDD names exactly, masks and
-prefixes included, so a question about *all* packets costs about as much as one about some.
-(After Yang, Lam, ICNP'13; `dd` with CUDD where it is built, its pure Python otherwise.)
-
-A field that a packet of some kind does not have is a condition on the fields that make the kind: ipv4_dst
-is there when eth_type is 0x0800.  Not here: what switches do with sets (`all_headers.py`).
+A BDD represents masks and prefixes exactly, so checking all packets costs little more than checking a
+few (Yang and Lam, ICNP'13). The package `dd` provides them, with CUDD where available. An optional
+field is modelled as a condition on other fields: ipv4_dst exists when eth_type is 0x0800.
 """
 
 from __future__ import annotations
@@ -37,11 +34,11 @@ _NEEDS: dict[int, tuple[tuple[int, tuple[int, ...]], ...]] = {
         (oxm.ICMPV6_TYPE, oxm.ICMPV6_CODE, oxm.ND_TARGET), ((oxm.IP_PROTO, (ICMPV6,)),)
     ),
 }
-"""Field -> conditions under which a packet has it: another field has one of these values."""
+"""The prerequisites of each field: other fields, with the values that they must have."""
 
 
 def needed(fields: Iterable[int]) -> frozenset[int]:
-    """These fields and those that say whether a packet has them."""
+    """Return these fields together with their prerequisite fields."""
     todo, found = list(fields), set[int]()
     while todo:
         field = todo.pop()
@@ -54,26 +51,30 @@ def needed(fields: Iterable[int]) -> frozenset[int]:
 
 
 class Symbols:
-    """The variables of some fields, and sets over them.  Raises TargetError without `dd`."""
+    """The BDD variables of some header fields, and operations on header sets.
+
+    Raises TargetError without `dd`.
+    """
 
     def __init__(self, fields: Iterable[int]) -> None:
         self.fields = sorted(needed(fields))
         self.bdd: Any = _manager()
         names = [_bit(field, bit) for field in self.fields for bit in range(_bits(field))]
-        self.bdd.declare(*sorted(names, key=_place))
+        self.bdd.declare(*sorted(names, key=_variable_order))
         self.none, self.all = self.bdd.false, self.bdd.true
         self.has = cache(self._has)
 
     def value(self, field: int, value: int, mask: int) -> Set:
-        """Headers whose field has this value under a mask; without looking whether they have it."""
+        """Return the headers whose field equals `value` under `mask`, ignoring the field's prerequisites."""
         bits = [bit for bit in range(_bits(field)) if mask >> bit & 1]
         return self.bdd.cube({_bit(field, bit): bool(value >> bit & 1) for bit in bits})
 
     def exactly(self, field: int, value: int) -> Set:
-        """Headers whose field is this."""
+        """Return the set of headers whose field equals `value`."""
         return self.value(field, value, (1 << _bits(field)) - 1)
 
     def _has(self, field: int) -> Set:
+        """Return the set of headers in which a field is present."""
         if field == oxm.VLAN_PCP:
             return self.value(oxm.VLAN_VID, VLAN_PRESENT, VLAN_PRESENT)
         found = self.all
@@ -85,7 +86,7 @@ class Symbols:
         return found
 
     def match(self, match: Match) -> Set:
-        """Headers that a match takes, whatever port they come in by."""
+        """Return the set of headers that an OpenFlow match accepts, ignoring the ingress port."""
         found = self.all
         for field, value, mask in match:
             if field != oxm.IN_PORT:
@@ -93,13 +94,13 @@ class Symbols:
         return found
 
     def put(self, some: Set, field: int, value: int, mask: int = -1) -> Set:
-        """The same headers with bits of a field set to a value."""
+        """Return the header set with the masked bits of a field overwritten by `value`."""
         bits = [bit for bit in range(_bits(field)) if mask >> bit & 1]
         names = [_bit(field, bit) for bit in bits]
         return self.bdd.exist(names, some) & self.value(field, value, sum(1 << bit for bit in bits))
 
     def tags(self) -> Set:
-        """Headers whose VLAN tags can be: none, or an outer one, and none below one that is missing."""
+        """Return the set of headers with a valid VLAN stack, that is, with no tag below a missing one."""
         if oxm.VLAN_VID not in self.fields:
             return self.all
         tagged, none = self.has(oxm.VLAN_PCP), self.exactly(oxm.VLAN_VID, 0)
@@ -113,7 +114,7 @@ class Symbols:
         return tagged & below | none & empty
 
     def push_tag(self, some: Set) -> Set:
-        """The same headers with a tag in front: a copy of the outer one, or number 0."""
+        """Return the header set after pushing a VLAN tag, which copies the outer tag or has id 0."""
         tagged = self.has(oxm.VLAN_PCP)
         fresh = self.put(some & ~tagged, oxm.VLAN_VID, VLAN_PRESENT)
         if oxm.VLAN_PCP in self.fields:
@@ -132,7 +133,7 @@ class Symbols:
         return fresh | copied
 
     def pop_tag(self, some: Set) -> Set:
-        """The same headers without the outer tag."""
+        """Return the header set after popping the outer VLAN tag."""
         if oxm.INNER not in self.fields:
             return self.put(some, oxm.VLAN_VID, 0)
         left = self.bdd.exist(_OUTER, some)
@@ -146,6 +147,7 @@ class Symbols:
         return self.bdd.let(up, left) & none
 
     def one(self, headers: Headers) -> Set:
+        """Return the set of headers that agree with one concrete packet."""
         found = self.all
         for field in self.fields:
             if headers[field] != ABSENT:
@@ -153,7 +155,7 @@ class Symbols:
         return found
 
     def example(self, some: Set) -> dict[str, int]:
-        """One member: field name -> value, of fields that matter; {} for every packet."""
+        """Return the relevant field values of one packet in the set, or {} if the set has every packet."""
         picked = self.bdd.pick(some, care_vars=self.bdd.support(some)) or {}
         values: dict[str, int] = {}
         for name, bit in sorted(picked.items()):
@@ -163,15 +165,17 @@ class Symbols:
 
 
 def _bits(field: int) -> int:
+    """Return the width of a header field in bits."""
     return oxm.TAG_BITS * DEEP if field == oxm.INNER else FIELDS[field].bits
 
 
 def _bit(field: int, bit: int) -> str:
+    """Return the name of the BDD variable for one bit of a field."""
     return f"{'vlan_inner' if field == oxm.INNER else FIELDS[field].name}_{bit}"
 
 
 def _tag(depth: int) -> list[str]:
-    """The variables of an inner tag: number, priority, is it there."""
+    """Return the BDD variables of an inner VLAN tag: its id, priority and presence bit."""
     return [_bit(oxm.INNER, depth * oxm.TAG_BITS + bit) for bit in range(oxm.TAG_BITS)]
 
 
@@ -180,22 +184,23 @@ _OUTER = [
     *(_bit(oxm.VLAN_PCP, bit) for bit in range(3)),
     _bit(oxm.VLAN_VID, 12),
 ]
-"""Those of the outer tag, in the same order."""
+"""The BDD variables of the outer VLAN tag, in the same order as `_tag`."""
 _PLACES = {name: at for tag in (_OUTER, *map(_tag, range(DEEP))) for at, name in enumerate(tag, 1)}
 
 
-def _place(name: str) -> int:
-    """Bits of tags that are copied onto one another stand together: a copy is then a small BDD."""
+def _variable_order(name: str) -> int:
+    """Return a sort key that puts corresponding bits of VLAN tags together, which keeps BDDs small."""
     return _PLACES.get(name, 0)
 
 
 def _manager() -> Any:
+    """Create a BDD manager, preferring CUDD. Raises TargetError if `dd` is not installed."""
     for name in ("dd.cudd", "dd.autoref"):
         try:
             return importlib.import_module(name).BDD()
         except ImportError:
             continue
     raise TargetError(
-        "checks of all headers need the package dd",
+        "checking all packet headers needs the package dd",
         remedy="pip install dd, or leave out --set headers",
     )

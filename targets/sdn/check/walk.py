@@ -1,13 +1,8 @@
-"""Where packets would go: header classes walked through the real pipelines, with memory.
+"""Compute where packets end up, by following header classes through the real pipelines.
 
-What becomes of a class at a switch is what becomes of its copies at the next ones, so
-fates are computed once for each (switch, class) and shared by all walks that pass; when a table changes,
-the hops of that switch are run again and only the walks through a hop that came out differently are
-forgotten.
-
-A walk gives a *set* of ends, because a packet may be copied: delivered at a host, handed to the
-controller (undecided: the controller may still do the right thing), dropped by an entry, lost, or caught
-in a loop.  Header classes are concrete: values that hosts use; all headers: `all_headers.py`.
+Results are cached for each (switch, class). When a table changes, only the paths through a hop with a
+different result are invalidated. A packet may be copied, so it has a set of endings: delivered to a
+host, sent to the controller, dropped by an entry, lost, or caught in a loop.
 """
 
 from __future__ import annotations
@@ -22,9 +17,12 @@ HOPS_MAX = 400  # a path this long in a network of at most 200 switches is no pa
 
 
 class End(NamedTuple):
-    """How a copy ends.  kind: delivered, controller, drop, lost, loop.  at: a host or switch.
+    """How one copy of a packet ends.
 
-    why: for lost ones, the pipeline's word (`no port 3`, `down 2`, `in_port`, `miss`).
+    Attributes:
+        kind: `delivered`, `controller`, `drop`, `lost` or `loop`.
+        at: The host or switch at which it ends.
+        why: For a lost packet, the pipeline's reason (`no port 3`, `down 2`, `in_port` or `miss`).
     """
 
     kind: str
@@ -33,29 +31,30 @@ class End(NamedTuple):
 
 
 class Fate(NamedTuple):
-    """All ends of one header class, sorted, and the switches on its way, in order of first visit."""
+    """The forwarding outcome of a header class: its sorted endings, and the switches visited in order."""
 
     ends: tuple[End, ...]
     path: tuple[str, ...]
 
     def reaches(self, host: str) -> bool:
-        """Does a copy arrive there?"""
+        """Return whether a copy of the packet is delivered to `host`."""
         return ("delivered", host, "") in self.ends
 
     def undecided(self) -> bool:
-        """Is the controller asked?"""
+        """Return whether a copy goes to the controller, which may still deliver it."""
         return bool(self.of("controller"))
 
     def of(self, kind: str) -> list[End]:
+        """Return the endings of the given kind."""
         return [end for end in self.ends if end.kind == kind]
 
 
 Node = tuple[str, Headers]
-"""A switch and a class that comes in there, its port of entry among the headers."""
+"""A switch and an incoming header class, which includes the ingress port."""
 
 
 class Hop(NamedTuple):
-    """What one switch does to one class: where its copies go next, and what ends here."""
+    """The result of one switch for one header class: the next switches, and the copies that end here."""
 
     onward: tuple[Node, ...]
     ends: frozenset[End]
@@ -65,9 +64,12 @@ _DOWN = "down"
 
 
 class Walker:
-    """Walks over one wiring.  hops: how many pipeline runs were needed so far.
+    """Follows header classes through the switches of a network, and caches the results.
 
-    fields: what some switch looks at; classes are projected on them.  epoch: changes when classes do.
+    Attributes:
+        hops: How many pipeline runs were needed so far.
+        fields: The header fields that some switch reads.
+        epoch: A counter that changes whenever the header classes do.
     """
 
     def __init__(self, wiring: Wiring) -> None:
@@ -85,7 +87,7 @@ class Walker:
     # ---- keeping up
 
     def refresh(self) -> None:
-        """Forget what the changes of tables, ports and cables since the last call made wrong."""
+        """Invalidate the cached results that table, port or link changes have made stale."""
         wiring = self._wiring
         changed = []
         for name, switch in wiring.switches.items():
@@ -103,10 +105,10 @@ class Walker:
             self._fates.clear()
             return
         for name in changed:
-            self._again(name)
+            self._recompute_switch(name)
 
-    def _again(self, name: str) -> None:
-        """Run the known hops of a switch again."""
+    def _recompute_switch(self, name: str) -> None:
+        """Recompute the cached hops of a switch, and invalidate the outcomes that depend on changed ones."""
         hops, stale = self._hops[name], []
         for headers, old in hops.items():
             new = self._run(name, headers)
@@ -126,11 +128,11 @@ class Walker:
     # ---- fates
 
     def fate(self, start: Port, headers: Headers) -> Fate:
-        """What becomes of packets with these headers that come in by a port of a switch."""
+        """Return the forwarding outcome of packets with these headers that enter at the port `start`."""
         return self.at((start[0], project((start[1], 0, *headers[2:]), self.fields)))
 
     def at(self, node: Node) -> Fate:
-        """What becomes of a class at a switch."""
+        """Return the forwarding outcome of a header class at a switch, computing it if necessary."""
         known = self._fates.get(node)
         if known is None:
             known, _ = self._search(node, {}, {})
@@ -138,15 +140,16 @@ class Walker:
         return known
 
     def known(self, node: Node) -> Fate | None:
+        """Return the cached forwarding outcome of a header class at a switch, or None."""
         return self._fates.get(node)
 
     def _search(
         self, node: Node, above: dict[Node, None], partial: dict[Node, Fate]
     ) -> tuple[Fate, bool]:
-        """Depth first; a class met again on its own path is a loop.
+        """Compute a forwarding outcome depth-first, and return it with whether a loop was found.
 
-        True: a loop was met, and this fate lacks what the nodes above add; such are kept in `partial`,
-        for this search only, so that each node is visited once.
+        An outcome with a loop lacks what the nodes `above` add, so it is cached only in `partial`, for
+        this search.
         """
         name = node[0]
         hop = self.hop(node)
@@ -176,7 +179,7 @@ class Walker:
     # ---- one switch
 
     def hop(self, node: Node) -> Hop:
-        """What a switch does to a class."""
+        """Return the result of one switch for a header class, from the cache if possible."""
         hops = self._hops[node[0]]
         hop = hops.get(node[1])
         if hop is None:
@@ -185,10 +188,12 @@ class Walker:
         return hop
 
     def _link(self, node: Node, hop: Hop) -> None:
+        """Record `node` as a predecessor of its next hops, for later invalidation."""
         for onward in hop.onward:
             self._before.setdefault(onward, set()).add(node)
 
     def _run(self, name: str, headers: Headers) -> Hop:
+        """Run a header class through a switch's pipeline, and resolve where each output leads."""
         switch = self._wiring.switches[name]
         if switch is None:
             return Hop((), frozenset((End("lost", name, _DOWN),)))

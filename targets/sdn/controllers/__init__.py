@@ -1,1 +1,1 @@
-"""Ways to hold an OpenFlow controller: in process on the threads adapter, or as a black box."""
+"""Adapters that run an OpenFlow controller, either in process or as a child process."""

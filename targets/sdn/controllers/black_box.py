@@ -1,10 +1,7 @@
-"""A controller as a child process over TCP on loopback, in any language.
+"""Run a controller in any language as a child process, connected by TCP on loopback.
 
-When every thread of its process tree sleeps and none has run between two looks
-(`process_tree.py`), it has finished reacting; only its own timers can still move it.
-
-Time is real here, so a replay may differ and says so.  Nothing is left behind: its whole tree is ended
-here, or by a keeper when this process is killed.  Not here: reproduction rates (whoever replays counts).
+It counts as quiescent when all of its threads sleep and none has run between two polls. Time is real
+here, so a replay may differ. Its process tree is killed on close, or by a keeper process if demi dies.
 """
 
 from __future__ import annotations
@@ -39,8 +36,12 @@ LOG_TAIL = 20  # lines shown of a controller that does not start
 
 
 class BlackBox:
-    """A `Controller`.  command: its words, with `{port}` where the port goes.  wall: seconds of real
-    time that it may be at work in a run, after which it is ended.  start: until it listens.
+    """A `Controller` that runs as a child process.
+
+    Attributes:
+        command: The command line, with `{port}` in place of the OpenFlow port.
+        wall: How many real seconds it may work in one run before it is killed.
+        start: How many seconds it may take to start listening.
     """
 
     how = "black box"
@@ -78,13 +79,16 @@ class BlackBox:
 
     @property
     def alive(self) -> bool:
+        """Whether the controller process is running."""
         return self._child is not None and self._child.poll() is None
 
     @property
     def now(self) -> float:
+        """The real seconds since the controller was started."""
         return time.monotonic() - self._began
 
     def start(self, seed: int) -> None:
+        """Kill any previous controller process, and start a new one for a new run."""
         self._kill()
         self._lines, self._noted = Lines(), []
         self._began, self._left = time.monotonic(), self._wall
@@ -92,6 +96,7 @@ class BlackBox:
         self._boot()
 
     def _boot(self) -> None:
+        """Start the controller process on a free port, and wait until it listens."""
         self._port = free_port()
         words = [word.replace("{port}", str(self._port)) for word in self._command]
         environ = {
@@ -109,9 +114,14 @@ class BlackBox:
         self._read = 0
         try:
             self._child = subprocess.Popen(
-                words, stdin=subprocess.DEVNULL, stdout=self._output, stderr=self._output,
-                cwd=self._directory, env=environ, start_new_session=True,
-            )  # fmt: skip
+                words,
+                stdin=subprocess.DEVNULL,
+                stdout=self._output,
+                stderr=self._output,
+                cwd=self._directory,
+                env=environ,
+                start_new_session=True,
+            )
         except OSError as error:
             self._kill()
             raise TargetError(
@@ -123,6 +133,7 @@ class BlackBox:
         self._await_port(words)
 
     def _await_port(self, words: list[str]) -> None:
+        """Wait until the controller accepts connections. Raises TargetError if it exits or times out."""
         assert self._child is not None
         patience = Patience(self._start, self._child.pid)
         while self.alive and not patience.over():
@@ -148,10 +159,11 @@ class BlackBox:
         )
 
     def crash(self) -> None:
+        """Kill the controller process."""
         self._kill()
 
     def restart(self) -> None:
-        """Start it again; that it does not come up is part of the run, not the end of the hunt."""
+        """Restart the process. If it fails to start, record an error in the run instead of raising."""
         if self.alive:
             return
         try:
@@ -161,6 +173,7 @@ class BlackBox:
             self._noted.append(Trouble("start", f"{said}, when started again", "", error.remedy))
 
     def close(self) -> None:
+        """Kill the controller process, and stop its keeper."""
         self._kill()
         if os.getpid() == self._owner:
             self._keeper.close()
@@ -186,43 +199,51 @@ class BlackBox:
     # ---- channels
 
     def connect(self, dpid: int) -> bool:
+        """Open a switch's TCP connection to the controller. Returns False if it is refused."""
         if self._lines.has(dpid):
             raise ValueError(f"switch {dpid} is connected to {self.name}")
         return self.alive and self._lines.connect(dpid, self._port)
 
     def disconnect(self, dpid: int) -> None:
+        """Close a switch's connection."""
         self._lines.disconnect(dpid)
 
     def leave(self, dpid: int) -> bool:
+        """Return False: a child process does not support half-open channels."""
         return False
 
     def lapse(self, dpid: int) -> None:
-        """Nothing: no channel is half open."""
+        """Do nothing: a child process has no half-open channels."""
 
     def feed(self, dpid: int, data: bytes) -> None:
+        """Send bytes from a switch to the controller."""
         self._lines.feed(dpid, data, REST_SECONDS)
 
     def collect(self) -> list[tuple[int, bytes]]:
+        """Return the (datapath id, bytes) that the controller has written since the last call."""
         self._lines.drain(0.0)
         return self._lines.collect()
 
     def closed(self) -> list[int]:
+        """Return the datapath ids whose connections the controller has closed since the last call."""
         return self._lines.closed()
 
     # ---- running
 
     def quiesce(self) -> None:
+        """Wait until the process is idle, and record an error if it exceeds its time budget."""
         if self._child is None:
             return
         began = time.monotonic()
-        rests = self._comes_to_rest(Patience(min(REST_SECONDS, self._left), self._child.pid))
+        rests = self._wait_until_idle(Patience(min(REST_SECONDS, self._left), self._child.pid))
         self._left -= time.monotonic() - began
         if not rests and self._left <= 0:
-            self._end(f"the wall budget of {self._wall:g} s is over; it was ended")
+            self._kill_as_stuck(f"the wall budget of {self._wall:g} s is over; it was ended")
         elif not rests and self.alive:
             self._noted.append(Trouble("stuck", f"no rest within {REST_SECONDS:g} s"))
 
-    def _comes_to_rest(self, patience: Patience) -> bool:
+    def _wait_until_idle(self, patience: Patience) -> bool:
+        """Poll until no output arrives and no thread runs. Returns False on timeout."""
         before: Any = None
         seconds = LOOK_SECONDS
         while self._within_bounds() and not patience.over():
@@ -236,34 +257,39 @@ class BlackBox:
         return False
 
     def _look(self) -> Any:
-        """What every thread has run so far; None while one is running."""
+        """Return a snapshot of how much each thread has run, or None while one is running."""
         if self._child is None or self._child.poll() is not None:
             return "gone"
         return look(self._child.pid)
 
     def _within_bounds(self) -> bool:
+        """Return whether the controller's output is within the limit, and kill the controller if not."""
         if self._lines.written <= WRITTEN_MAX:
             return True
-        self._end(f"it writes without end: {WRITTEN_MAX >> 20} MiB between two rests")
+        self._kill_as_stuck(f"it writes without end: {WRITTEN_MAX >> 20} MiB between two rests")
         return False
 
-    def _end(self, why: str) -> None:
+    def _kill_as_stuck(self, why: str) -> None:
+        """Kill the controller, and record it as stuck for the reason `why`."""
         if self.alive:
-            remedy = "look at its output, in the log of the step"
+            remedy = "read the controller's output in the log of that step"
             self._noted.append(Trouble("stuck", why, "", remedy))
             self._kill()
             self._lines.collect()  # nobody wants the rest
 
     def advance(self, seconds: float) -> None:
+        """Let `seconds` of real time pass while reading the controller's output."""
         end = time.monotonic() + seconds
         while (left := end - time.monotonic()) > 0 and self._within_bounds():
             self._lines.drain(left)
         self.quiesce()
 
     def deadline(self) -> float | None:
+        """Return None: the timers of a child process are unknown."""
         return None
 
     def errors(self) -> list[Trouble]:
+        """Return the errors since the last call, including an unexpected exit of the process."""
         if self._child is not None and self._child.poll() is not None:
             tail = (self.log() or [""])[-1]
             self._noted.append(Trouble("died", f"exit code {self._child.poll()} {tail}".strip()))
@@ -272,6 +298,7 @@ class BlackBox:
         return found
 
     def log(self) -> list[str]:
+        """Return the lines that the process has printed since the last call."""
         if self._output is None:
             return []
         size = os.fstat(self._output.fileno()).st_size
@@ -280,11 +307,14 @@ class BlackBox:
         return text.decode("utf-8", "replace").splitlines()
 
     def reload(self) -> None:
+        """Send SIGHUP, to make the controller reload its configuration."""
         if self._child is not None and self.alive:
             self._child.send_signal(signal.SIGHUP)
 
     def memory(self) -> int:
+        """Return 0: the objects of a child process cannot be counted."""
         return 0
 
     def apps(self) -> Mapping[str, Any]:
+        """Return {}: the applications of a child process cannot be inspected."""
         return {}

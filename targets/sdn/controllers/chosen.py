@@ -1,16 +1,14 @@
-"""Which controllers a configuration names, and how they are intercepted.
+"""Create the controllers that a configuration names.
 
-    app=learning       an os-ken application of `targets/sdn/apps`
-    app=mine.py        an os-ken application of yours
-    app=faucet         c65faucet, with a configuration made of the topology
-    app=faucet.yaml    c65faucet with this one
-    command=WORDS      any program that listens on `{port}`, always a black box
+    app=learning       an os-ken application from `targets/sdn/apps`
+    app=mine.py        your own os-ken application
+    app=faucet         c65faucet, with a configuration generated from the topology
+    app=faucet.yaml    c65faucet with this configuration
+    command=WORDS      any program that listens on `{port}`, as a child process
 
-An application with an option `cabling` is given the hosts and links of the network, as JSON.
-
-The words of a command line are all that controllers differ in, so `{name}`, `{others}` and
-`{store}` in them are enough to tell several apart and to give them something to share.
-Not here: how a controller is intercepted (`in_process.py`, `black_box.py`).
+An application with an option `cabling` receives the hosts and links as JSON. In a command line,
+`{name}`, `{others}` and `{store}` stand for the controller's name, the others' names and a shared
+folder.
 """
 
 from __future__ import annotations
@@ -38,7 +36,7 @@ FAUCET = "faucet"
 
 
 def chosen(config: Config, store: Store) -> list[Controller]:
-    """One controller or several, alike but for their names.  Raises TargetError."""
+    """Create the configured controllers, which differ only in name. Raises TargetError."""
     way, app, command = config["controller"], config["app"], config["command"]
     if way not in WAYS:
         raise TargetError(f"there is no controller {way!r}", remedy="known: " + ", ".join(WAYS))
@@ -47,13 +45,14 @@ def chosen(config: Config, store: Store) -> list[Controller]:
         raise TargetError("a network without a controller", remedy="controllers is 1 or more")
     shared = store.path if "{store}" in config["options"] + command else ""
 
-    def filled(words: list[str], name: str) -> list[str]:
+    def expand(words: list[str], name: str) -> list[str]:
+        """Expand the placeholders in the arguments for the controller `name`."""
         others = ",".join(other for other in names if other != name)
         here = {"{name}": name, "{others}": others, "{store}": shared}
-        return [_filled(word, here) for word in words]
+        return [_expand_placeholders(word, here) for word in words]
 
     if command:
-        return _commanded(command, names, filled)
+        return _command_controllers(command, names, expand)
     if app == FAUCET:
         text = written_for(find_topology(config["topology"]))
         app = store.file(f"{blake2b(text.encode(), digest_size=8).hexdigest()}.yaml", text)
@@ -70,11 +69,11 @@ def chosen(config: Config, store: Store) -> list[Controller]:
     hold: Callable[..., Controller] = (
         partial(osken.in_process, kill=config["hub_kill"]) if way == WAYS[0] else osken.black_box
     )
-    return [hold(name, [path], filled(options, name), shared) for name in names]
+    return [hold(name, [path], expand(options, name), shared) for name in names]
 
 
 def is_told_of_network(config: Config) -> bool:
-    """Does the controller start with a description of the network?"""
+    """Return whether the controller is started with a description of the topology."""
     app = config["app"]
     if config["command"] or app.endswith(_YAML):
         return False
@@ -84,26 +83,30 @@ def is_told_of_network(config: Config) -> bool:
     return bool(_CABLING.search(path.read_text("utf-8") if path.is_file() else ""))
 
 
-def _filled(word: str, here: Mapping[str, str]) -> str:
+def _expand_placeholders(word: str, here: Mapping[str, str]) -> str:
+    """Replace each placeholder in an argument by its value."""
     for name, text in here.items():
         word = word.replace(name, text)
     return word
 
 
-def _commanded(
+def _command_controllers(
     command: str, names: list[str], filled: Callable[[list[str], str], list[str]]
 ) -> list[Controller]:
+    """Create a child-process controller for each name, from the user's command line."""
     from demi.targets.sdn.controllers.black_box import BlackBox
 
     if "{port}" not in command:
         raise TargetError(
-            "the command does not say where it listens", where=command,
+            "the command does not say where it listens",
+            where=command,
             remedy="write {port} where its OpenFlow port goes",
-        )  # fmt: skip
+        )
     return [BlackBox(name, filled(shlex.split(command), name)) for name in names]
 
 
 def _faucets(way: str, app: str, names: list[str]) -> list[Controller]:
+    """Create a Faucet controller for each name, in process or as a child process."""
     from demi.targets.sdn.controllers import faucet
 
     hold: Callable[..., Controller] = faucet.in_process if way == WAYS[0] else faucet.black_box
@@ -111,7 +114,10 @@ def _faucets(way: str, app: str, names: list[str]) -> list[Controller]:
 
 
 def _application(app: str) -> Path:
-    """The file of an application, by name or path."""
+    """Return the file of a built-in or user-supplied application.
+
+    Raises TargetError for an unknown name.
+    """
     if app.endswith(".py"):
         return Path(app)
     path = APPS / f"{app}.py"
@@ -125,7 +131,7 @@ def _application(app: str) -> Path:
 
 
 def version(config: Config) -> str:
-    """What is under test; "" when it is not known."""
+    """Return the name and version of the controller framework under test, or "" if unknown."""
     if config["command"]:
         return ""
     faucet = config["app"] == FAUCET or config["app"].endswith(_YAML)

@@ -1,9 +1,7 @@
-"""Datagrams between intercepted controllers: each runs alone, so what is for another one leaves its kernel.
+"""Capture the datagrams that an in-process controller sends to other controllers.
 
-A controller names others as it would on a real network (`sendto(data, ("c2", 7000))`), and a
-name that its own kernel does not know is another machine's.
-
-Not here: streams between controllers; to connect to another one is refused as "no route to host".
+A controller addresses others by name, as in `sendto(data, ("c2", 7000))`. Stream connections between
+controllers are not supported, and fail with "no route to host".
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ from demi.targets.sdn.controllers.interface import Between
 
 
 class Datagrams(NodePorts):
-    """The network of one controller, with a way out for datagrams."""
+    """The simulated network of one controller, which queues datagrams addressed to other machines."""
 
     foreign = True
 
@@ -32,15 +30,16 @@ class Datagrams(NodePorts):
         self._sent: list[tuple[str, Between]] = []
 
     def astray(self, sock: NodeDatagrams, data: bytes, address: Address) -> None:
+        """Queue a datagram whose destination is not on this machine."""
         self._sent.append((address[0], Between(data, address[1], sock.local[1])))
 
     def sent(self) -> list[tuple[str, Between]]:
-        """What left since the last call, with the names of the receivers."""
+        """Return the (receiver name, datagram) pairs sent since the last call."""
         found, self._sent = self._sent, []
         return found
 
     def comes(self, host: ThreadHost, name: str, message: Between) -> None:
-        """A datagram of another controller; where nobody listens it is lost."""
+        """Deliver a datagram from another controller, or drop it if no socket is bound to its port."""
         there: Any = next(iter(host.machine.datagrams.get(message.port, ())), None)
         if there is not None:
             there.hears(message.data, (name, message.sender))

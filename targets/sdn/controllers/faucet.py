@@ -1,11 +1,7 @@
-"""c65faucet, unmodified, from a YAML configuration: in process, or as a child process.
+"""Run an unmodified c65faucet from a YAML configuration, in process or as a child process.
 
-Its log files are all that it needs of a disk, so its logger is led to ours; the metrics
-server listens inside.  It walks over sets of datapaths and ports, whose order Python takes from where they
-lie in memory and from the hash seed, and spreads how long it remembers hosts by `hash(address)`; so its
-modules have a `hash` that is the same in every run.  Nothing else is replaced.
-
-Not here: the configuration.
+In process, two things are replaced: its loggers write no files, and its `hash` is the same in every
+run, because it iterates over sets and derives host timeouts from `hash(address)`.
 """
 
 from __future__ import annotations
@@ -28,6 +24,10 @@ _OPTIONS = ["--ryu-config-file", "", "--ryu-ofp-listen-host"]
 
 
 def _environ(config: str | Path, log: str) -> dict[str, str]:
+    """Return Faucet's environment variables for a configuration file.
+
+    Raises TargetError if it is missing.
+    """
     path = Path(config)
     if not path.is_file():
         raise TargetError(f"no configuration {path}", remedy="give the path of a faucet YAML file")
@@ -43,10 +43,11 @@ def _environ(config: str | Path, log: str) -> dict[str, str]:
 
 
 def _prepare(modules: Mapping[str, types.ModuleType]) -> None:
-    """Loggers without files; hashes that are the same in every run."""
+    """Patch Faucet's modules so that they write no log files and hash deterministically."""
     logging: Any = modules["logging"]
 
     def get_logger(name: str, file: str, level: Any, propagate: Any) -> Any:
+        """Return a logger without a file handler, in place of Faucet's `get_logger`."""
         logger = logging.getLogger(name)
         logger.setLevel(level)
         return logger
@@ -56,13 +57,13 @@ def _prepare(modules: Mapping[str, types.ModuleType]) -> None:
     for name, module in modules.items():
         if not name.startswith("faucet"):
             continue
-        vars(module)["hash"] = _by_content
+        vars(module)["hash"] = _stable_hash
         if vars(module).get("get_logger") is plain:
             vars(module)["get_logger"] = get_logger
 
 
-def _by_content(thing: Any) -> int:
-    """`hash`, less `PYTHONHASHSEED`: of a string or a set of strings, by its bytes."""
+def _stable_hash(thing: Any) -> int:
+    """Hash a value; strings and frozen sets of strings do not depend on `PYTHONHASHSEED`."""
     if isinstance(thing, frozenset) and all(isinstance(word, str) for word in thing):
         thing = "\n".join(sorted(thing))
     if not isinstance(thing, str):
@@ -71,31 +72,42 @@ def _by_content(thing: Any) -> int:
 
 
 def _apps(modules: Mapping[str, types.ModuleType]) -> Mapping[str, Any]:
+    """Return Faucet's running application objects by class name."""
     manager: Any = modules["c65of.app"]
     found = getattr(manager.AppManager.get_instance(), "applications", {})
     return {type(app).__name__: app for app in found.values()} if isinstance(found, dict) else {}
 
 
 def in_process(name: str, config: str | Path) -> InProcess:
-    """Faucet, intercepted step by step."""
+    """Create a Faucet controller that runs deterministically inside this process."""
     options = [*_OPTIONS, "0.0.0.0"]
     program = Program(
         "demi.targets.sdn.controllers.faucet_main:main",
         packages=(
-            "faucet", "c65of", "beka", "chewie", "prometheus_client",
+            "faucet",
+            "c65of",
+            "beka",
+            "chewie",
+            "prometheus_client",
             "demi.targets.sdn.controllers.faucet_main",
         ),
         environ={**_environ(config, ""), "DEMI_FAUCET_OPTIONS": json.dumps(options)},
         late=False,
         imports=("faucet.faucet", "c65of.controller", "faucet.prom_client"),
         prepare=_prepare,
-    )  # fmt: skip
+    )
     return InProcess(name, program, PORT, _apps)
 
 
 def black_box(name: str, config: str | Path) -> BlackBox:
-    """Faucet as a child process."""
+    """Create a Faucet controller that runs as a child process."""
     command = [
-        sys.executable, "-m", "faucet", *_OPTIONS, "127.0.0.1", "--ryu-ofp-tcp-listen-port", "{port}",
-    ]  # fmt: skip
+        sys.executable,
+        "-m",
+        "faucet",
+        *_OPTIONS,
+        "127.0.0.1",
+        "--ryu-ofp-tcp-listen-port",
+        "{port}",
+    ]
     return BlackBox(name, command, environ=_environ(config, "STDERR"))

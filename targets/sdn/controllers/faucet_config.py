@@ -1,10 +1,6 @@
-"""A faucet configuration for a network: one VLAN, every host's port in it, links between switches stacked.
+"""Generate a Faucet configuration from a topology: one VLAN with all hosts, and stacked switch links.
 
-All that faucet wants to know of a network the topology says already, so `app=faucet` runs on
-any; a configuration of one's own says more (ACLs, routing, several VLANs).
-
-What the minimizer leaves out of a network stays in its configuration, as in an office where a switch is
-switched off.  Not here: running it (`faucet.py`).
+Parts that the minimizer removes from the network stay in the configuration, as if switched off.
 """
 
 from __future__ import annotations
@@ -16,7 +12,7 @@ SPARE_PORTS = 4  # of each switch, for hosts that move
 
 
 def written_for(topology: Topology) -> str:
-    """The YAML text."""
+    """Return Faucet's YAML configuration for a topology."""
     network = find_topology(whole_of(topology.name))
     lines = [f"vlans: {{office: {{vid: {VLAN}}}}}", "dps:"]
     for number, name in enumerate(network.switches):

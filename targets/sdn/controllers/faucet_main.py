@@ -12,7 +12,7 @@ from faucet import __main__ as faucet
 
 
 def main() -> None:
-    """As `faucet` does after reading its arguments."""
+    """Start Faucet as its own main function does, with the options in `DEMI_FAUCET_OPTIONS`."""
     args = faucet.parse_args(json.loads(os.environ["DEMI_FAUCET_OPTIONS"]))
     controller = faucet.OpenFlowController(**faucet.channel_settings(args))
     manager = faucet.AppManager.get_instance()

@@ -1,10 +1,4 @@
-"""How much an application in this process keeps: objects, not bytes.
-
-What grows without end is reachable from the application, and code is not what grows, so
-counting what is reached without it is a measure that repeats exactly, which bytes of a process are not.
-
-Not here: when growth is too much (`check/controllers.py`).
-"""
+"""Measure an in-process application's memory by counting objects, which, unlike bytes, is repeatable."""
 
 from __future__ import annotations
 
@@ -18,7 +12,7 @@ _CODE = (types.ModuleType, type, types.FunctionType, types.BuiltinFunctionType, 
 
 
 def reachable(things: Iterable[Any]) -> int:
-    """Objects reachable from these, without code and what holds them."""
+    """Count the objects reachable from `things`, without following code or demi's own objects."""
     seen: set[int] = set()
     todo = list(things)
     while todo and len(seen) < OBJECTS_MAX:

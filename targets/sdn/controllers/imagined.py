@@ -1,9 +1,7 @@
-"""An application and the switches that it believes in: the tables that it wants, without a network.
+"""Run a controller application against shadow switches, to learn which flow tables it wants.
 
-The simulated switch has no I/O, so a second one that nothing is plugged into answers the
-handshake and every other question of an application, and its tables are what the application wants.
-
-Used by whatever speaks with an application in place of its switches (`scl/proxy.py`, `check/orders.py`).
+A shadow switch is a simulated switch with nothing plugged in. It answers the handshake and all other
+requests. `scl/proxy.py` and `check/orders.py` use this.
 """
 
 from __future__ import annotations
@@ -15,12 +13,12 @@ from demi.targets.sdn.network.switch import TABLE_SIZE, Switch, ToChannel
 from demi.targets.sdn.openflow.wire import Type, pack, split
 
 ROUNDS_MAX = 10_000
-"""Answers to an application between two rests: one that answers each answer never rests."""
+"""The most request-reply rounds in one run, in case an application responds to every reply."""
 CHANGES = frozenset((Type.FLOW_MOD, Type.GROUP_MOD, Type.PACKET_OUT, Type.PORT_MOD, Type.TABLE_MOD))
 
 
 class Imagined:
-    """switches: datapath id -> what the application believes of that switch."""
+    """A controller connected to shadow `switches`, which hold the state that it wants, by datapath id."""
 
     def __init__(self, controller: Controller, table_size: int = TABLE_SIZE) -> None:
         self._controller = controller
@@ -29,7 +27,7 @@ class Imagined:
         self._rest: dict[int, bytes] = {}
 
     def ports(self, dpid: int, states: Mapping[int, bool]) -> None:
-        """Ports have or lack a link now.  A switch that was not known connects, with these ports."""
+        """Update the link state of a switch's ports. An unknown switch first connects to the controller."""
         known = self.switches.get(dpid)
         if known is None:
             if self._controller.connect(dpid):
@@ -44,12 +42,14 @@ class Imagined:
                     self._controller.feed(dpid, effect.data)
 
     def leave(self, dpid: int) -> None:
-        """The connection of a switch ends."""
+        """Disconnect a shadow switch from the controller."""
         if self.switches.pop(dpid, None) is not None:
             self._controller.disconnect(dpid)
 
     def run(self) -> list[tuple[int, bytes]]:
-        """Run the application to rest; (datapath id, message) of all that it would change, in order."""
+        """Run the application until quiescent, and return its modifying messages as (datapath id,
+        message).
+        """
         changes: list[tuple[int, bytes]] = []
         for _ in range(ROUNDS_MAX):
             self._controller.quiesce()
@@ -64,7 +64,9 @@ class Imagined:
         return changes
 
     def _answer(self, dpid: int, data: bytes) -> list[bytes]:
-        """What a switch does with bytes of the application; the messages that ask for a change."""
+        """Let a shadow switch process the application's bytes, and return the modifying messages among
+        them.
+        """
         whole, self._rest[dpid] = split(self._rest[dpid] + data)
         switch, changes = self.switches[dpid], []
         for message in whole:

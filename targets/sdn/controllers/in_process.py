@@ -1,9 +1,7 @@
-"""An unmodified controller in this process: its threads are ours, its sockets are buffers, its time stands.
+"""Run an unmodified controller inside this process, with simulated threads, sockets and time.
 
-With every thread intercepted, "the controller has finished reacting" is a fact and a timer
-is due at a known instant, so nothing is ever waited for in real time and a run repeats exactly.
-
-Not here: which program (`osken.py`, `faucet.py`), how threads are intercepted (`demi/interpose/threads`).
+Since every thread is intercepted, quiescence and timer deadlines are known exactly. Nothing waits in
+real time, and runs are repeatable.
 """
 
 from __future__ import annotations
@@ -34,15 +32,18 @@ TIMERS_MAX = 100_000  # fired while time passes
 START_SECONDS = 30.0  # virtual: a controller that does not listen by then will not
 ERROR = 40  # the level of logging
 _HUP = 1
-_BLOCKS = "give way in the loop, or run it as a black box if it waits outside of Python"
+_BLOCKS = "yield in the loop, or run the controller as a black box if it blocks outside Python"
 _SPINS = "wait with a timeout instead; virtual time stands still while it reads the clock"
 Apps = Callable[[Mapping[str, types.ModuleType]], Mapping[str, Any]]
 
 
 class ChannelEnd(NodeSocket):
-    """The controller's end of a channel to a switch.
+    """The controller's socket for the channel to one switch.
 
-    says(data): takes what it writes.  ends: told once it writes no more.  over: nobody is there any more.
+    Attributes:
+        says: Receives the bytes that the controller writes.
+        ends: Is called when the controller closes the socket.
+        over: Whether the switch has closed its end.
     """
 
     __slots__ = ("ends", "over", "says")
@@ -54,26 +55,32 @@ class ChannelEnd(NodeSocket):
         self.says, self.ends, self.over = says, ends, False
 
     def send(self, data: bytes) -> int:
+        """Send bytes to the switch, or return -EPIPE if it has disconnected."""
         return -EPIPE if self.over else super().send(data)
 
     def writes(self, data: bytes) -> None:
+        """Pass written bytes straight to the switch, so that the send buffer never fills."""
         self.room += len(data)  # the switch reads at once
         self.says(data)
 
     def tell(self, op: str, data: bytes = b"") -> None:
+        """Notify the owner when the controller closes or resets the connection."""
         if op in (FIN, RESET):
             self.ends()
 
     def arrives(self, op: str, data: bytes = b"") -> None:
-        """Something of the switch."""
+        """Deliver data or a FIN from the switch, and wake the threads that wait for it."""
         self.take(op, data, self)
         self.wakes()
 
 
 class InProcess:
-    """A `Controller`.  port: it listens there.  apps(modules): its applications, to observe.
+    """A `Controller` that runs deterministically inside this process.
 
-    wall: seconds of real time that one rest may take.
+    Attributes:
+        port: The port that it listens on.
+        apps: Finds its application objects among its modules.
+        wall: How many real seconds it may take to become quiescent.
     """
 
     how = "in process"
@@ -94,7 +101,7 @@ class InProcess:
         self._budget = WallBudget(wall)
         self._kernel = Kernel([name])
         self._host = self._kernel.hosts[0]
-        self._begin_network()
+        self._reset_network()
         self._image = Image(program, self._kernel, self._host)
         self._channels: dict[int, ChannelEnd] = {}
         self._half_open: dict[int, list[ChannelEnd]] = {}
@@ -109,13 +116,16 @@ class InProcess:
 
     @property
     def alive(self) -> bool:
+        """Whether the controller is running."""
         return self._host.up
 
     @property
     def now(self) -> float:
+        """The controller's virtual time in seconds."""
         return self._kernel.clocks[0]
 
     def start(self, seed: int) -> None:
+        """Reset all state, and boot the controller for a new run."""
         self._kernel.reset(seed)
         self._channels, self._outbox, self._closed = {}, [], []
         self._half_open = {}
@@ -125,19 +135,25 @@ class InProcess:
             self._collector = weakref.finalize(self, process_setup.close_for_runs)
         start_alarm()
         route_streams()
-        self._begin_anew()
+        self._reset_program()
         let_go(self._image.place)
         self._boot()
 
-    def _begin_network(self) -> None:
+    def _reset_network(self) -> None:
+        """Give the controller a new, empty simulated network."""
         self._net = self._kernel.network = Datagrams(self._kernel)
         self._net.begins(self._host)
 
-    def _begin_anew(self) -> None:
-        self._begin_network()
+    def _reset_program(self) -> None:
+        """Reset the controller's network and module state."""
+        self._reset_network()
         self._image.reset()
 
     def _boot(self) -> None:
+        """Start the main thread, and run until the controller listens.
+
+        Raises TargetError if it never does.
+        """
         self._host.up = True
         end = self.now + START_SECONDS
         with self._image.placed():
@@ -155,26 +171,30 @@ class InProcess:
             raise TargetError(
                 f"the controller {self.name} does not listen on port {self._port}",
                 where=self._image.program.main,
-                remedy=why or "it waits for ever: check its configuration and the port",
+                remedy=why or "it blocks before listening; check its configuration and the port",
             )
 
     def _listening(self) -> bool:
+        """Return whether the controller listens on its OpenFlow port."""
         return self._port in self._host.machine.listening
 
     def crash(self) -> None:
+        """Kill the controller's threads, and drop its channels."""
         self._kernel.crash(self._host)
         self._channels.clear()
         self._half_open.clear()
 
     def restart(self) -> None:
+        """Boot the controller again after a crash."""
         if self.alive:
             return
         self._host.epoch += 1
         self._host.reset(self._kernel.seed)
-        self._begin_anew()
+        self._reset_program()
         self._boot()
 
     def close(self) -> None:
+        """Stop the controller, and undo the changes to signals, streams and garbage collection."""
         self._kernel.reset(0)
         self._channels.clear()
         release_signals()
@@ -186,6 +206,7 @@ class InProcess:
     # ---- channels
 
     def connect(self, dpid: int) -> bool:
+        """Open a switch's channel to the controller's listening socket. Returns False if there is none."""
         if dpid in self._channels:
             raise ValueError(f"switch {dpid} is connected to {self.name}")
         machine, own = self._host.machine, (self._host.address, self._port)
@@ -196,32 +217,37 @@ class InProcess:
         switch = f"10.1.{dpid // 250 % 250}.{dpid % 250 + 1}", port
         outbox = self._outbox
 
-        def out(data: bytes) -> None:
+        def write_to_outbox(data: bytes) -> None:
+            """Queue the controller's output for the switch, and stop a controller that writes endlessly."""
             outbox.append((dpid, data))
             self._written += len(data)
             if self._written > WRITTEN_MAX:
                 outbox.clear()
                 stop_running("writes without end")
 
-        end = ChannelEnd(self._host, self._net, out, lambda: self._ends(dpid, end))
+        end = ChannelEnd(
+            self._host, self._net, write_to_outbox, lambda: self._on_channel_closed(dpid, end)
+        )
         self._channels[dpid] = end
         machine.child(listener, own, switch, end)
         machine.changed(listener)
         return True
 
-    def _ends(self, dpid: int, end: ChannelEnd) -> None:
-        """The controller ended a channel."""
+    def _on_channel_closed(self, dpid: int, end: ChannelEnd) -> None:
+        """Record that the controller has closed a channel."""
         if self._channels.get(dpid) is end:
             del self._channels[dpid]
             self._closed.append(dpid)
 
     def disconnect(self, dpid: int) -> None:
+        """Close a switch's channel, so that the controller reads end of file."""
         end = self._channels.pop(dpid, None)
         if end is not None:
             end.over = True
             end.arrives(FIN)
 
     def leave(self, dpid: int) -> bool:
+        """Make a switch's channel half-open: the controller's writes are silently discarded."""
         end = self._channels.pop(dpid, None)
         if end is None:
             return False
@@ -230,6 +256,7 @@ class InProcess:
         return True
 
     def lapse(self, dpid: int) -> None:
+        """Deliver end of file on the oldest half-open channel of a switch."""
         ends = self._half_open.get(dpid)
         if ends:
             end = ends.pop(0)
@@ -237,30 +264,36 @@ class InProcess:
             end.arrives(FIN)
 
     def feed(self, dpid: int, data: bytes) -> None:
+        """Deliver bytes from a switch to the controller's socket."""
         end = self._channels.get(dpid)
         if end is not None:
             end.arrives(DATA, data)
 
     def collect(self) -> list[tuple[int, bytes]]:
+        """Return the (datapath id, bytes) that the controller has written since the last call."""
         found = self._outbox[:]
         self._outbox.clear()
         self._written = 0
         return found
 
     def closed(self) -> list[int]:
+        """Return the datapath ids whose channels the controller has closed since the last call."""
         found, self._closed = self._closed, []
         return found
 
     def said(self) -> list[tuple[str, Between]]:
+        """Return the datagrams sent to other controllers since the last call."""
         return self._net.sent()
 
     def hear(self, name: str, message: Between) -> None:
+        """Deliver a datagram from the controller `name`."""
         if self.alive:
             self._net.comes(self._host, name, message)
 
     # ---- running
 
     def quiesce(self) -> None:
+        """Run the controller's threads until all are blocked. If they never block, crash it as stuck."""
         host = self._host
         if not host.runnable:
             return
@@ -276,12 +309,15 @@ class InProcess:
             text = f"no rest after {PIECES_MAX} pieces of threads"
             busy = self._host.runnable[0]
             self._noted.append(
-                Trouble("stuck", text, busy.name, "two threads that wake each other?")
+                Trouble(
+                    "stuck", text, busy.name, "check for two threads that keep waking each other"
+                )
             )
             self.crash()
         self._look()
 
     def advance(self, seconds: float) -> None:
+        """Advance virtual time by `seconds`, firing the controller's timers in order."""
         kernel, end = self._kernel, self.now + seconds
         self.quiesce()
         fired = 0
@@ -290,7 +326,9 @@ class InProcess:
             if fired > TIMERS_MAX:
                 text = f"{TIMERS_MAX} timers fired in {seconds:g} s of virtual time"
                 name = kernel.sleepers[due].name
-                self._noted.append(Trouble("stuck", text, name, "wait longer between two looks"))
+                self._noted.append(
+                    Trouble("stuck", text, name, "make the controller sleep longer between polls")
+                )
                 self.crash()
                 break
             kernel.fire(*due)
@@ -298,12 +336,14 @@ class InProcess:
         kernel.advance(self._host, end)
 
     def deadline(self) -> float | None:
+        """Return the time of the controller's next timer, or None."""
         waits = self._kernel.sleepers.values()
         return min([task.deadline or 0.0 for task in waits]) if waits else None
 
     # ---- what went wrong
 
     def _look(self) -> None:
+        """Record new thread failures, sandbox escapes, busy waiting and the controller's exit as errors."""
         kernel, image = self._kernel, self._image
         for _, error in kernel.failures:
             if error in image.guard.seen:
@@ -339,22 +379,26 @@ class InProcess:
             self.crash()
 
     def errors(self) -> list[Trouble]:
+        """Return the errors recorded since the last call."""
         found, self._noted = self._noted, []
         return found
 
     def log(self) -> list[str]:
+        """Return the lines logged since the last call."""
         found, self._lines[:] = self._lines[:], []
         return found
 
     def reload(self) -> None:
+        """Run the controller's SIGHUP handler in a new thread, if it has one."""
         handler = self._host.handlers.get(_HUP)
         if callable(handler):
             with self._image.inside():
                 self._kernel.spawn(self._host, handler, (_HUP, None), name="SIGHUP")
 
     def memory(self) -> int:
-        """Objects reachable from the applications."""
+        """Count the objects reachable from the controller's applications."""
         return reachable(self.apps().values())
 
     def apps(self) -> Mapping[str, Any]:
+        """Return the controller's application objects by name, or {} if it is down."""
         return self._apps(self._image.modules) if self.alive else {}

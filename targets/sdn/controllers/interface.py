@@ -1,14 +1,11 @@
-"""The interface between a network of switches and whatever controls it.
+"""The interface between the simulated network and an OpenFlow controller.
 
-A controller is bytes in, bytes out and time, so the network need not know whether it is
-Python intercepted step by step in this process or a child process in any language; only how far a run can be
-repeated differs, and `exact` says so.
+A controller takes bytes and time, and produces bytes. It may run in process or as a child process; only
+repeatability differs, which `exact` indicates.
 
-A *channel* is the control connection of one switch (`dpid`).  Bytes are OpenFlow as on the wire; `feed`
-takes any number of whole messages, `collect` gives them back as the controller wrote them (cut them with
-the OpenFlow header: a write may hold several messages or a part of one).
-Nothing moves by itself: between two calls a controller in this process does nothing at all, and a black
-box may do only what real time makes it do.  Not here: OpenFlow, switches, choosing.
+A channel is the control connection of one switch, identified by its datapath id (`dpid`). `feed` takes
+whole OpenFlow messages. `collect` returns writes as they were made, which may hold several messages or
+part of one. An in-process controller does nothing between two calls.
 """
 
 from __future__ import annotations
@@ -20,13 +17,16 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """Something a controller did that it should not have.
+    """An error of a controller.
 
-    kind: `exception` (a handler or thread raised; the controller may still run), `died` (the process or
-    its main thread ended), `log` (it logged an error), `escape` (it reached a real socket, file, process
-    or clock), `stuck` (it never came to rest within the budget), `start` (it did not start).
-    text: one line, the same in every run.  where: function and line, or "" when unknown.
-    remedy: what to do about it.  line: as that of a `Failure`.
+    Attributes:
+        kind: `exception` (a handler or thread raised), `died` (it exited), `log` (it logged an error),
+            `escape` (it reached a real socket, file, process or clock), `stuck` (it never became
+            quiescent) or `start` (it did not start).
+        text: A one-line description that is the same in every run.
+        where: The function and line, or "" if unknown.
+        remedy: What the user can do about it.
+        line: As in `Failure`.
     """
 
     kind: str
@@ -39,7 +39,9 @@ class Trouble:
 class Between(NamedTuple):
     """A datagram from one controller to another.
 
-    port, sender: the UDP ports it is for and from, 0 where there are none.  label: its name in events.
+    Attributes:
+        port, sender: Its destination and source UDP ports, or 0.
+        label: Its name in events.
     """
 
     data: bytes
@@ -50,13 +52,13 @@ class Between(NamedTuple):
 
 @runtime_checkable
 class Talks(Protocol):
-    """A controller whose datagrams to other controllers are intercepted, too."""
+    """The protocol of a controller that exchanges intercepted datagrams with other controllers."""
 
     def said(self) -> list[tuple[str, Between]]:
-        """(name of a controller, datagram) since the last call; to a name that nobody has it is lost."""
+        """Return the (receiver name, datagram) pairs sent since the last call."""
 
     def hear(self, name: str, message: Between) -> None:
-        """A datagram of that controller arrives; nothing of this one runs before `quiesce`."""
+        """Deliver a datagram from the controller `name`. No controller code runs until `quiesce`."""
 
 
 class Controller(Protocol):
@@ -67,52 +69,48 @@ class Controller(Protocol):
     how: str
     """`in process` or `black box`: reports name which one was used."""
     exact: bool
-    """The same calls give the same bytes in any process."""
+    """Whether the same calls always produce the same bytes."""
 
     @property
     def alive(self) -> bool:
-        """False before `start`, after `crash`, and after it died by itself."""
+        """Whether the controller is running: started, and neither crashed nor exited."""
 
     @property
     def now(self) -> float:
-        """Its clock, virtual seconds since `start`."""
+        """The controller's clock, in virtual seconds since `start`."""
 
     def start(self, seed: int) -> None:
-        """A fresh controller, run until it listens and is at rest.  seed: of its random stream.
+        """Start a fresh controller for a new run, and run it until it listens and is quiescent.
 
-        May be called again at any time, for a new run: nothing of the last run is left.
-        Raises TargetError when it does not start.
+        Nothing remains of an earlier run. Raises TargetError if it does not start.
         """
 
     def connect(self, dpid: int) -> bool:
-        """A switch opens its channel; nothing of the controller runs yet.  False when refused.
+        """Open a switch's channel, without running controller code. Returns False if it is refused.
 
-        A second connect of the same dpid while its channel is open raises ValueError.
+        Raises ValueError if that switch's channel is already open.
         """
 
     def disconnect(self, dpid: int) -> None:
-        """The switch closes its channel; the controller will see an end of file.  No-op when closed."""
+        """Close a switch's channel, if it is open. The controller will read end of file."""
 
     def leave(self, dpid: int) -> bool:
-        """The switch has forgotten its channel, and the controller is not told: it is half open.
+        """Make a switch's channel half-open: the switch forgets it, but the controller is not told.
 
-        False when this controller cannot have such channels, and nothing changed.
+        Returns False, and changes nothing, if this controller does not support that.
         """
 
     def lapse(self, dpid: int) -> None:
-        """The controller sees the end of the oldest half-open channel of that switch."""
+        """Let the controller see the end of that switch's oldest half-open channel."""
 
     def feed(self, dpid: int, data: bytes) -> None:
-        """Bytes from a switch arrive; nothing of the controller runs before `quiesce`.
-
-        Ignored when the channel is closed.
-        """
+        """Deliver bytes from a switch, if its channel is open. No controller code runs until `quiesce`."""
 
     def collect(self) -> list[tuple[int, bytes]]:
-        """(dpid, bytes) of every write since the last call, in the order in which they were written."""
+        """Return the (dpid, bytes) of every write since the last call, in order."""
 
     def closed(self) -> list[int]:
-        """dpids whose channel the controller closed since the last call, in order."""
+        """Return the dpids whose channels the controller has closed since the last call, in order."""
 
     def quiesce(self) -> None:
         """Run until every thread waits: for bytes, for another thread, or for time.
@@ -125,31 +123,31 @@ class Controller(Protocol):
         """Let time pass: fire every timer due until then in order, each run to rest."""
 
     def deadline(self) -> float | None:
-        """When the next timer is due, on its clock; None when there is none or it cannot be known."""
+        """Return the time of the controller's next timer, or None if there is none or it is unknown."""
 
     def errors(self) -> list[Trouble]:
-        """What went wrong since the last call."""
+        """Return the controller's errors since the last call."""
 
     def log(self) -> list[str]:
-        """Lines logged since the last call, `LEVEL logger: text`, without time stamps."""
+        """Return the lines logged since the last call, as `LEVEL logger: text` without timestamps."""
 
     def crash(self) -> None:
-        """Kill it: no clean-up code runs, channels are gone, what it wrote before can be collected."""
+        """Kill the controller without running clean-up code. Its earlier output can still be collected."""
 
     def restart(self) -> None:
-        """`start` again after a crash, on what survived (its files), its clock going on."""
+        """Start the controller again after a crash. Its files and its clock are preserved."""
 
     def reload(self) -> None:
-        """Ask it to read its configuration again (a hang-up signal, or what the controller offers)."""
+        """Ask the controller to reload its configuration, usually by SIGHUP."""
 
     def memory(self) -> int:
-        """How many objects it holds; 0 when not alive, and as a black box."""
+        """Return how many objects the controller holds, or 0 if it is down or a child process."""
 
     def apps(self) -> Mapping[str, Any]:
-        """Its application objects by class name, to observe and never to change; {} as a black box."""
+        """Return the application objects by class name, for reading only; {} for a child process."""
 
     def close(self) -> None:
-        """End it and leave nothing behind: no process, no port, no patch."""
+        """Stop the controller, and release its processes, ports and patches."""
 
 
 MakeController = Any

@@ -1,9 +1,4 @@
-"""TCP connections of simulated switches to a controller on loopback.
-
-Both ends are on one machine, so a read that finds nothing says that nothing was written.
-
-Not here: whether the controller has finished writing (`black_box.py`).
-"""
+"""TCP connections from simulated switches to a controller process on loopback."""
 
 from __future__ import annotations
 
@@ -16,7 +11,7 @@ READ_BYTES = 1 << 16
 
 
 class Lines:
-    """One connection per switch, by datapath id.  written: bytes that were read and not collected."""
+    """One TCP connection per datapath id. `written` counts the bytes read but not yet collected."""
 
     def __init__(self) -> None:
         self._open: dict[int, socket.socket] = {}
@@ -29,7 +24,7 @@ class Lines:
         return dpid in self._open
 
     def connect(self, dpid: int, port: int) -> bool:
-        """A connection to a port; False when nobody takes it."""
+        """Connect a switch to a loopback port. Returns False if that fails."""
         try:
             made = socket.create_connection(("127.0.0.1", port), CONNECT_SECONDS)
         except OSError:
@@ -40,17 +35,18 @@ class Lines:
         return True
 
     def disconnect(self, dpid: int) -> None:
-        """The switch hangs up."""
+        """Close the connection of one switch."""
         line = self._open.pop(dpid, None)
         if line is not None:
             line.close()
 
     def hang_up(self) -> None:
+        """Close all connections."""
         for dpid in list(self._open):
             self.disconnect(dpid)
 
     def feed(self, dpid: int, data: bytes, seconds: float) -> None:
-        """Bytes of a switch; one that cannot take them in so many seconds is lost."""
+        """Send a switch's bytes. The connection is dropped if that fails or takes more than `seconds`."""
         line = self._open.get(dpid)
         if line is None:
             return
@@ -62,21 +58,22 @@ class Lines:
             self._lose(dpid)
 
     def collect(self) -> list[tuple[int, bytes]]:
-        """What was read since the last call, in order."""
+        """Return the (datapath id, bytes) read since the last call, in order."""
         found, self._read, self.written = self._read, [], 0
         return found
 
     def closed(self) -> list[int]:
-        """Connections that the other end closed since the last call."""
+        """Return the datapath ids whose connections the controller has closed since the last call."""
         found, self._lost = self._lost, []
         return found
 
     def _lose(self, dpid: int) -> None:
+        """Close a broken connection, and remember it for `closed`."""
         self._open.pop(dpid).close()
         self._lost.append(dpid)
 
     def drain(self, seconds: float) -> bool:
-        """Read what there is, waiting at most so long for the first; False when there was nothing."""
+        """Read all available data, waiting up to `seconds` for it. Returns False if there was none."""
         by_fd = {line.fileno(): dpid for dpid, line in self._open.items()}
         if not by_fd:
             time.sleep(seconds)

@@ -1,7 +1,6 @@
-"""A controller as it is, with notes of what its switches told it and what it wants of them.
+"""Record a controller's OpenFlow traffic, to learn what it knows and which flow entries it wants.
 
-All that an application is told and all that it wants passes as OpenFlow, so nobody needs
-to look into it to say whether two controllers agree.
+This allows comparing two controllers without inspecting their internals.
 """
 
 from __future__ import annotations
@@ -23,22 +22,24 @@ UNASKED = frozenset((Type.PORT_STATUS, Type.PACKET_IN, Type.FLOW_REMOVED))
 
 @runtime_checkable
 class Informed(Protocol):
-    """A controller of which one can say what it knows and wants."""
+    """The protocol of a controller whose known port states and desired flow entries can be queried."""
 
     def heard(self, dpid: int) -> Mapping[int, bool]:
-        """Port -> has it a link, as far as anybody told this machine."""
+        """Return whether each port of a switch has a link, as far as this controller's machine knows."""
 
     def told(self, dpid: int) -> Mapping[int, bool]:
-        """The same, as far as the application was told."""
+        """Return whether each port of a switch has a link, as far as the application has been told."""
 
     def wants(self, dpid: int) -> frozenset[bytes]:
-        """The entries and groups that the application wants of a switch."""
+        """Return the flow entries and groups that the application wants on a switch."""
 
 
 class Told(NamedTuple):
-    """Something that a switch told a controller by itself.
+    """An unsolicited notification from a switch. With neither `data` nor `ports`, it is a disconnect.
 
-    data: the message.  ports: of a switch that connects, else None.  Neither: the connection ended.
+    Attributes:
+        data: The OpenFlow message.
+        ports: The port states of a switch that has just connected.
     """
 
     dpid: int
@@ -48,28 +49,34 @@ class Told(NamedTuple):
 
 
 class Observed(Wrapped):
-    """notes: all that switches said by themselves, in order."""
+    """A controller wrapper that records unsolicited switch messages in `notes`, and mirrors the flow
+    tables.
+    """
 
     def __init__(self, inner: Controller, table_size: int = TABLE_SIZE) -> None:
         super().__init__(inner)
         self._table_size = table_size
-        self._begin()
+        self._clear()
 
-    def _begin(self) -> None:
+    def _clear(self) -> None:
+        """Discard the recorded messages and mirrored switches."""
         self.notes: list[Told] = []
         self._switches: dict[int, Switch] = {}
         self._rest: dict[int, bytes] = {}
         self._greeting: set[int] = set()  # switches that connected and did not name their ports yet
 
     def start(self, seed: int) -> None:
-        self._begin()
+        """Clear the recordings, and start the wrapped controller."""
+        self._clear()
         super().start(seed)
 
     def crash(self) -> None:
+        """Crash the wrapped controller, and clear the recordings."""
         super().crash()
-        self._begin()
+        self._clear()
 
     def connect(self, dpid: int) -> bool:
+        """Connect a switch, and begin mirroring its state."""
         done = super().connect(dpid)
         if done:
             self._switches[dpid] = Switch(dpid, {}, self._table_size)
@@ -78,15 +85,18 @@ class Observed(Wrapped):
         return done
 
     def disconnect(self, dpid: int) -> None:
+        """Record the disconnect, and pass it on to the wrapped controller."""
         self.notes.append(Told(dpid, self.now))
         super().disconnect(dpid)
 
     def feed(self, dpid: int, data: bytes) -> None:
+        """Record a switch's messages, and pass them on to the wrapped controller."""
         for message in split(data)[0] if dpid in self._switches else ():
-            self._note(dpid, message)
+            self._record(dpid, message)
         super().feed(dpid, data)
 
-    def _note(self, dpid: int, message: bytes) -> None:
+    def _record(self, dpid: int, message: bytes) -> None:
+        """Update the mirrored port states from a switch message, and record it if it is unsolicited."""
         ports = self._switches[dpid].forwarding.ports
         if message[1] == Type.MULTIPART_REPLY:
             if struct.unpack_from("!H", message, 8)[0] == PORT_DESCRIPTIONS:
@@ -103,6 +113,7 @@ class Observed(Wrapped):
             self.notes.append(Told(dpid, self.now, message))
 
     def collect(self) -> list[tuple[int, bytes]]:
+        """Return the controller's output, after applying its flow and group changes to the mirrors."""
         said = super().collect()
         for dpid, data in said:
             if dpid in self._switches:
@@ -115,12 +126,15 @@ class Observed(Wrapped):
     # ---- what it knows and wants
 
     def heard(self, dpid: int) -> Mapping[int, bool]:
+        """Return the port states that a switch has reported."""
         known = self._switches.get(dpid)
         return known.forwarding.ports if known is not None else {}
 
     def told(self, dpid: int) -> Mapping[int, bool]:
+        """Return the port states that the application knows, which are all that were reported."""
         return self.heard(dpid)
 
     def wants(self, dpid: int) -> frozenset[bytes]:
+        """Return the flow entries and groups that the controller has sent to a switch."""
         known = self._switches.get(dpid)
         return content(known) if known is not None else frozenset()

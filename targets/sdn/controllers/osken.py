@@ -1,7 +1,4 @@
-"""os-ken applications as a controller: in process, or as a child process.
-
-Not here: the applications; their file is all that is named.
-"""
+"""Run os-ken applications as a controller, in process or as a child process."""
 
 from __future__ import annotations
 
@@ -23,50 +20,66 @@ from demi.targets.sdn.controllers.in_process import InProcess
 
 PORT = 6653
 _MAINS = ("demi.targets.sdn.controllers.osken_held", "demi.targets.sdn.controllers.osken_main")
-_STATE = ("os_ken.base", "os_ken.controller", "os_ken.lib.hub", "os_ken.topology", "os_ken.services",
-          "os_ken.cfg", "os_ken.app", "oslo_config")  # fmt: skip
+_STATE = (
+    "os_ken.base",
+    "os_ken.controller",
+    "os_ken.lib.hub",
+    "os_ken.topology",
+    "os_ken.services",
+    "os_ken.cfg",
+    "os_ken.app",
+    "oslo_config",
+)
 
 
-def _found(app: str | Path) -> Path:
+def _resolve_app(app: str | Path) -> Path:
+    """Return the absolute path of an application file. Raises TargetError if it is missing."""
     path = Path(app)
     if not path.is_file():
         raise TargetError(f"no application {path}", remedy="give the path of a Python file")
     return path.resolve()
 
 
-def _brick(modules: Mapping[str, types.ModuleType]) -> Mapping[str, Any]:
+def _running_apps(modules: Mapping[str, types.ModuleType]) -> Mapping[str, Any]:
+    """Return os-ken's running application objects by name."""
     manager = modules.get("os_ken.base.app_manager")
     return dict(manager.SERVICE_BRICKS) if manager is not None else {}
 
 
-def _beside(paths: Sequence[Path]) -> list[str]:
-    """What applications may import from next to them."""
+def _sibling_modules(paths: Sequence[Path]) -> list[str]:
+    """Return the names of the modules in the same folders as the applications."""
     found = {near.stem for path in paths for near in path.parent.glob("*.py")}
     return sorted(stem for stem in found if stem.isidentifier() and stem != "__init__")
 
 
 def _kill(thread: Any) -> None:
-    """`hub.kill`, which does nothing on the native hub."""
+    """Kill a simulated thread. This replaces `hub.kill`, which does nothing on os-ken's native hub."""
     ident = thread.ident
     for task in [task for task in here().tasks if task.ident == ident]:
         kernel().kill(task)
 
 
-def _with_kill(modules: Mapping[str, Any]) -> None:
+def _patch_kill(modules: Mapping[str, Any]) -> None:
+    """Replace os-ken's `hub.kill` with a working version."""
     modules["os_ken.lib.hub"].kill = _kill
 
 
 def in_process(
-    name: str, apps: Sequence[str | Path], options: Sequence[str] = (), store: str = "",
+    name: str,
+    apps: Sequence[str | Path],
+    options: Sequence[str] = (),
+    store: str = "",
     kill: bool = False,
-) -> InProcess:  # fmt: skip
-    """Applications from files, intercepted step by step.
+) -> InProcess:
+    """Create a controller that runs os-ken applications deterministically inside this process.
 
-    options: os-ken's, such as `--observe-links`.  store: a folder that they may write to.
-    kill: the threads that os-ken kills end, as on its hub for eventlet.
+    Args:
+        options: Command-line options for os-ken, such as `--observe-links`.
+        store: A folder that the applications may write to.
+        kill: Whether `hub.kill` really ends threads, as it does with eventlet.
     """
-    paths = [_found(app) for app in apps]
-    modules, own = [path.stem for path in paths], _beside(paths)
+    paths = [_resolve_app(app) for app in apps]
+    modules, own = [path.stem for path in paths], _sibling_modules(paths)
     program = Program(
         "demi.targets.sdn.controllers.osken_held:main",
         packages=("os_ken", "oslo_config", *_MAINS, *own),
@@ -80,20 +93,28 @@ def in_process(
         late=False,
         imports=("os_ken.base.app_manager", *modules, "os_ken.topology.switches"),
         files=lambda path, mode: reading(path, mode) or bool(store and path.startswith(store)),
-        prepare=_with_kill if kill else None,
+        prepare=_patch_kill if kill else None,
     )
-    return InProcess(name, program, PORT, _brick)
+    return InProcess(name, program, PORT, _running_apps)
 
 
 def black_box(
     name: str, apps: Sequence[str | Path], options: Sequence[str] = (), store: str = ""
 ) -> BlackBox:
-    """The same applications as a child process."""
-    paths = [_found(app) for app in apps]
+    """Create a controller that runs os-ken applications as a child process."""
+    paths = [_resolve_app(app) for app in apps]
     command = [
-        sys.executable, "-m", "demi.targets.sdn.controllers.osken_main", *(path.stem for path in paths),
-        "--", "--ofp-listen-host", "127.0.0.1", "--ofp-tcp-listen-port", "{port}", *options,
-    ]  # fmt: skip
+        sys.executable,
+        "-m",
+        "demi.targets.sdn.controllers.osken_main",
+        *(path.stem for path in paths),
+        "--",
+        "--ofp-listen-host",
+        "127.0.0.1",
+        "--ofp-tcp-listen-port",
+        "{port}",
+        *options,
+    ]
     here = Path(inspect.getfile(TargetError)).parents[1]  # where demi is imported from
     path = [str(here), *dict.fromkeys(str(path.parent) for path in paths)]
     return BlackBox(name, command, environ={"OSKEN_HUB_TYPE": "native"}, path=path)

@@ -1,8 +1,6 @@
-"""Runs os-ken applications in process: what to run is in the environment.
+"""The in-process entry point for os-ken applications, which are named in environment variables.
 
-What a process does before it runs anything is the same each time, so importing,
-reading options and finding applications in their modules is done once, and every run begins with its
-outcome.  Not here: a child process.
+They are loaded at import time, so that this work is done once rather than in every run.
 """
 
 from __future__ import annotations
@@ -16,5 +14,5 @@ load(json.loads(os.environ["DEMI_OSKEN_APPS"]), json.loads(os.environ["DEMI_OSKE
 
 
 def main() -> None:
-    """The first thread."""
+    """Run the loaded os-ken applications, as the controller's main thread."""
     run()

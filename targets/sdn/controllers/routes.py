@@ -1,10 +1,7 @@
-"""A controller that is no program: shortest paths to every host, as static routes give.
+"""A built-in controller that installs static shortest-path routes to every host.
 
-A network whose boxes or failures are the question needs tables that are right and nothing
-else, so the topology is known, only links change, and there are no packets to ask about.
-
-Every switch has one entry for each host that it can reach, by its address.  Hosts that move are not
-noticed.
+It is for networks where middleboxes or failures are under test, not the controller. It knows the
+topology and reacts to link changes, but not to hosts that move.
 """
 
 from __future__ import annotations
@@ -23,7 +20,7 @@ Place = tuple[str, int]
 
 
 class Routes:
-    """A `Controller`.  It is at rest after every message."""
+    """A built-in `Controller` that installs shortest-path routes and has no threads or timers."""
 
     how = "static routes"
     exact = True
@@ -43,18 +40,22 @@ class Routes:
         self._stale = False  # do switches need other entries?
 
     def start(self, seed: int) -> None:
+        """Reset the controller for a new run."""
         self.alive, self.now = True, 0.0
         self._said, self._given, self._down = [], {}, set()
 
     def restart(self) -> None:
+        """Bring the controller back up, with no switches connected."""
         self.alive, self._given = True, {}
 
     def crash(self) -> None:
+        """Take the controller down, and forget the installed routes."""
         self.alive, self._given = False, {}
 
     # ---- channels
 
     def connect(self, dpid: int) -> bool:
+        """Greet a switch, and clear its flow table."""
         self._given[dpid], self._stale = {}, True
         self._said.append((dpid, pack(Type.HELLO)))
         everything = FlowMod(DELETE, 0, 0, (), Instructions())
@@ -62,18 +63,22 @@ class Routes:
         return True
 
     def disconnect(self, dpid: int) -> None:
+        """Forget the routes of a disconnected switch."""
         self._given.pop(dpid, None)
 
     def leave(self, dpid: int) -> bool:
+        """Return False: this controller does not support half-open channels."""
         return False
 
     def lapse(self, dpid: int) -> None:
-        """There are no half-open channels."""
+        """Do nothing: this controller has no half-open channels."""
 
     def closed(self) -> list[int]:
+        """Return []: this controller never closes a channel."""
         return []
 
     def feed(self, dpid: int, data: bytes) -> None:
+        """Process a message from a switch. Only port status changes have an effect."""
         message = unpack(data)
         if message.type == Type.PORT_STATUS:
             number, up = port_state(message)
@@ -82,13 +87,14 @@ class Routes:
             self._stale = True
 
     def collect(self) -> list[tuple[int, bytes]]:
+        """Return the (datapath id, message) pairs produced since the last call."""
         said, self._said = self._said, []
         return said
 
     # ---- routes
 
     def quiesce(self) -> None:
-        """Every switch gets the entries that it should have."""
+        """Recompute the routes if anything has changed, and queue the necessary flow-mods."""
         if not self._stale:
             return
         self._stale = False
@@ -105,11 +111,12 @@ class Routes:
             self._given[dpid] = wanted
 
     def _places(self) -> Iterator[str]:
+        """Yield the switch of each host."""
         for switch, _ in self._topology.at.values():
             yield switch
 
     def _towards(self, to: str) -> dict[str, int]:
-        """Switch -> the port by which a shortest way to `to` leaves it (breadth first)."""
+        """Search breadth-first, and return each switch's output port on a shortest path to `to`."""
         found: dict[str, int] = {}
         todo = [to]
         for here in todo:
@@ -123,33 +130,40 @@ class Routes:
         return found
 
     def _change(self, dpid: int, host: str, port: int | None) -> None:
+        """Queue a flow-mod that routes a host's packets to `port`, or deletes the route if that is None."""
         match = ((oxm.ETH_DST, self._topology.macs[host], oxm.full_mask(oxm.ETH_DST)),)
         todo = Instructions() if port is None else Instructions((("output", port, 0),))
         command = DELETE if port is None else ADD
         self._said.append((dpid, encode_flow_mod(FlowMod(command, 0, 1, match, todo))))
 
     def reload(self) -> None:
-        """There is nothing to read."""
+        """Do nothing: this controller has no configuration."""
 
     def memory(self) -> int:
+        """Return 0: this controller's memory is not measured."""
         return 0
 
     def apps(self) -> Mapping[str, Any]:
+        """Return {}: this controller has no applications."""
         return {}
 
     def close(self) -> None:
-        """Nothing is open outside memory."""
+        """Do nothing: this controller holds no resources."""
 
     # ---- time and what is said
 
     def advance(self, seconds: float) -> None:
+        """Advance the controller's clock."""
         self.now += seconds
 
     def deadline(self) -> float | None:
+        """Return None: this controller has no timers."""
         return None
 
     def errors(self) -> list[Trouble]:
+        """Return []: this controller reports no errors."""
         return []
 
     def log(self) -> list[str]:
+        """Return []: this controller does not log."""
         return []

@@ -1,8 +1,4 @@
-"""A controller inside another one: whoever looks at what passes changes only the methods that it needs.
-
-A controller is bytes in, bytes out and time, so whatever stands between it and its
-network is a controller, too.
-"""
+"""A base class for controller wrappers, which override only the methods that they need."""
 
 from __future__ import annotations
 
@@ -13,7 +9,7 @@ from demi.targets.sdn.controllers.interface import Between, Controller, Talks, T
 
 
 class Wrapped:
-    """A `Controller` that does what `inner` does."""
+    """A `Controller` that delegates every call to the controller `inner`."""
 
     def __init__(self, inner: Controller) -> None:
         self.inner = inner
@@ -21,10 +17,12 @@ class Wrapped:
 
     @property
     def alive(self) -> bool:
+        """Whether the wrapped controller is running."""
         return self.inner.alive
 
     @property
     def now(self) -> float:
+        """The wrapped controller's clock."""
         return self.inner.now
 
     def start(self, seed: int) -> None:
@@ -37,40 +35,52 @@ class Wrapped:
         self.inner.disconnect(dpid)
 
     def leave(self, dpid: int) -> bool:
+        """Make a switch's channel to the wrapped controller half-open."""
         return self.inner.leave(dpid)
 
     def lapse(self, dpid: int) -> None:
+        """Let the wrapped controller see the end of a switch's oldest half-open channel."""
         self.inner.lapse(dpid)
 
     def feed(self, dpid: int, data: bytes) -> None:
+        """Pass bytes from a switch to the wrapped controller."""
         self.inner.feed(dpid, data)
 
     def collect(self) -> list[tuple[int, bytes]]:
+        """Return the wrapped controller's output since the last call."""
         return self.inner.collect()
 
     def closed(self) -> list[int]:
+        """Return the datapath ids whose channels the wrapped controller has closed."""
         return self.inner.closed()
 
     def said(self) -> list[tuple[str, Between]]:
+        """Return the datagrams that the wrapped controller has sent to other controllers."""
         return self.inner.said() if isinstance(self.inner, Talks) else []
 
     def hear(self, name: str, message: Between) -> None:
+        """Pass a datagram from another controller to the wrapped one."""
         if isinstance(self.inner, Talks):
             self.inner.hear(name, message)
 
     def quiesce(self) -> None:
+        """Run the wrapped controller until it is idle."""
         self.inner.quiesce()
 
     def advance(self, seconds: float) -> None:
+        """Advance the wrapped controller's clock, firing its timers."""
         self.inner.advance(seconds)
 
     def deadline(self) -> float | None:
+        """Return the time of the wrapped controller's next timer, or None."""
         return self.inner.deadline()
 
     def errors(self) -> list[Trouble]:
+        """Return the wrapped controller's errors since the last call."""
         return self.inner.errors()
 
     def log(self) -> list[str]:
+        """Return the wrapped controller's log lines since the last call."""
         return self.inner.log()
 
     def crash(self) -> None:
@@ -83,9 +93,11 @@ class Wrapped:
         self.inner.reload()
 
     def memory(self) -> int:
+        """Return how many objects the wrapped controller holds."""
         return self.inner.memory()
 
     def apps(self) -> Mapping[str, Any]:
+        """Return the wrapped controller's application objects by name."""
         return self.inner.apps()
 
     def close(self) -> None:

@@ -1,7 +1,7 @@
-"""Multipart requests: what a switch says about itself, its entries, ports and groups.
+"""Replies to OpenFlow multipart requests (specification 1.3.5, section 7.3.5).
 
-One small function per kind, each from the switch to the body of the reply.
-(Specification 1.3.5, section 7.3.5.)  Not here: what only a device has (queues, meters): refused.
+Each kind of request has a function that builds the body of its reply. Queue and meter requests are
+rejected.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def answer(switch: Switch, message: Message, now: float) -> bytes:
-    """The reply to a multipart request.  Raises Malformed for one that is not answered here."""
+    """Build the reply to a multipart request. Raises Malformed for an unsupported kind."""
     kind = struct.unpack_from("!H", message.data, 8)[0]
     if kind not in _BODIES:
         raise Malformed(f"multipart request {kind}", (1, 2))  # BAD_MULTIPART
@@ -28,11 +28,13 @@ def answer(switch: Switch, message: Message, now: float) -> bytes:
 
 
 def _description(switch: Switch, message: Message, now: float) -> bytes:
+    """Encode the switch description (OFPMP_DESC)."""
     name = f"s{switch.dpid}".encode()
     return struct.pack("!256s256s256s32s256s", b"demi", b"simulated", b"1", b"1", name)
 
 
 def _flows(switch: Switch, message: Message, now: float) -> bytes:
+    """Encode the statistics of each flow entry (OFPMP_FLOW)."""
     wanted = message.data[16] if len(message.data) > 16 else 255
     parts = []
     for number, table in enumerate(switch.forwarding.tables):
@@ -43,26 +45,39 @@ def _flows(switch: Switch, message: Message, now: float) -> bytes:
             tail = encode_match(entry.match) + encode_instructions(entry.instructions)
             parts.append(
                 struct.pack(
-                    "!HBxIIHHHH4xQQQ", 48 + len(tail), number, int(age), int(age % 1 * 1e9),
-                    entry.priority, mod.idle, mod.hard, mod.flags, mod.cookie, entry.packets, 0,
+                    "!HBxIIHHHH4xQQQ",
+                    48 + len(tail),
+                    number,
+                    int(age),
+                    int(age % 1 * 1e9),
+                    entry.priority,
+                    mod.idle,
+                    mod.hard,
+                    mod.flags,
+                    mod.cookie,
+                    entry.packets,
+                    0,
                 )
                 + tail
-            )  # fmt: skip
+            )
     return b"".join(parts)
 
 
 def _aggregate(switch: Switch, message: Message, now: float) -> bytes:
+    """Encode the total packet and entry counts (OFPMP_AGGREGATE)."""
     entries = [entry for table in switch.forwarding.tables for entry in table]
     packets = sum(entry.packets for entry in entries)
     return struct.pack("!QQI4x", packets, 0, len(entries))
 
 
 def _tables(switch: Switch, message: Message, now: float) -> bytes:
+    """Encode the number of entries in each table (OFPMP_TABLE)."""
     tables = enumerate(switch.forwarding.tables)
     return b"".join([struct.pack("!B3xIQQ", at, len(table), 0, 0) for at, table in tables])
 
 
 def _port_stats(switch: Switch, message: Message, now: float) -> bytes:
+    """Encode the port statistics (OFPMP_PORT_STATS). All counters are zero."""
     wanted = struct.unpack_from("!I", message.data, 16)[0] if len(message.data) >= 20 else Port.ANY
     ports = [n for n in sorted(switch.forwarding.ports) if wanted in (n, Port.ANY)]
     return b"".join(
@@ -71,6 +86,7 @@ def _port_stats(switch: Switch, message: Message, now: float) -> bytes:
 
 
 def _group_descriptions(switch: Switch, message: Message, now: float) -> bytes:
+    """Encode the groups and their buckets (OFPMP_GROUP_DESC)."""
     parts = []
     for number, mod in sorted(switch.forwarding.groups.items()):
         body = b""
@@ -82,15 +98,23 @@ def _group_descriptions(switch: Switch, message: Message, now: float) -> bytes:
     return b"".join(parts)
 
 
-def _nothing(switch: Switch, message: Message, now: float) -> bytes:
+def _empty_body(switch: Switch, message: Message, now: float) -> bytes:
+    """Return an empty reply body."""
     return b""
 
 
 def _ports(switch: Switch, message: Message, now: float) -> bytes:
+    """Encode the port descriptions (OFPMP_PORT_DESC)."""
     return port_descriptions(switch.infos())
 
 
 _BODIES = {
-    0: _description, 1: _flows, 2: _aggregate, 3: _tables, 4: _port_stats, 7: _group_descriptions,
-    12: _nothing, 13: _ports,
-}  # fmt: skip
+    0: _description,
+    1: _flows,
+    2: _aggregate,
+    3: _tables,
+    4: _port_stats,
+    7: _group_descriptions,
+    12: _empty_body,
+    13: _ports,
+}

@@ -1,11 +1,8 @@
-"""The pipeline of a switch: from a packet's headers to where its copies go.
+"""The OpenFlow pipeline of a switch (specification 1.3.5, section 5).
 
-It works on header tuples only and notes rewrites as *edits*, so real packets (edits
-then change their bytes) and the header classes of the checker are the same computation.
-
-Outcomes that are no output are named: `drop` (an entry says so), `miss` (no entry), `in_port` (back where
-it came from, which a switch does not do), `no port N`, `down N`.
-(Specification 1.3.5, section 5.)
+It works on header tuples and records rewrites as edits, so it serves both real packets and the
+checker's header classes. A packet that is not output gets a reason: `drop` (by an entry), `miss` (no
+entry), `in_port` (sent back to its ingress port), `no port N` or `down N`.
 """
 
 from __future__ import annotations
@@ -24,12 +21,12 @@ from demi.targets.sdn.packets import Packet, parse, pop_vlan, push_vlan, set_fie
 Edits = tuple[Action, ...]
 DEPTH_MAX = 8  # groups inside groups: more is a loop
 SELECT_FIELDS = (oxm.ETH_SRC, oxm.ETH_DST, oxm.IPV4_SRC, oxm.IPV4_DST, oxm.UDP_DST, oxm.TCP_DST)
-"""What the choice of a bucket looks at."""
+"""The header fields from which a select group chooses its bucket."""
 _EMPTY = Table()
 
 
 class Output(NamedTuple):
-    """A copy of the packet leaves by a port, after these edits."""
+    """A copy of a packet that leaves by `port`, with its final headers and the edits that produced them."""
 
     port: int
     headers: Headers
@@ -37,7 +34,10 @@ class Output(NamedTuple):
 
 
 class ToController(NamedTuple):
-    """A copy goes to the controller.  entry: which sent it, None for a packet_out."""
+    """A copy of a packet for the controller.
+
+    `entry` is the flow entry that sent it; None for a packet-out.
+    """
 
     reason: int
     table: int
@@ -46,7 +46,7 @@ class ToController(NamedTuple):
 
 
 class Result(NamedTuple):
-    """All that becomes of one packet.  entries: those it matched, in order."""
+    """The result of a pipeline for one packet: its copies, reasons for loss and the entries matched."""
 
     outputs: tuple[Output, ...]
     controller: tuple[ToController, ...]
@@ -55,9 +55,9 @@ class Result(NamedTuple):
 
 
 class Forwarding:
-    """Tables, groups and ports of one switch: the state that decides where packets go.
+    """The forwarding state of one switch: its tables, groups and the link state of its ports.
 
-    ports: number -> is its link up?  `changed` must be called after every change.
+    Call `changed` after every modification.
     """
 
     __slots__ = ("_cache", "groups", "ports", "tables", "version")
@@ -70,18 +70,18 @@ class Forwarding:
         self._cache: dict[Headers, Result] = {}
 
     def table(self, number: int) -> Table:
-        """A table to add to; those that nobody ever added to are one."""
+        """Return a table for modification. Unused tables share one empty object until then."""
         if self.tables[number] is _EMPTY:
             self.tables[number] = Table()
         return self.tables[number]
 
     def changed(self) -> None:
-        """Something that decides was changed."""
+        """Increase the version and clear the result cache, after the forwarding state was modified."""
         self.version += 1
         self._cache.clear()
 
     def process(self, headers: Headers) -> Result:
-        """A packet that came in by the port `headers[IN_PORT]` goes through the tables."""
+        """Run a packet's headers through the flow tables, and return the (cached) result."""
         result = self._cache.get(headers)
         if result is None:
             run = _Run(self, headers)
@@ -90,6 +90,7 @@ class Forwarding:
         return result
 
     def execute(self, headers: Headers, actions: Sequence[Action]) -> Result:
+        """Apply a packet-out's actions directly to a packet's headers, and return the result."""
         run = _Run(self, headers)
         if not actions:
             run.lost.append("drop")
@@ -98,7 +99,7 @@ class Forwarding:
 
 
 class _Run:
-    """One packet on its way."""
+    """The state of one packet while it passes through a switch's pipeline."""
 
     __slots__ = (
         "controller",
@@ -122,12 +123,13 @@ class _Run:
         self.entry: Entry | None = None
 
     def result(self) -> Result:
+        """Return the outputs, losses and matched entries collected so far."""
         return Result(
             tuple(self.outputs), tuple(self.controller), tuple(self.lost), tuple(self.entries)
         )
 
     def tables(self) -> None:
-        """Table after table; then what was written on the way."""
+        """Match the packet against the tables from table 0 on, then execute its action set."""
         table = 0
         written: dict[Action, Action] = {}
         tables = self.forwarding.tables
@@ -146,22 +148,23 @@ class _Run:
             value, mask = todo.metadata
             if mask:
                 old = max(self.headers[oxm.METADATA], 0)
-                self._put(oxm.METADATA, old & ~mask | value & mask)
+                self._replace_header(oxm.METADATA, old & ~mask | value & mask)
             if not table < todo.goto < len(tables):
                 break
             table = todo.goto
         if written:
-            self._write(list(written.values()), table)
+            self._execute_action_set(list(written.values()), table)
         elif not self.outputs and not self.controller and not self.lost:
             self.lost.append("drop")
 
-    def _write(self, actions: list[Action], table: int) -> None:
+    def _execute_action_set(self, actions: list[Action], table: int) -> None:
+        """Execute the accumulated action set, and record a drop if the packet went nowhere."""
         self.apply(ordered(actions), BY_ACTION, table)
         if not self.outputs and not self.controller and not self.lost:
             self.lost.append("drop")
 
     def apply(self, actions: Sequence[Action], reason: int, table: int, depth: int = 0) -> None:
-        """A list of actions, in order."""
+        """Apply a list of OpenFlow actions to the packet, in order."""
         for action in actions:
             match action:
                 case ("output", int(port), _):
@@ -169,32 +172,35 @@ class _Run:
                 case ("group", int(group)):
                     self._group(group, table, depth)
                 case ("set", int(index), int(value)):
-                    self._set(index, value)
+                    self._set_field(index, value)
                 case ("push_vlan", _):
                     vid = self.headers[oxm.VLAN_VID]
                     if self.headers[oxm.INNER] != ABSENT:
-                        self._put(oxm.INNER, oxm.pushed(self.headers))
-                    self._put(oxm.VLAN_VID, vid if vid > 0 else VLAN_PRESENT)
-                    self._put(oxm.VLAN_PCP, max(self.headers[oxm.VLAN_PCP], 0))
+                        self._replace_header(oxm.INNER, oxm.pushed(self.headers))
+                    self._replace_header(oxm.VLAN_VID, vid if vid > 0 else VLAN_PRESENT)
+                    self._replace_header(oxm.VLAN_PCP, max(self.headers[oxm.VLAN_PCP], 0))
                     self.edits.append(action)
                 case ("pop_vlan",):
                     vid, pcp, inner = oxm.popped(self.headers[oxm.INNER])
-                    self._put(oxm.VLAN_VID, vid)
-                    self._put(oxm.VLAN_PCP, pcp)
-                    self._put(oxm.INNER, inner)
+                    self._replace_header(oxm.VLAN_VID, vid)
+                    self._replace_header(oxm.VLAN_PCP, pcp)
+                    self._replace_header(oxm.INNER, inner)
                     self.edits.append(action)
 
-    def _set(self, index: int, value: int) -> None:
+    def _set_field(self, index: int, value: int) -> None:
+        """Execute a set-field action, if the packet has that field."""
         if self.headers[index] != ABSENT:
-            self._put(index, value)
+            self._replace_header(index, value)
             self.edits.append(("set", index, value))
 
-    def _put(self, index: int, value: int) -> None:
+    def _replace_header(self, index: int, value: int) -> None:
+        """Replace one value in the packet's header tuple."""
         headers = self.headers
         if headers[index] != value:
             self.headers = (*headers[:index], value, *headers[index + 1 :])
 
     def _output(self, port: int, reason: int, table: int) -> None:
+        """Execute an output action, including flooding and the other reserved ports."""
         ports, came = self.forwarding.ports, self.headers[oxm.IN_PORT]
         if port <= Port.MAX:
             if port == came:
@@ -219,6 +225,7 @@ class _Run:
             self.lost.append(f"no port {port:#x}")
 
     def _group(self, group: int, table: int, depth: int) -> None:
+        """Execute a group: all of its buckets, a selected one, or the first live one."""
         mod = self.forwarding.groups.get(group)
         if mod is None or depth >= DEPTH_MAX:
             self.lost.append(f"no group {group}" if mod is None else "group loop")
@@ -239,7 +246,7 @@ class _Run:
             self.headers, self.edits = headers, edits
 
     def _select(self, mod: GroupMod) -> tuple[Bucket, ...]:
-        """One bucket by weight; which one depends on the addresses, as in a real switch."""
+        """Choose one bucket of a select group, by weight and by the packet's addresses."""
         total = sum(max(1, bucket.weight) for bucket in mod.buckets)
         at = sum(max(0, self.headers[index]) for index in SELECT_FIELDS) % max(1, total)
         for bucket in mod.buckets:
@@ -250,7 +257,7 @@ class _Run:
 
 
 def by_kind(actions: Sequence[Action]) -> dict[Action, Action]:
-    """An action set holds one action of each kind, and of each field; the last one counts."""
+    """Build an action set, which keeps the last action of each kind and for each field."""
     return {action[:2] if action[0] == "set" else action[:1]: action for action in actions}
 
 
@@ -258,18 +265,19 @@ _ORDER = ("pop_vlan", "push_vlan", "set", "queue", "group", "output")
 
 
 def ordered(actions: list[Action]) -> list[Action]:
-    """An action set in the order of section 5.10; a group takes the place of an output."""
+    """Sort an action set into execution order (section 5.10). A group action overrides an output action."""
     grouped = any(action[0] == "group" for action in actions)
     kept = [a for a in actions if a[0] in _ORDER and not (grouped and a[0] == "output")]
     return sorted(kept, key=lambda a: _ORDER.index(str(a[0])))
 
 
 def entering(packet: Packet, port: int) -> Headers:
+    """Return a packet's headers as it enters by `port`, with its metadata cleared."""
     return (port, 0, *packet.headers[2:])
 
 
 def edited(packet: Packet, edits: Edits) -> Packet:
-    """The packet after rewrites, bytes and headers."""
+    """Return the packet with the edits applied to both its bytes and its headers."""
     for edit in edits:
         if edit[0] == "set":
             packet = set_field(packet, int(edit[1]), int(edit[2]))

@@ -1,11 +1,8 @@
-"""An OpenFlow 1.3 switch without I/O: a message or a packet in, effects out.
+"""An OpenFlow 1.3 switch without I/O: it takes a message or a packet, and returns effects.
 
-A switch never acts by itself; what it must do later (an entry that expires) is a
-deadline that its owner asks for, so virtual time costs nothing.
-
-It has no packet buffers and no meters and says so by error messages.  Several controllers may be
-connected; a secondary one is told less and may change nothing.  (Specification 1.3.5, section 6.)
-Not here: tables and packets (`pipeline.py`), statistics (`multiparts.py`), links and hosts.
+It never acts by itself; its owner asks for the next flow entry deadline. It has no packet buffers or
+meters, and answers such requests with errors. Several controllers may be connected, and a secondary one
+may not change anything (specification 1.3.5, section 6).
 """
 
 from __future__ import annotations
@@ -30,14 +27,14 @@ _SECONDARY = 3
 
 
 class ToWire(NamedTuple):
-    """A packet leaves by a port."""
+    """The effect of sending a packet out of a port."""
 
     port: int
     packet: Packet
 
 
 class ToChannel(NamedTuple):
-    """A message for one controller; EVERYBODY for all that want to be told."""
+    """The effect of sending a message to one controller, or to all if `who` is EVERYBODY."""
 
     who: int
     data: bytes
@@ -47,9 +44,13 @@ Effect = ToWire | ToChannel
 
 
 class Switch:
-    """dpid: its number.  ports: number -> is there a link?  table_size: entries per table.
+    """A simulated OpenFlow 1.3 switch.
 
-    lost: why packets did not leave in the last call, for those who explain.
+    Attributes:
+        dpid: Its datapath id.
+        ports: Whether each port has a link.
+        table_size: The capacity of each flow table.
+        lost: Why packets were not output in the last call.
     """
 
     def __init__(self, dpid: int, ports: Mapping[int, bool], table_size: int = TABLE_SIZE) -> None:
@@ -64,6 +65,7 @@ class Switch:
     # ---- packets
 
     def packet(self, port: int, packet: Packet, now: float) -> list[Effect]:
+        """Process a packet that arrives at a port, and return the effects."""
         if not self.forwarding.ports.get(port):
             self.lost = (f"down {port}",)
             return []
@@ -71,6 +73,7 @@ class Switch:
         return self._emit(self.forwarding.process(headers), packet, port, now)
 
     def _emit(self, result: Result, packet: Packet, port: int, now: float) -> list[Effect]:
+        """Turn a pipeline result into outgoing frames and packet-in messages, and update entry counters."""
         self.lost = result.lost
         for entry in result.entries:
             entry.used = now
@@ -93,7 +96,10 @@ class Switch:
     # ---- messages
 
     def message(self, data: bytes, who: int, now: float) -> list[Effect]:
-        """A message from controller `who`.  Never raises: what is wrong is answered with an error."""
+        """Process a message from the controller `who`.
+
+        An invalid one yields an OpenFlow error, never an exception.
+        """
         self.lost = ()
         try:
             message = unpack(data)
@@ -107,6 +113,7 @@ class Switch:
             return [ToChannel(who, messages.error((1, 6), data, message.xid))]
 
     def _handle(self, message: Message, who: int, now: float) -> Iterator[Effect]:
+        """Dispatch a decoded controller message by its type, and yield the effects."""
         kind, xid = message.type, message.xid
         if kind in _CHANGES and self.roles.get(who) == _SECONDARY:
             raise Malformed("a secondary controller may not change anything", (1, 10))
@@ -133,17 +140,21 @@ class Switch:
                 who, pack(Type.GET_ASYNC_REPLY, struct.pack("!6I", 7, 7, 7, 7, 15, 15), xid)
             )
         elif kind not in _SILENT:
-            raise Malformed(f"a switch does not take {kind}", (1, 1))  # BAD_TYPE
+            raise Malformed(
+                f"the switch does not support messages of type {kind}", (1, 1)
+            )  # BAD_TYPE
 
     def _packet_out(self, message: Message, now: float) -> list[Effect]:
+        """Execute a packet-out message."""
         out = messages.decode_packet_out(message)
         if out.buffer != NO_BUFFER:
-            raise Malformed("there are no packet buffers", (1, 8))  # BUFFER_UNKNOWN
+            raise Malformed("the simulated switch has no packet buffers", (1, 8))  # BUFFER_UNKNOWN
         packet = parse(out.data)
         result = self.forwarding.execute(entering(packet, out.in_port), out.actions)
         return self._emit(result, packet, out.in_port, now)
 
     def _role(self, message: Message, who: int) -> bytes:
+        """Process a controller's role request, and return the reply."""
         role, generation = struct.unpack_from("!I4xQ", message.data, 8)
         if role > _SECONDARY:
             raise Malformed(f"role {role}", (11, 2))  # ROLE_REQUEST_FAILED, BAD_ROLE
@@ -160,6 +171,7 @@ class Switch:
         return pack(Type.ROLE_REPLY, struct.pack("!I4xQ", now, generation), message.xid)
 
     def _group_mod(self, mod: messages.GroupMod) -> None:
+        """Add, modify or delete a group."""
         groups = self.forwarding.groups
         if mod.command == 0 and mod.group in groups:
             raise Malformed(f"group {mod.group} exists", (6, 0))
@@ -176,10 +188,11 @@ class Switch:
     # ---- flow entries
 
     def _flow_mod(self, mod: FlowMod, now: float) -> list[Effect]:
+        """Add, modify or delete flow entries, and return any flow-removed messages."""
         if mod.table >= TABLES and not (mod.table == messages.TABLE_ALL and mod.command >= 3):
             raise Malformed(f"no table {mod.table}", (5, 2))  # BAD_TABLE_ID
         if mod.buffer != NO_BUFFER and mod.command < 3:
-            raise Malformed("there are no packet buffers", (1, 8))
+            raise Malformed("the simulated switch has no packet buffers", (1, 8))
         if mod.command == messages.ADD:
             self._add(mod, now)
             return []
@@ -196,6 +209,7 @@ class Switch:
         return self.remove([(chosen[at], e) for at, e in found], messages.DELETED, now)
 
     def _add(self, mod: FlowMod, now: float) -> None:
+        """Add a flow entry. Raises Malformed if the table is full or a forbidden overlap exists."""
         table = self.forwarding.table(mod.table)
         same = table.entries.get((mod.priority, mod.match))
         if mod.flags & messages.CHECK_OVERLAP:
@@ -211,7 +225,7 @@ class Switch:
         self.forwarding.changed()
 
     def remove(self, gone: list[tuple[Table, Entry]], reason: int, now: float) -> list[Effect]:
-        """Take entries out; those who asked are told."""
+        """Remove flow entries, and return flow-removed messages for those that requested one."""
         effects: list[Effect] = []
         for table, entry in gone:
             table.remove(entry)
@@ -226,14 +240,14 @@ class Switch:
     # ---- time
 
     def deadline(self) -> float | None:
-        """When the next entry expires, if nothing uses it until then."""
+        """Return when the next flow entry expires unless it is used before, or None."""
         if not self.expiring:
             return None
         times = [entry.deadline() for table in self.forwarding.tables for entry in table]
         return min([time for time in times if time is not None], default=None)
 
     def expire(self, now: float) -> list[Effect]:
-        """Entries whose time has come leave."""
+        """Remove the flow entries whose idle or hard timeout has passed."""
         effects: list[Effect] = []
         for table in self.forwarding.tables:
             for entry in [e for e in table if (e.deadline() or now + 1) <= now]:
@@ -245,7 +259,7 @@ class Switch:
     # ---- ports
 
     def port(self, number: int, state: bool | None) -> list[Effect]:
-        """A port gets (True) or loses (False) its link, or is taken out (None); controllers are told."""
+        """Set a port's link up (True) or down (False), or remove it (None), and notify the controllers."""
         ports = self.forwarding.ports
         known = number in ports
         if state is None:
@@ -259,7 +273,7 @@ class Switch:
         return [ToChannel(EVERYBODY, told)]
 
     def info(self, number: int, up: bool) -> PortInfo:
-        """A port as controllers are told of it."""
+        """Return the description of a port that controllers receive."""
         return PortInfo(
             number,
             ((self.dpid & 0xFFFFFF) << 16) + (1 << 41) + number,
@@ -268,17 +282,26 @@ class Switch:
         )
 
     def infos(self) -> tuple[PortInfo, ...]:
+        """Return the descriptions of all ports, in order."""
         return tuple([self.info(n, up) for n, up in sorted(self.forwarding.ports.items())])
 
 
 def _xid(data: bytes) -> int:
+    """Return the transaction id of a raw message, or 0 if its header is incomplete."""
     return int.from_bytes(data[4:8], "big") if len(data) >= 8 else 0
 
 
 _CHANGES = frozenset(
     (Type.FLOW_MOD, Type.GROUP_MOD, Type.PACKET_OUT, Type.PORT_MOD, Type.TABLE_MOD)
 )
-_SILENT = frozenset((
-    Type.HELLO, Type.ECHO_REPLY, Type.ERROR, Type.SET_CONFIG, Type.SET_ASYNC, Type.PORT_MOD,
-    Type.TABLE_MOD,
-))  # fmt: skip
+_SILENT = frozenset(
+    (
+        Type.HELLO,
+        Type.ECHO_REPLY,
+        Type.ERROR,
+        Type.SET_CONFIG,
+        Type.SET_ASYNC,
+        Type.PORT_MOD,
+        Type.TABLE_MOD,
+    )
+)

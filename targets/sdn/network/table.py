@@ -1,10 +1,7 @@
-"""One flow table: entries by priority and match, found by tuple space search.
+"""A flow table with lookup by tuple space search (Srinivasan, Suri and Varghese, SIGCOMM'99).
 
-Entries that look at the same fields under the same masks form one dictionary, so a
-lookup costs one dictionary access per *shape* of match, not per entry (Srinivasan, Suri, Varghese,
-SIGCOMM'99), and the checker can afford the real tables.
-
-Not here: what an entry does (`pipeline.py`), when it expires (`switch.py`).
+Entries that match on the same fields and masks, called a shape, share one dictionary. A lookup costs
+one dictionary access per shape.
 """
 
 from __future__ import annotations
@@ -37,7 +34,7 @@ class Entry:
         self.packets = 0
 
     def deadline(self) -> float | None:
-        """When it expires if nothing uses it."""
+        """Return when this entry expires unless it is used before, or None if it has no timeout."""
         times = []
         if self.mod.hard:
             times.append(self.created + self.mod.hard)
@@ -47,22 +44,26 @@ class Entry:
 
 
 def _key_of(shape: Shape) -> Callable[[Headers], Any]:
-    """The function from a packet's headers to its key among matches of a shape."""
+    """Return a function that extracts the lookup key for this match shape from a packet's headers."""
     if not shape:
         return lambda headers: ()
     if all(mask == full_mask(index) for index, mask in shape):
         return itemgetter(*[index for index, _ in shape])
 
     def masked(headers: Headers) -> tuple[int, ...]:
-        return tuple([
-            headers[index] & mask if headers[index] != ABSENT else ABSENT for index, mask in shape
-        ])  # fmt: skip
+        """Return the shape's header fields with their masks applied."""
+        return tuple(
+            [headers[index] & mask if headers[index] != ABSENT else ABSENT for index, mask in shape]
+        )
 
     return masked
 
 
 class _Bucket:
-    """All entries of one shape: key -> entries, best first.  top: the highest priority among them."""
+    """The flow entries of one match shape, by key and sorted by priority.
+
+    `top` is their highest priority.
+    """
 
     __slots__ = ("entries", "key", "top")
 
@@ -72,14 +73,14 @@ class _Bucket:
         self.top = -1
 
     def value(self, match: Match) -> Any:
-        """The key under which a match of this shape is found."""
+        """Return the dictionary key for a match of this shape."""
         values = tuple([value for _, value, _ in match])
         exact = isinstance(self.key, itemgetter)
         return values[0] if exact and len(values) == 1 else values
 
 
 class Table:
-    """One table.  entries: (priority, match) -> Entry in order of arrival."""
+    """A flow table. `entries` maps (priority, match) to each entry, in insertion order."""
 
     __slots__ = ("_buckets", "_order", "entries")
 
@@ -115,6 +116,7 @@ class Table:
             self._order.sort(key=lambda one: -one.top)
 
     def remove(self, entry: Entry) -> None:
+        """Remove an entry from the table and its lookup index."""
         del self.entries[entry.priority, entry.match]
         shape = _shape(entry.match)
         bucket = self._buckets[shape]
@@ -130,7 +132,7 @@ class Table:
             self._order.sort(key=lambda one: -one.top)
 
     def lookup(self, headers: Headers) -> Entry | None:
-        """The entry of the highest priority that matches; of equals, one that arrived first."""
+        """Return the highest-priority entry that matches the headers, or None. Earlier entries win ties."""
         best: Entry | None = None
         for bucket in self._order:
             if best is not None and best.priority >= bucket.top:
@@ -141,16 +143,17 @@ class Table:
         return best
 
     def shapes(self) -> list[Shape]:
-        """Which fields, under which masks, this table looks at."""
+        """Return the combinations of fields and masks that this table's entries match on."""
         return list(self._buckets)
 
 
 def _shape(match: Match) -> Shape:
+    """Return the fields and masks of a match, without its values."""
     return tuple([(index, mask) for index, _, mask in match])
 
 
 def covers(wide: Match, narrow: Match) -> bool:
-    """Is every packet of `narrow` one of `wide`?  Non-strict modify and delete ask this."""
+    """Return whether `wide` matches every packet that `narrow` does, as non-strict flow-mods require."""
     terms = {index: (value, mask) for index, value, mask in narrow}
     for index, value, mask in wide:
         if index not in terms:
@@ -162,7 +165,7 @@ def covers(wide: Match, narrow: Match) -> bool:
 
 
 def overlap(one: Match, other: Match) -> bool:
-    """Is there a packet of both?"""
+    """Return whether some packet satisfies both matches."""
     terms = {index: (value, mask) for index, value, mask in one}
     for index, value, mask in other:
         its_value, its_mask = terms.get(index, (0, 0))
@@ -172,7 +175,7 @@ def overlap(one: Match, other: Match) -> bool:
 
 
 def meant(mod: FlowMod, entry: Entry) -> bool:
-    """Is the entry among those that a modify or delete asks for?"""
+    """Return whether a modify or delete flow-mod applies to this entry."""
     if mod.cookie_mask and (entry.mod.cookie ^ mod.cookie) & mod.cookie_mask:
         return False
     if mod.command in (messages.MODIFY_STRICT, messages.DELETE_STRICT):

@@ -1,8 +1,4 @@
-"""What a switch holds, as a set that can be sent, compared and put right.
-
-An entry is the message that adds it, so the difference of two sets of messages is what has
-to be sent.
-"""
+"""Represent a switch's contents as the set of messages that would add them, for comparison and repair."""
 
 from __future__ import annotations
 
@@ -22,7 +18,7 @@ ADD_GROUP, MODIFY_GROUP, DELETE_GROUP = range(3)
 
 
 def content(switch: Switch) -> frozenset[bytes]:
-    """The entries and groups of a switch, as the messages that add them."""
+    """Return a switch's flow entries and groups, as the messages that add them."""
     forwarding = switch.forwarding
     found = [
         encode_flow_mod(
@@ -36,8 +32,8 @@ def content(switch: Switch) -> frozenset[bytes]:
 
 
 def repair(has: frozenset[bytes], wanted: frozenset[bytes]) -> list[bytes]:
-    """The messages after which a switch that has this has what is wanted."""
-    (old_flows, old_groups), (new_flows, new_groups) = _read(has), _read(wanted)
+    """Return the flow-mods and group-mods that change a switch's contents from `has` to `wanted`."""
+    (old_flows, old_groups), (new_flows, new_groups) = _decode_content(has), _decode_content(wanted)
     changes = [
         encode_group_mod(group._replace(command=MODIFY_GROUP if key in old_groups else ADD_GROUP))
         for key, group in new_groups.items()
@@ -57,7 +53,10 @@ def repair(has: frozenset[bytes], wanted: frozenset[bytes]) -> list[bytes]:
     return changes
 
 
-def _read(state: frozenset[bytes]) -> tuple[dict[object, FlowMod], dict[object, GroupMod]]:
+def _decode_content(
+    state: frozenset[bytes],
+) -> tuple[dict[object, FlowMod], dict[object, GroupMod]]:
+    """Decode a switch's contents into its flow entries and its groups, each by key."""
     flows: dict[object, FlowMod] = {}
     groups: dict[object, GroupMod] = {}
     for data in sorted(state):

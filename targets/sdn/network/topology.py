@@ -1,4 +1,4 @@
-"""Topologies: which switches, hosts and links there are, from a short name or from a file.
+"""Build network topologies from a short name or a file.
 
 Networkx generates the graphs, so a name such as `fattree:4` is a few lines here.
 
@@ -41,9 +41,14 @@ _NUMBERED = re.compile(r"[sh]([1-9]\d{0,2})")
 
 @dataclass(frozen=True, slots=True)
 class Topology:
-    """switches, hosts: names in order.  at: host -> (switch, port).
+    """The switches, hosts and links of a network.
 
-    links: (switch, port, switch, port), each link once.  dpids: of switches.  macs: of hosts.
+    Attributes:
+        switches, hosts: Their names, in order.
+        at: The (switch, port) of each host.
+        links: Each link once, as (switch, port, switch, port).
+        dpids: The datapath id of each switch.
+        macs: The MAC address of each host.
     """
 
     name: str
@@ -55,30 +60,33 @@ class Topology:
     macs: dict[str, int]
 
     def parts(self) -> list[str]:
-        """Hosts, switches and links (`s1-s2`), by name."""
+        """Return the names of all hosts, switches and links (`s1-s2`)."""
         return [*self.hosts, *self.switches, *(f"{a}-{b}" for a, _, b, _ in self.links)]
 
     def switch(self, dpid: int) -> str:
-        """The switch with this datapath id; `dpid 9` when there is none."""
+        """Return the name of the switch with this datapath id, or a text such as `dpid 9` if there
+        is none.
+        """
         return next((name for name, it in self.dpids.items() if it == dpid), f"dpid {dpid}")
 
     def host(self, mac: int) -> str:
-        """The host with this address; "" when there is none."""
+        """Return the name of the host with this MAC address, or ""."""
         return next((name for name, it in self.macs.items() if it == mac), "")
 
     def cabling(self) -> str:
-        """Where hosts are and what links connect, by datapath ids and addresses, as JSON for applications."""
+        """Return the host locations and links as JSON, for an application's `cabling` option."""
         hosts = {
             ":".join(f"{byte:02x}" for byte in self.macs[host].to_bytes(6, "big")): [
-                self.dpids[switch], port
+                self.dpids[switch],
+                port,
             ]
             for host, (switch, port) in self.at.items()
-        }  # fmt: skip
+        }
         links = [[self.dpids[a], p, self.dpids[b], q] for a, p, b, q in self.links]
         return json.dumps({"hosts": hosts, "links": links})
 
     def ports(self, switch: str) -> list[int]:
-        """The ports of a switch that something is plugged into."""
+        """Return the port numbers of a switch that have a host or a link."""
         used = [port for where, port in self.at.values() if where == switch]
         used += [p for a, p, b, q in self.links if a == switch]
         used += [q for a, p, b, q in self.links if b == switch]
@@ -86,17 +94,19 @@ class Topology:
 
 
 def find_topology(text: str) -> Topology:
-    """A topology by name or file.  Raises TargetError."""
+    """Load a topology by name, such as `ring:4`, or from a JSON file. Raises TargetError."""
     base, _, less = text.partition(WITHOUT)
     if less:
         return without(find_topology(base), less.split(","))
     base, _, left = text.partition(ONLY)
     if left:
         whole, kept = find_topology(base), left.split(",")
-        return without(whole, [part for part in whole.parts() if part not in _named(whole, kept)])
+        return without(
+            whole, [part for part in whole.parts() if part not in _check_part_names(whole, kept)]
+        )
     named = _NAME.fullmatch(text)
     if named is not None:
-        return _generated(text, named[1], int(named[2]))
+        return _generate(text, named[1], int(named[2]))
     if text.lower().endswith(".json"):
         return from_data(text, read_json(Path(text)))
     known = ["line:3", "ring:4", "mesh:3", "fattree:4", "single:4", "grid:3", "cube:3"]
@@ -106,19 +116,19 @@ def find_topology(text: str) -> Topology:
 
 
 def whole_of(name: str) -> str:
-    """The name of the network that a name leaves something out of."""
+    """Return a topology's name without its `without` or `only` suffix."""
     return name.partition(WITHOUT)[0].partition(ONLY)[0]
 
 
 def without(topology: Topology, gone: Sequence[str]) -> Topology:
-    """The topology less hosts, switches (with what is plugged into them) and links `s1-s2`.
+    """Return the topology with these hosts, switches and links (`s1-s2`) removed.
 
-    Raises TargetError for what it does not have, or when no switch is left.
+    Raises TargetError for an unknown part, or if no switch is left.
     """
-    left_out = _named(topology, gone)
+    left_out = _check_part_names(topology, gone)
     switches = tuple(name for name in topology.switches if name not in left_out)
     if not switches:
-        raise TargetError(f"{topology.name} without all its switches is no network")
+        raise TargetError(f"{topology.name} must keep at least one switch")
     at = {
         host: (where, port)
         for host, (where, port) in topology.at.items()
@@ -138,7 +148,8 @@ def without(topology: Topology, gone: Sequence[str]) -> Topology:
     return replace(left, name=min(names, key=len) if less else root)
 
 
-def _named(topology: Topology, names: Sequence[str]) -> frozenset[str]:
+def _check_part_names(topology: Topology, names: Sequence[str]) -> frozenset[str]:
+    """Return the names as a set. Raises TargetError if one is not a part of the topology."""
     parts = topology.parts()
     for name in names:
         if name not in parts:
@@ -146,7 +157,8 @@ def _named(topology: Topology, names: Sequence[str]) -> frozenset[str]:
     return frozenset(names)
 
 
-def _generated(text: str, kind: str, n: int) -> Topology:
+def _generate(text: str, kind: str, n: int) -> Topology:
+    """Generate a standard topology, such as a line or ring, of size `n`."""
     import networkx as nx
 
     if kind == "fattree":
@@ -170,10 +182,12 @@ def _generated(text: str, kind: str, n: int) -> Topology:
 
 
 def _numbered(count: int) -> dict[str, int]:
+    """Return the datapath ids of the switches s1 to s`count`."""
     return {f"s{i}": i for i in range(1, count + 1)}
 
 
 def _fat_tree(text: str, k: int) -> Topology:
+    """Generate a fat tree with `k` pods."""
     if k % 2 or not 2 <= k <= 12:
         raise TargetError(f"topology {text!r}: a fat tree needs an even number from 2 to 12")
     half = k // 2
@@ -194,26 +208,30 @@ def _fat_tree(text: str, k: int) -> Topology:
 def _build(
     text: str, dpids: dict[str, int], hosts: list[tuple[str, str]], links: list[tuple[str, str]]
 ) -> Topology:
-    """Switches in order of their ids."""
+    """Assemble a topology, ordering the switches by id and assigning port numbers."""
     switches = tuple(sorted(dpids, key=lambda name: dpids[name]))
     place = {name: at for at, name in enumerate(switches)}
     used = dict.fromkeys(switches, 0)
 
-    def plug(switch: str) -> int:
+    def next_port(switch: str) -> int:
+        """Allocate the next free port number of a switch."""
         used[switch] += 1
         return used[switch]
 
-    at = {host: (switch, plug(switch)) for host, switch in hosts}
+    at = {host: (switch, next_port(switch)) for host, switch in hosts}
     ends = sorted(sorted((place[a], place[b])) for a, b in links)
-    wired = tuple([
-        (switches[a], plug(switches[a]), switches[b], plug(switches[b])) for a, b in ends
-    ])  # fmt: skip
+    wired = tuple(
+        [
+            (switches[a], next_port(switches[a]), switches[b], next_port(switches[b]))
+            for a, b in ends
+        ]
+    )
     names = tuple(host for host, _ in hosts)
     return Topology(text, switches, names, at, wired, dpids, numbers(names))
 
 
 def numbers(names: Sequence[str], given: Mapping[str, int] | None = None) -> dict[str, int]:
-    """A number for each name: as given, the one in it (`s7`), or the least that is free."""
+    """Assign each name a unique number: the given one, the one in the name (`s7`), or the lowest free one."""
     found: dict[str, int] = dict(given or {})
     taken = set(found.values())
     for name in names:
@@ -226,7 +244,7 @@ def numbers(names: Sequence[str], given: Mapping[str, int] | None = None) -> dic
 
 
 def from_data(text: str, found: object) -> Topology:
-    """The topology that a file of that name describes.  Raises TargetError."""
+    """Build a topology from the parsed JSON of the file `text`. Raises TargetError."""
     switches, hosts, links = check_topology(Path(text), found)
     dpids = numbers(list(switches), {name: dpid for name, dpid in switches.items() if dpid})
     order = numbers([host for host, _ in hosts])

@@ -1,12 +1,7 @@
-"""Reading a network from a file: names, links, ids; each looked at before anything is built of it.
+"""Read and validate a topology file, with an error message for each likely mistake.
 
-What a file means is simple and what may be wrong with it is not, so everything that can be
-a slip is named with its place, and what is left needs no further look.
-
-    {"hosts": {"h1": "s1"}, "links": [["s1", "s2"]]}
-    {"switches": {"core": 17, "edge": 0}, "hosts": {"anna": "edge"}, "links": [["core", "edge"]]}
-
-Not here: what ports and numbers the parts get (`topology.py`).
+{"hosts": {"h1": "s1"}, "links": [["s1", "s2"]]}
+{"switches": {"core": 17, "edge": 0}, "hosts": {"anna": "edge"}, "links": [["core", "edge"]]}
 """
 
 from __future__ import annotations
@@ -28,7 +23,7 @@ _SHAPE = 'write {"hosts": {"h1": "s1"}, "links": [["s1", "s2"]]}'
 
 
 def read_json(path: Path) -> object:
-    """What a file holds.  Raises TargetError."""
+    """Parse a topology file as JSON. Raises TargetError."""
     try:
         return once_each(read_text(path, TargetError), str(path))
     except ValueError as error:
@@ -36,9 +31,9 @@ def read_json(path: Path) -> object:
 
 
 def once_each(text: str, where: str) -> object:
-    """What JSON says, if no object has a name twice.  Raises TargetError, and ValueError for no JSON."""
+    """Parse JSON. Raises TargetError if an object has a duplicate key, and ValueError for invalid JSON."""
     try:
-        found: object = json.loads(text, object_pairs_hook=_once)
+        found: object = json.loads(text, object_pairs_hook=_reject_duplicate_keys)
     except _NamedTwiceError as error:
         raise TargetError(
             f"{error} is there twice", where=where, remedy="give each its own name"
@@ -47,10 +42,11 @@ def once_each(text: str, where: str) -> object:
 
 
 class _NamedTwiceError(Exception):
-    """JSON would silently keep the last one."""
+    """A JSON object has a duplicate key, which the parser would otherwise silently overwrite."""
 
 
-def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object from its pairs, and raise if a key occurs twice."""
     found = dict(pairs)
     if len(found) < len(pairs):
         names = [name for name, _ in pairs]
@@ -59,26 +55,32 @@ def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def check_topology(path: Path, found: object) -> tuple[dict[str, int], Hosts, Links]:
-    """(switch -> datapath id, 0 for any; hosts with their switches; links).  Raises TargetError."""
-    given, hosts, links = _checked(path, found)
+    """Validate a topology file's data, and return its datapath ids (0 for any), hosts and links.
+
+    Raises TargetError for the first mistake.
+    """
+    given, hosts, links = _check_structure(path, found)
     named = [*given, *(switch for _, switch in hosts), *(end for link in links for end in link)]
     names = list(dict.fromkeys(named))
     if not 1 <= len(names) <= SWITCHES_MAX or len(hosts) > HOSTS_MAX:
         raise TargetError(
-            f"a topology has 1 to {SWITCHES_MAX} switches and at most {HOSTS_MAX} hosts",
+            f"a topology must have 1 to {SWITCHES_MAX} switches and at most {HOSTS_MAX} hosts",
             where=str(path),
         )
     both = [host for host, _ in hosts if host in names]
     if both:
         raise TargetError(
-            f"{both[0]!r} is a host and a switch", where=str(path), remedy="give each its own name"
+            f"{both[0]!r} is used as the name of both a host and a switch",
+            where=str(path),
+            remedy="give each its own name",
         )
     if not given:
-        _check_whole(path, names, links)
+        _check_connected(path, names, links)
     return {name: given.get(name, 0) for name in names}, hosts, links
 
 
-def _checked(path: Path, found: object) -> tuple[dict[str, int], Hosts, Links]:
+def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, Links]:
+    """Check the types and names in a topology file, and return its switches, hosts and links."""
     known: dict[str, Any] = found if isinstance(found, dict) else {"hosts": None}
     kept: dict[str, Any] = {key: known.get(key, kind) for key, kind in _KINDS.items()}
     switches, hosts, links = kept["switches"], kept["hosts"], kept["links"]
@@ -86,7 +88,7 @@ def _checked(path: Path, found: object) -> tuple[dict[str, int], Hosts, Links]:
         raise TargetError("not a topology", where=str(path), remedy=_SHAPE)
     if "boxes" in known:
         raise TargetError(
-            "boxes are not part of this target",
+            "this target does not support middleboxes",
             where=str(path),
             remedy="the target `boxes` has them",
         )
@@ -110,20 +112,26 @@ def _checked(path: Path, found: object) -> tuple[dict[str, int], Hosts, Links]:
             _check_name(path, f"link {at + 1}", end)
             if end in hosts:
                 raise TargetError(
-                    f"link {at + 1} joins switches, and {end!r} is a host", where=str(path),
-                    remedy="'hosts' says where hosts are; a switch needs another name than a host",
-                )  # fmt: skip
+                    f"link {at + 1} joins switches, and {end!r} is a host",
+                    where=str(path),
+                    remedy=(
+                        "attach hosts under 'hosts', and give switches names that differ from "
+                        "the hosts'"
+                    ),
+                )
             if switches and end not in switches:
                 raise TargetError(
-                    f"link {at + 1} names an unknown switch {end!r}", where=str(path),
-                    remedy="'switches' names all, or is left out",
-                )  # fmt: skip
+                    f"link {at + 1} names an unknown switch {end!r}",
+                    where=str(path),
+                    remedy="list every switch under 'switches', or omit that key",
+                )
     for host, switch in hosts.items():
         if switches and switch not in switches:
             raise TargetError(
-                f"host {host} names an unknown switch {switch!r}", where=str(path),
+                f"host {host} names an unknown switch {switch!r}",
+                where=str(path),
                 remedy=nearest(str(switch), list(switches)),
-            )  # fmt: skip
+            )
     _check_pairs(path, links)
     return switches, list(hosts.items()), [(link[0], link[1]) for link in links]
 
@@ -132,14 +140,16 @@ _KINDS: dict[str, Any] = {"switches": {}, "hosts": {}, "links": []}
 
 
 def _check_ids(path: Path, switches: dict[str, Any]) -> None:
+    """Raise TargetError unless every switch has a valid name and a valid, unique datapath id."""
     seen: dict[int, str] = {}
     for name, dpid in switches.items():
         _check_name(path, "'switches'", name)
         if type(dpid) is not int or not 0 <= dpid <= DPID_MAX:
             raise TargetError(
-                f"switch {name} has no datapath id {dpid!r}", where=str(path),
-                remedy="a number from 1, or 0 for any",
-            )  # fmt: skip
+                f"switch {name} has an invalid datapath id {dpid!r}",
+                where=str(path),
+                remedy="use a positive number, or 0 to have one assigned",
+            )
         if dpid and dpid in seen:
             raise TargetError(
                 f"{seen[dpid]} and {name} have the same datapath id {dpid}", where=str(path)
@@ -147,8 +157,8 @@ def _check_ids(path: Path, switches: dict[str, Any]) -> None:
         seen[dpid] = name
 
 
-def _check_whole(path: Path, names: list[str], links: Links) -> None:
-    """A name that nobody listed and that nothing leads to is most likely a slip."""
+def _check_connected(path: Path, names: list[str], links: Links) -> None:
+    """Raise TargetError if the switches are not all connected, which usually means a misspelt name."""
     reached, todo = {names[0]}, [names[0]]
     while todo:
         here = todo.pop()
@@ -160,26 +170,34 @@ def _check_whole(path: Path, names: list[str], links: Links) -> None:
     apart = [name for name in names if name not in reached]
     if apart:
         raise TargetError(
-            f"no links lead from {names[0]} to {', '.join(apart)}", where=str(path),
+            f"no links lead from {names[0]} to {', '.join(apart)}",
+            where=str(path),
             remedy='is a name misspelt? {"switches": {"s1": 0, ...}} names all that are meant',
-        )  # fmt: skip
+        )
 
 
 def _check_pairs(path: Path, links: list[list[str]]) -> None:
+    """Raise TargetError if two links join the same pair of switches."""
     seen: set[frozenset[str]] = set()
     for at, link in enumerate(links):
         if frozenset(link) in seen:
             raise TargetError(
-                f"link {at + 1} joins {link[0]} and {link[1]} once more", where=str(path),
-                remedy="one link between two switches",
-            )  # fmt: skip
+                f"link {at + 1} is a second link between {link[0]} and {link[1]}",
+                where=str(path),
+                remedy="keep at most one link between two switches",
+            )
         seen.add(frozenset(link))
 
 
 def _check_name(path: Path, what: str, name: object) -> None:
+    """Raise TargetError unless `name` is a valid host or switch name."""
     if isinstance(name, str) and _NODE.fullmatch(name):
         return
     raise TargetError(
-        f"{what} names {name!r}, which is no name of a host or switch", where=str(path),
-        remedy="a letter, then letters, digits, _ and .; c1, c2... are controllers",
-    )  # fmt: skip
+        f"{what} contains {name!r}, which is not a valid host or switch name",
+        where=str(path),
+        remedy=(
+            "start with a letter and use letters, digits, _ and .; c1, c2... are reserved for "
+            "controllers"
+        ),
+    )

@@ -1,9 +1,7 @@
-"""The physical network: which switches are up, what is plugged into what, where hosts are.
+"""The physical network: which switches are up, which links work and where hosts are plugged in.
 
-A port has a link exactly when a cable is whole and its other end is up, so every change
-(cut, crash, migration, port taken out) ends in one pass that tells switches which of their ports changed.
-
-Not here: messages and packets in flight (`world.py`).
+A port has a link exactly when its cable is intact and the other end is up. After every change, one pass
+updates the affected ports of all switches.
 """
 
 from __future__ import annotations
@@ -16,11 +14,11 @@ from demi.targets.sdn.network.topology import Topology
 Port = tuple[str, int]
 IP_BASE = 10 << 24
 MakeSwitch = Callable[[int, Mapping[int, bool], int], Switch]
-"""`make(datapath id, port -> has it a link, entries per table)`."""
+"""A switch factory that takes the datapath id, the link state of each port and the table size."""
 
 
 class Host:
-    """One host.  at: where it is plugged in.  heard: how many frames reached it."""
+    """A simulated host. `at` is the port it is plugged into, and `heard` counts the frames it received."""
 
     __slots__ = ("at", "heard", "ip", "mac", "name")
 
@@ -33,15 +31,18 @@ class Host:
 
     @property
     def ends(self) -> tuple[int, int]:
-        """(mac, ipv4)."""
+        """The host's (MAC, IPv4) address pair."""
         return self.mac, self.ip
 
 
 class Wiring:
-    """The state of the physical network.
+    """The current state of the physical network.
 
-    switches: name -> Switch, None while down.  cables: port -> port, both ways.  cut: pairs of
-    switches, in order.  out: ports that were taken out.
+    Attributes:
+        switches: Each switch by name, or None while it is down.
+        cables: The far end of each cabled port.
+        cut: The pairs of switches whose link is cut.
+        out: The ports that were removed.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class Wiring:
         }
 
     def linked(self, port: Port) -> bool:
+        """Return whether a port has a host, or a working link to a running switch."""
         if port in self.plugged:
             return True
         other = self.cables.get(port)
@@ -74,14 +76,14 @@ class Wiring:
         return pair(port[0], other[0]) not in self.cut
 
     def far_end(self, port: Port) -> Port | Host | None:
-        """What a packet that leaves by this port reaches; None when nothing."""
+        """Return the host or port that a packet leaving by this port reaches, or None."""
         host = self.plugged.get(port)
         if host is not None:
             return host
         return self.cables[port] if port in self.cables and self.linked(port) else None
 
     def update(self) -> Iterator[tuple[str, Effect]]:
-        """Tell every switch that is up which of its ports got or lost a link."""
+        """Update the link state of all ports of running switches, and yield their notifications."""
         self.version += 1
         for name, switch in self.switches.items():
             if switch is None:
@@ -93,7 +95,7 @@ class Wiring:
                         yield name, effect
 
     def migrate(self, host: Host, to: Port) -> Iterator[tuple[str, Effect]]:
-        """A host is unplugged and plugged in elsewhere; a new port is made where there is none."""
+        """Move a host to another port, creating the port if needed, and yield the switches' notifications."""
         del self.plugged[host.at]
         yield from self.update()
         host.at = to
@@ -106,7 +108,7 @@ class Wiring:
         yield from self.update()
 
     def take_out(self, port: Port) -> Iterator[tuple[str, Effect]]:
-        """A port disappears from its switch."""
+        """Remove a port from its switch, and yield the switches' notifications."""
         switch = self.switches[port[0]]
         assert switch is not None
         self.out.add(port)
@@ -115,6 +117,7 @@ class Wiring:
         yield from self.update()
 
     def put_in(self, port: Port) -> Iterator[tuple[str, Effect]]:
+        """Add a removed port back to its switch, and yield the switches' notifications."""
         switch = self.switches[port[0]]
         assert switch is not None
         self.out.discard(port)
@@ -123,19 +126,19 @@ class Wiring:
         yield from self.update()
 
     def crash(self, name: str) -> Iterator[tuple[str, Effect]]:
-        """A switch loses power, and its tables."""
+        """Power off a switch, which loses its tables, and yield its neighbours' notifications."""
         self.switches[name] = None
         yield from self.update()
 
     def restart(self, name: str) -> Iterator[tuple[str, Effect]]:
-        """A switch comes up with empty tables."""
+        """Start a switch with empty tables, and yield its neighbours' notifications."""
         here = {port for where, port in (*self.cables, *self.plugged) if where == name}
         ports = {p: self.linked((name, p)) for p in sorted(here) if (name, p) not in self.out}
         self.switches[name] = self._make(self.topology.dpids[name], ports, self.table_size)
         yield from self.update()
 
     def free_port(self, switch: str) -> int:
-        """A port number that nothing ever was plugged into."""
+        """Return a port number above all that a switch has in use."""
         known: tuple[Port, ...] = (*self.cables, *self.plugged, *self.out)
         used: list[int] = [p for where, p in known if where == switch]
         it = self.switches[switch]
@@ -144,10 +147,10 @@ class Wiring:
 
 
 def address_of(dpid: int, port: int) -> int:
-    """The address of a place, where hosts have that of their place: 10.SWITCH.SWITCH.PORT."""
+    """Return the location-based IP address of a port: 10.SWITCH.SWITCH.PORT."""
     return IP_BASE | (dpid & 0xFFFF) << 8 | port & 0xFF
 
 
 def pair(a: str, b: str) -> tuple[str, str]:
-    """A link by its two switches, in order."""
+    """Return the key of the link between two switches: their names in order."""
     return (a, b) if (len(a), a) <= (len(b), b) else (b, a)

@@ -1,12 +1,9 @@
-"""Actions and instructions: what a flow entry does with a packet.
+"""Encode and decode OpenFlow actions and instructions (specification 1.3.5, sections 7.2.4 and 7.2.5).
 
-A decoded action is a plain tuple `(word, ...)`, hashable and comparable, so flow
-entries, groups, fingerprints and the checker share one value.
+A decoded action is a plain, hashable tuple:
 
-    ("output", port, max_len)  ("group", id)  ("set", field index, value)  ("push_vlan", ethertype)
-    ("pop_vlan",)  ("queue", id)  ("nop", type)
-
-Instructions: see `Instructions`.  (Specification 1.3.5, sections 7.2.4 and 7.2.5.)
+    ("output", port, max_len)   ("group", id)   ("set", field index, value)
+    ("push_vlan", ethertype)    ("pop_vlan",)   ("queue", id)   ("nop", type)
 """
 
 from __future__ import annotations
@@ -25,7 +22,10 @@ NO_GOTO = -1
 
 
 class Instructions(NamedTuple):
-    """What a flow entry says: goto -1 for none; metadata (value, mask), mask 0 for none."""
+    """The instructions of a flow entry.
+
+    `goto` is -1 for none; `metadata` is (value, mask), mask 0 for none.
+    """
 
     apply: tuple[Action, ...] = ()
     write: tuple[Action, ...] = ()
@@ -39,6 +39,7 @@ def encode_actions(actions: tuple[Action, ...]) -> bytes:
 
 
 def _encode(action: Action) -> bytes:
+    """Encode one action in OpenFlow's wire format."""
     match action:
         case ("output", int(port), int(max_len)):
             return struct.pack("!HHIH6x", _OUTPUT, 16, port, max_len)
@@ -61,11 +62,11 @@ def _encode(action: Action) -> bytes:
 
 
 def decode_actions(data: bytes, at: int, end: int) -> tuple[Action, ...]:
-    """The actions between two offsets.  Raises Malformed."""
+    """Decode the actions between two offsets. Raises Malformed."""
     actions: list[Action] = []
     while at < end:
         if end - at < 8:
-            raise Malformed("an action is cut short", (2, 1))  # BAD_ACTION, BAD_LEN
+            raise Malformed("an OpenFlow action is truncated", (2, 1))  # BAD_ACTION, BAD_LEN
         kind, length = struct.unpack_from("!HH", data, at)
         if length < 8 or length % 8 or at + length > end:
             raise Malformed(f"an action of {length} bytes", (2, 1))
@@ -75,16 +76,17 @@ def decode_actions(data: bytes, at: int, end: int) -> tuple[Action, ...]:
 
 
 def _decode(data: bytes, at: int, kind: int, length: int) -> Action:
+    """Decode the action of type `kind` at offset `at`. Raises Malformed."""
     if kind == _OUTPUT:
         if length != 16:
-            raise Malformed(f"an output action of {length} bytes", (2, 1))
+            raise Malformed(f"an output action has the invalid length {length}", (2, 1))
         port, max_len = struct.unpack_from("!IH", data, at + 4)
         return ("output", port, max_len)
     if kind == _SET:
         index, value, _, _ = decode_field(data, at + 4, at + length)
         return ("set", index, value)
     if length != 8:
-        raise Malformed(f"an action of type {kind} with {length} bytes", (2, 1))
+        raise Malformed(f"an action of type {kind} has the invalid length {length}", (2, 1))
     number = int(struct.unpack_from("!I", data, at + 4)[0])
     if kind == _GROUP:
         return ("group", number)
@@ -96,11 +98,11 @@ def _decode(data: bytes, at: int, kind: int, length: int) -> Action:
         return ("queue", number)
     if kind in _IGNORED:
         return ("nop", kind)
-    raise Malformed(f"action type {kind} is not known here", (2, 0))  # BAD_TYPE
+    raise Malformed(f"action type {kind} is not supported", (2, 0))  # BAD_TYPE
 
 
 def encode_instructions(instructions: Instructions) -> bytes:
-    """The instructions of a flow_mod, in order of execution."""
+    """Encode the instructions of a flow-mod, in execution order."""
     parts = []
     for kind, actions in ((_APPLY, instructions.apply), (_WRITE, instructions.write)):
         if kind == _WRITE and instructions.clear:
@@ -117,12 +119,14 @@ def encode_instructions(instructions: Instructions) -> bytes:
 
 
 def decode_instructions(data: bytes, at: int) -> Instructions:
-    """The instructions from an offset to the end.  Raises Malformed."""
+    """Decode the instructions from an offset to the end of the data. Raises Malformed."""
     found: dict[str, Any] = {}
     end = len(data)
     while at < end:
         if end - at < 8:
-            raise Malformed("an instruction is cut short", (3, 7))  # BAD_INSTRUCTION, BAD_LEN
+            raise Malformed(
+                "an OpenFlow instruction is truncated", (3, 7)
+            )  # BAD_INSTRUCTION, BAD_LEN
         kind, length = struct.unpack_from("!HH", data, at)
         if length < 8 or length % 8 or at + length > end:
             raise Malformed(f"an instruction of {length} bytes", (3, 7))

@@ -1,10 +1,7 @@
-"""The messages a switch receives, decoded, and those it sends, encoded.
+"""Decode the OpenFlow messages that a switch receives, and encode those that it sends.
 
-A switch needs one half of the protocol in each direction, and every decoder ends in a
-frozen value or in `Malformed`, which carries the error that the switch answers with.
-
-The other direction of flow_mod, packet_out and group_mod is here too, for controllers written in tests.
-(Specification 1.3.5, section 7.3 and 7.4.)
+Decoders raise `Malformed`, which carries the error code for the reply. Flow-mods, packet-outs and
+group-mods can also be encoded, for built-in controllers (specification 1.3.5, sections 7.3 and 7.4).
 """
 
 from __future__ import annotations
@@ -39,7 +36,7 @@ PORT_ADDED, PORT_DELETED, PORT_MODIFIED = range(3)
 
 
 class FlowMod(NamedTuple):
-    """A change of a flow table."""
+    """A decoded OpenFlow flow-mod message, which adds, modifies or deletes flow entries."""
 
     command: int
     table: int
@@ -57,7 +54,7 @@ class FlowMod(NamedTuple):
 
 
 class PacketOut(NamedTuple):
-    """A packet handed to a switch; data empty when it names a buffer."""
+    """A decoded OpenFlow packet-out message. `data` is empty if it refers to a buffer."""
 
     in_port: int
     actions: tuple[Action, ...]
@@ -74,7 +71,12 @@ class Bucket(NamedTuple):
 
 
 class GroupMod(NamedTuple):
-    """command: 0 add, 1 modify, 2 delete.  kind: 0 all, 1 select, 2 indirect, 3 fast fail-over."""
+    """A decoded OpenFlow group-mod message.
+
+    Attributes:
+        command: 0 to add, 1 to modify, 2 to delete.
+        kind: 0 for all, 1 for select, 2 for indirect, 3 for fast failover.
+    """
 
     command: int
     kind: int
@@ -83,7 +85,7 @@ class GroupMod(NamedTuple):
 
 
 class PortInfo(NamedTuple):
-    """A port as the controller is told of it.  up: there is a link."""
+    """The description of a switch port that controllers receive. `up` says whether it has a link."""
 
     number: int
     mac: int
@@ -92,7 +94,7 @@ class PortInfo(NamedTuple):
 
 
 def decode_flow_mod(message: Message) -> FlowMod:
-    """Raises Malformed."""
+    """Decode a flow-mod message. Raises Malformed."""
     data = message.data
     if len(data) < 8 + _FLOW_MOD.size + 8:
         raise Malformed("a flow_mod is cut short")
@@ -103,42 +105,62 @@ def decode_flow_mod(message: Message) -> FlowMod:
     match, at = decode_match(data, 8 + _FLOW_MOD.size)
     instructions = decode_instructions(data, at)
     return FlowMod(
-        command, table, priority, match, instructions, cookie, mask, idle, hard, buffer, out_port,
-        out_group, flags,
-    )  # fmt: skip
+        command,
+        table,
+        priority,
+        match,
+        instructions,
+        cookie,
+        mask,
+        idle,
+        hard,
+        buffer,
+        out_port,
+        out_group,
+        flags,
+    )
 
 
 def encode_flow_mod(mod: FlowMod, xid: int = 0) -> bytes:
-    """What a controller sends."""
+    """Encode a flow-mod message, as a controller sends it."""
     head = _FLOW_MOD.pack(
-        mod.cookie, mod.cookie_mask, mod.table, mod.command, mod.idle, mod.hard, mod.priority,
-        mod.buffer, mod.out_port, mod.out_group, mod.flags,
-    )  # fmt: skip
+        mod.cookie,
+        mod.cookie_mask,
+        mod.table,
+        mod.command,
+        mod.idle,
+        mod.hard,
+        mod.priority,
+        mod.buffer,
+        mod.out_port,
+        mod.out_group,
+        mod.flags,
+    )
     body = head + encode_match(mod.match) + encode_instructions(mod.instructions)
     return pack(Type.FLOW_MOD, body, xid)
 
 
 def decode_packet_out(message: Message) -> PacketOut:
-    """Raises Malformed."""
+    """Decode a packet-out message. Raises Malformed."""
     data = message.data
     if len(data) < 24:
         raise Malformed("a packet_out is cut short")
     buffer, in_port, length = struct.unpack_from("!IIH", data, 8)
     if 24 + length > len(data):
-        raise Malformed("the actions of a packet_out are cut short", (2, 1))
+        raise Malformed("the actions of a packet_out are truncated", (2, 1))
     actions = decode_actions(data, 24, 24 + length)
     return PacketOut(in_port, actions, data[24 + length :], buffer)
 
 
 def encode_packet_out(out: PacketOut, xid: int = 0) -> bytes:
-    """What a controller sends."""
+    """Encode a packet-out message, as a controller sends it."""
     actions = encode_actions(out.actions)
     head = struct.pack("!IIH6x", out.buffer, out.in_port, len(actions))
     return pack(Type.PACKET_OUT, head + actions + out.data, xid)
 
 
 def decode_group_mod(message: Message) -> GroupMod:
-    """Raises Malformed."""
+    """Decode a group-mod message. Raises Malformed."""
     data = message.data
     if len(data) < 16:
         raise Malformed("a group_mod is cut short")
@@ -150,7 +172,7 @@ def decode_group_mod(message: Message) -> GroupMod:
     buckets, at = [], 16
     while at < len(data):
         if len(data) - at < 16:
-            raise Malformed("a bucket is cut short", (6, 12))
+            raise Malformed("a group bucket is truncated", (6, 12))
         length, weight, watch = struct.unpack_from("!HHI", data, at)
         if length < 16 or at + length > len(data):
             raise Malformed(f"a bucket of {length} bytes", (6, 12))
@@ -160,7 +182,7 @@ def decode_group_mod(message: Message) -> GroupMod:
 
 
 def encode_group_mod(mod: GroupMod, xid: int = 0) -> bytes:
-    """What a controller sends."""
+    """Encode a group-mod message, as a controller sends it."""
     body = struct.pack("!HBxI", mod.command, mod.kind, mod.group)
     for bucket in mod.buckets:
         actions = encode_actions(bucket.actions)
@@ -174,74 +196,93 @@ def encode_group_mod(mod: GroupMod, xid: int = 0) -> bytes:
 def packet_in(
     data: bytes, match: Match, *, reason: int, table: int, cookie: int, buffer: int = NO_BUFFER
 ) -> bytes:
-    """A packet for the controller, with the table and cookie of the entry that sent it there."""
+    """Encode a packet-in message, with the table and cookie of the entry that caused it."""
     head = struct.pack("!IHBBQ", buffer, len(data), reason, table, cookie)
     return pack(Type.PACKET_IN, head + encode_match(match) + b"\0\0" + data)
 
 
 def flow_removed(mod: FlowMod, reason: int, seconds: float, packets: int) -> bytes:
-    """An entry left its table after so many seconds."""
+    """Encode a flow-removed message for an entry that lived for `seconds`."""
     head = struct.pack(
-        "!QHBBIIHHQQ", mod.cookie, mod.priority, reason, mod.table, int(seconds),
-        int(seconds % 1 * 1e9), mod.idle, mod.hard, packets, 0,
-    )  # fmt: skip
+        "!QHBBIIHHQQ",
+        mod.cookie,
+        mod.priority,
+        reason,
+        mod.table,
+        int(seconds),
+        int(seconds % 1 * 1e9),
+        mod.idle,
+        mod.hard,
+        packets,
+        0,
+    )
     return pack(Type.FLOW_REMOVED, head + encode_match(mod.match))
 
 
-def _port(port: PortInfo) -> bytes:
+def _encode_port(port: PortInfo) -> bytes:
+    """Encode a port description (ofp_port)."""
     state = 0 if port.up else LINK_DOWN
     speed = 10_000_000
     return _PORT.pack(
-        port.number, port.mac.to_bytes(6, "big"), port.name.encode()[:15], 0, state, TEN_GIGABIT,
-        TEN_GIGABIT, TEN_GIGABIT, 0, speed, speed,
-    )  # fmt: skip
+        port.number,
+        port.mac.to_bytes(6, "big"),
+        port.name.encode()[:15],
+        0,
+        state,
+        TEN_GIGABIT,
+        TEN_GIGABIT,
+        TEN_GIGABIT,
+        0,
+        speed,
+        speed,
+    )
 
 
 def port_status(port: PortInfo, reason: int) -> bytes:
-    """A port came, went or changed its link."""
-    return pack(Type.PORT_STATUS, struct.pack("!B7x", reason) + _port(port))
+    """Encode a port-status message, which reports that a port was added, removed or changed."""
+    return pack(Type.PORT_STATUS, struct.pack("!B7x", reason) + _encode_port(port))
 
 
 def port_state(message: Message) -> tuple[int, bool]:
-    """Of a port status: the number of the port, and whether it is there and has a link."""
+    """Decode a port-status message into the port number and whether that port exists and has a link."""
     reason, port = message.data[8], _PORT.unpack_from(message.data, 16)
     return port[0], reason != PORT_DELETED and not port[4] & LINK_DOWN
 
 
 def port_descriptions(ports: tuple[PortInfo, ...]) -> bytes:
-    """The body of the multipart reply."""
-    return b"".join([_port(port) for port in ports])
+    """Encode the body of a port description reply."""
+    return b"".join([_encode_port(port) for port in ports])
 
 
 def features_reply(dpid: int, tables: int, xid: int) -> bytes:
-    """What the switch is.  It has no packet buffers, so PacketIns carry whole packets."""
+    """Encode a features reply. It announces no packet buffers, so packet-ins carry whole packets."""
     return pack(Type.FEATURES_REPLY, struct.pack("!QIBB2xII", dpid, 0, tables, 0, 0x4F, 0), xid)
 
 
 def decode_port_descriptions(data: bytes) -> dict[int, bool]:
-    """Port -> has it a link, of the ports in a port status or in the body of the multipart reply."""
+    """Decode a sequence of port descriptions into whether each port has a link."""
     return {number: not state & LINK_DOWN for number, _, _, _, state, *_ in _PORT.iter_unpack(data)}
 
 
 def extension(content: Mapping[str, Any]) -> bytes:
-    """A message beyond OpenFlow between a switch and its controllers: JSON in an experimenter message."""
+    """Encode JSON as an experimenter message, for extensions between switches and controllers."""
     body = json.dumps(content, separators=(",", ":")).encode()
     return pack(Type.EXPERIMENTER, struct.pack("!II", EXPERIMENTER, 0) + body)
 
 
 def decode_extension(data: bytes) -> dict[str, Any]:
-    """The inverse.  Raises Malformed for the extension of somebody else."""
+    """Decode the JSON of an experimenter message. Raises Malformed if it is another vendor's or invalid."""
     if len(data) < 16 or struct.unpack_from("!I", data, 8)[0] != EXPERIMENTER:
         raise Malformed("an unknown experimenter", (1, 3))
     try:
         content = json.loads(data[16:])
     except ValueError as problem:
-        raise Malformed("an extension that is no JSON", (1, 6)) from problem
+        raise Malformed("an experimenter message is not valid JSON", (1, 6)) from problem
     if not isinstance(content, dict):
-        raise Malformed("an extension that is no object", (1, 6))
+        raise Malformed("an experimenter message is not a JSON object", (1, 6))
     return content
 
 
 def error(code: tuple[int, int], about: bytes, xid: int) -> bytes:
-    """An error message about a request, of which at most 64 bytes are quoted."""
+    """Encode an error message that quotes the first 64 bytes of the offending request."""
     return pack(Type.ERROR, struct.pack("!HH", *code) + about[:64], xid)

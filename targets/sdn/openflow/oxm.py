@@ -1,11 +1,7 @@
-"""OXM: the match fields of OpenFlow 1.3, and what a packet is to a flow table.
+"""The match fields (OXM) of OpenFlow 1.3, and packet headers as tuples (specification 1.3.5, 7.2.3).
 
-If a packet is a fixed tuple of numbers, one per field, a match is a few (index, value,
-mask) triples and a lookup is a dictionary access; real packets and the header classes of the checker
-take the same road.
-
-A field that a packet does not have is ABSENT, which no match value equals.  Units: numbers as on the
-wire, an untagged packet has vlan 0, a tagged one 0x1000 + vid.  (Specification 1.3.5, section 7.2.3.)
+Headers have one number per field, or ABSENT, which no match accepts. A match is a few (index, value,
+mask) triples. Values are as on the wire: an untagged packet has VLAN 0, and a tagged one 0x1000 + vid.
 """
 
 from __future__ import annotations
@@ -21,7 +17,7 @@ VLAN_PRESENT = 0x1000
 
 
 class Field(NamedTuple):
-    """One field.  number: of the OXM class OFPXMC_OPENFLOW_BASIC.  size: bytes on the wire."""
+    """An OXM match field: its `number` in OFPXMC_OPENFLOW_BASIC, and its `size` in bytes on the wire."""
 
     name: str
     number: int
@@ -67,8 +63,11 @@ _BY_NUMBER = {field.number: i for i, field in enumerate(FIELDS)}
 ) = range(len(FIELDS))  # fmt: skip
 
 INNER = len(FIELDS)
-"""Where headers keep the VLAN tags below the outer one, which no match sees: `TAG_BITS` each, the next one
-lowest, 0 for none; those deeper than `DEEP` are forgotten, so that headers are a finite number."""
+"""The index at which headers store the inner VLAN tags, which matches cannot see.
+
+Each takes `TAG_BITS`, the outermost in the lowest bits. Only `DEEP` tags are kept, so that the set of
+headers is finite.
+"""
 TAG_BITS, DEEP = 16, 2
 
 Headers = tuple[int, ...]
@@ -77,7 +76,7 @@ NO_HEADERS: Headers = (ABSENT,) * (len(FIELDS) + 1)
 
 
 def pushed(headers: Headers) -> int:
-    """The inner tags when a tag is put in front of this packet's."""
+    """Return the packed inner VLAN tags after a new outer tag is pushed onto these headers."""
     if headers[VLAN_VID] <= 0:
         return 0
     tag = 1 << 15 | max(headers[VLAN_PCP], 0) << 12 | headers[VLAN_VID] & 0xFFF
@@ -85,7 +84,7 @@ def pushed(headers: Headers) -> int:
 
 
 def popped(inner: int) -> tuple[int, int, int]:
-    """(vlan_vid, vlan_pcp, inner tags) when the outer tag is taken away."""
+    """Return (vlan_vid, vlan_pcp, inner tags) after the outer VLAN tag is popped."""
     if inner <= 0:
         return 0, ABSENT, 0
     return VLAN_PRESENT | inner & 0xFFF, inner >> 12 & 7, inner >> TAG_BITS
@@ -118,7 +117,7 @@ def matches(match: Match, headers: Headers) -> bool:
 
 
 def encode_field(index: int, value: int, mask: int | None = None) -> bytes:
-    """One OXM TLV."""
+    """Encode one match field as an OXM TLV."""
     field = FIELDS[index]
     masked = mask is not None and mask != full_mask(index)
     head = struct.pack(
@@ -129,14 +128,14 @@ def encode_field(index: int, value: int, mask: int | None = None) -> bytes:
 
 
 def decode_field(data: bytes, at: int, end: int) -> tuple[int, int, int, int]:
-    """(index, value, mask, offset after it) of the TLV at `at`.  Raises Malformed."""
+    """Decode the OXM TLV at offset `at` into (index, value, mask, next offset). Raises Malformed."""
     if end - at < 4:
-        raise Malformed("a match field is cut short", (4, 1))  # BAD_MATCH, BAD_LEN
+        raise Malformed("a match field is truncated", (4, 1))  # BAD_MATCH, BAD_LEN
     kind, what, length = struct.unpack_from("!HBB", data, at)
     at += 4
     number, masked = what >> 1, what & 1
     if kind != _BASIC or number not in _BY_NUMBER:
-        raise Malformed(f"match field {kind:#x}/{number} is not known here", (4, 6))  # BAD_FIELD
+        raise Malformed(f"match field {kind:#x}/{number} is not supported", (4, 6))  # BAD_FIELD
     index = _BY_NUMBER[number]
     size = FIELDS[index].size
     if length != size * (1 + masked) or end - at < length:
@@ -152,16 +151,16 @@ def decode_field(data: bytes, at: int, end: int) -> tuple[int, int, int, int]:
 
 
 def encode_match(match: Match) -> bytes:
-    """An ofp_match with its padding."""
+    """Encode a match as a padded ofp_match structure."""
     body = b"".join(encode_field(index, value, mask) for index, value, mask in match)
     length = 4 + len(body)
     return struct.pack("!HH", 1, length) + body + bytes(-length % 8)
 
 
 def decode_match(data: bytes, at: int) -> tuple[Match, int]:
-    """The ofp_match at `at`, and the offset after its padding.  Raises Malformed."""
+    """Decode the ofp_match at offset `at`, and return it with the next offset. Raises Malformed."""
     if len(data) - at < 8:
-        raise Malformed("a match is cut short", (4, 1))
+        raise Malformed("an OpenFlow match is truncated", (4, 1))
     kind, length = struct.unpack_from("!HH", data, at)
     end = at + length
     if kind != 1:

@@ -1,9 +1,7 @@
-"""OpenFlow messages for people: a label, a JSON form, and what is equal in equivalent runs.
+"""Render OpenFlow messages as labels, as JSON and as keys for comparing runs.
 
-Transaction numbers, cookies and buffer numbers differ between runs that do the same, so
-a message is compared by its readable form, which leaves them out (STS's functional equivalence).
-
-Never raises: what cannot be decoded reads as `malformed` with its bytes.
+The rendering omits transaction ids, cookies and buffer ids, which differ between equivalent runs (STS's
+functional equivalence). Undecodable messages are rendered as `malformed`, never raised.
 """
 
 from __future__ import annotations
@@ -39,14 +37,18 @@ _MACS = (ETH_DST, ETH_SRC)
 
 
 def label(data: bytes) -> str:
-    """`flow_mod`, `packet_in`...; `malformed` for what is no message type."""
+    """Return a message's type name, such as `flow_mod`, or `malformed` if it has no valid type."""
     if len(data) < 8:
         return "malformed"
-    return _LABELS.get(data[1], "malformed") if data[1] != Type.EXPERIMENTER else _extension(data)
+    return (
+        _LABELS.get(data[1], "malformed")
+        if data[1] != Type.EXPERIMENTER
+        else _extension_label(data)
+    )
 
 
-def _extension(data: bytes) -> str:
-    """An extension is a word and its content."""
+def _extension_label(data: bytes) -> str:
+    """Return the label of an experimenter message: the first key of its JSON."""
     try:
         return str(next(iter(decode_extension(data))))
     except (Malformed, StopIteration, TypeError):
@@ -54,15 +56,15 @@ def _extension(data: bytes) -> str:
 
 
 def readable(data: bytes, hosts: Hosts = NO_NAMES) -> dict[str, Any]:
-    """The JSON form of one message.  hosts: names of addresses."""
+    """Return the JSON form of an OpenFlow message, naming MAC addresses by `hosts`."""
     try:
-        return _READ.get(data[1], _nothing)(unpack(data), hosts)
+        return _READ.get(data[1], _no_fields)(unpack(data), hosts)
     except (Malformed, struct.error, IndexError) as problem:
         return {"malformed": str(problem), "bytes": data[:64].hex()}
 
 
 def equal_in(data: bytes, hosts: Hosts = NO_NAMES) -> object:
-    """What is equal in runs that do the same: without numbers of transactions, nor those of changes."""
+    """Return a key that is equal for equivalent messages, ignoring transaction and sequence numbers."""
     said = readable(data, hosts)
     links = said.get("links", said.get("state"))
     if data[1] == Type.EXPERIMENTER and isinstance(links, dict):
@@ -71,7 +73,7 @@ def equal_in(data: bytes, hosts: Hosts = NO_NAMES) -> object:
 
 
 def datagram(data: bytes, port: int) -> dict[str, Any]:
-    """The JSON form of a datagram between controllers: its content where that is JSON, else its text."""
+    """Return the JSON form of a datagram between controllers: its parsed JSON, or else its text."""
     try:
         content = json.loads(data)
     except ValueError:
@@ -80,22 +82,23 @@ def datagram(data: bytes, port: int) -> dict[str, Any]:
 
 
 def port_name(port: int) -> str:
-    """`3`, `flood`, `controller`."""
+    """Format a port number, using names such as `flood` for reserved ports."""
     return _PORTS.get(port, str(port))
 
 
 def match_text(match: Match) -> str:
-    """`in_port=1 eth_dst=00:..:01`; `*` for everything."""
-    return " ".join(_term(*term) for term in match) or "*"
+    """Format a match, as in `in_port=1 eth_dst=00:..:01`, or as `*` if it matches everything."""
+    return " ".join(_term_text(*term) for term in match) or "*"
 
 
-def _term(index: int, value: int, mask: int) -> str:
+def _term_text(index: int, value: int, mask: int) -> str:
+    """Format one field of a match as `name=value`, with its mask if it has one."""
     text = value_text(index, value)
     return f"{FIELDS[index].name}={text}" + (f"/{mask:#x}" if mask != full_mask(index) else "")
 
 
 def value_text(index: int, value: int) -> str:
-    """A field's value as people write it."""
+    """Format a field's value in its usual notation, such as a MAC or IPv4 address."""
     name, size = FIELDS[index].name, FIELDS[index].size
     if size == 6:
         return ":".join(f"{byte:02x}" for byte in value.to_bytes(6, "big"))
@@ -107,7 +110,7 @@ def value_text(index: int, value: int) -> str:
 
 
 def action_text(action: Action) -> str:
-    """`output 3`, `set vlan_vid=4196`, `pop_vlan`."""
+    """Format an action, as in `output 3` or `set vlan_vid=4196`."""
     match action:
         case ("output", int(port), _):
             return f"output {port_name(port)}"
@@ -117,7 +120,7 @@ def action_text(action: Action) -> str:
 
 
 def instructions_text(instructions: Instructions) -> str:
-    """`output 1, goto 2`; `drop` for nothing."""
+    """Format a flow entry's instructions, as in `output 1, goto 2`, or as `drop` if there are none."""
     parts = [action_text(action) for action in instructions.apply]
     parts += ["clear"] if instructions.clear else []
     parts += [f"write {action_text(action)}" for action in instructions.write]
@@ -126,22 +129,27 @@ def instructions_text(instructions: Instructions) -> str:
 
 
 def _flow_mod(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a flow-mod message."""
     mod = decode_flow_mod(message)
     seen: dict[str, Any] = {
-        "do": _COMMANDS[mod.command], "match": match_text(mod.match),
-        "then": instructions_text(mod.instructions), "priority": mod.priority,
-    }  # fmt: skip
+        "do": _COMMANDS[mod.command],
+        "match": match_text(mod.match),
+        "then": instructions_text(mod.instructions),
+        "priority": mod.priority,
+    }
     extra = {"table": mod.table, "idle": mod.idle, "hard": mod.hard, "flags": mod.flags}
     return seen | {key: value for key, value in extra.items() if value}
 
 
 def _packet_out(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a packet-out message."""
     out = decode_packet_out(message)
     actions = ", ".join(action_text(action) for action in out.actions) or "drop"
     return {"packet": brief_frame(out.data, hosts), "in": port_name(out.in_port), "then": actions}
 
 
 def _packet_in(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a packet-in message."""
     _, length, reason, table = struct.unpack_from("!IHBB", message.data, 8)
     match, at = decode_match(message.data, 24)
     seen = {
@@ -152,6 +160,7 @@ def _packet_in(message: Message, hosts: Hosts) -> dict[str, Any]:
 
 
 def _flow_removed(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a flow-removed message."""
     priority, reason, table = struct.unpack_from("!HBB", message.data, 16)
     match, _ = decode_match(message.data, 48)
     why = ("idle", "hard", "deleted", "group deleted")[reason & 3]
@@ -159,12 +168,14 @@ def _flow_removed(message: Message, hosts: Hosts) -> dict[str, Any]:
 
 
 def _port_status(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a port-status message."""
     reason = ("added", "deleted", "modified")[message.data[8] % 3]
     number, state = struct.unpack_from("!I32xI", message.data, 16)
     return {"port": number, "why": reason, "link": "down" if state & 1 else "up"}
 
 
 def _group_mod(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a group-mod message."""
     mod = decode_group_mod(message)
     buckets = [", ".join(action_text(a) for a in bucket.actions) for bucket in mod.buckets]
     kind = ("all", "select", "indirect", "fast fail-over")[mod.kind]
@@ -177,41 +188,53 @@ def _group_mod(message: Message, hosts: Hosts) -> dict[str, Any]:
 
 
 def _error(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of an error message."""
     kind, code = struct.unpack_from("!HH", message.data, 8)
     about = label(message.data[12:20]) if len(message.data) >= 20 else "nothing"
     return {"type": kind, "code": code, "about": about}
 
 
 def _multipart(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a multipart request or reply, which is just its kind."""
     return {"part": struct.unpack_from("!H", message.data, 8)[0]}
 
 
 def _features(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a features message, which is the datapath id of a reply."""
     return {"dpid": struct.unpack_from("!Q", message.data, 8)[0]} if len(message.data) > 8 else {}
 
 
 def _role(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the JSON form of a role request or reply."""
     role = struct.unpack_from("!I", message.data, 8)[0]
     return {"role": ("same", "equal", "primary", "secondary")[role & 3]}
 
 
 def _extended(message: Message, hosts: Hosts) -> dict[str, Any]:
-    """Whole tables are only counted."""
+    """Return the JSON form of an experimenter message, with lists replaced by their length."""
     content = decode_extension(message.data)
     return {
         str(word): len(said) if isinstance(said, list) else said for word, said in content.items()
     }
 
 
-def _nothing(message: Message, hosts: Hosts) -> dict[str, Any]:
+def _no_fields(message: Message, hosts: Hosts) -> dict[str, Any]:
+    """Return the empty JSON form, for message types whose body is not shown."""
     return {}
 
 
 _READ = {
-    int(Type.FLOW_MOD): _flow_mod, int(Type.PACKET_OUT): _packet_out,
-    int(Type.PACKET_IN): _packet_in, int(Type.FLOW_REMOVED): _flow_removed,
-    int(Type.PORT_STATUS): _port_status, int(Type.GROUP_MOD): _group_mod,
-    int(Type.ERROR): _error, int(Type.MULTIPART_REQUEST): _multipart,
-    int(Type.MULTIPART_REPLY): _multipart, int(Type.FEATURES_REPLY): _features,
-    int(Type.EXPERIMENTER): _extended, int(Type.ROLE_REQUEST): _role, int(Type.ROLE_REPLY): _role,
-}  # fmt: skip
+    int(Type.FLOW_MOD): _flow_mod,
+    int(Type.PACKET_OUT): _packet_out,
+    int(Type.PACKET_IN): _packet_in,
+    int(Type.FLOW_REMOVED): _flow_removed,
+    int(Type.PORT_STATUS): _port_status,
+    int(Type.GROUP_MOD): _group_mod,
+    int(Type.ERROR): _error,
+    int(Type.MULTIPART_REQUEST): _multipart,
+    int(Type.MULTIPART_REPLY): _multipart,
+    int(Type.FEATURES_REPLY): _features,
+    int(Type.EXPERIMENTER): _extended,
+    int(Type.ROLE_REQUEST): _role,
+    int(Type.ROLE_REPLY): _role,
+}

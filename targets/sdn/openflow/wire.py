@@ -1,10 +1,4 @@
-"""OpenFlow 1.3 on the wire: the eight-byte header, and cutting a byte stream into messages.
-
-The header says how long a message is, so a stream is cut without understanding it, and
-one message, whatever it says, is one event.  (OpenFlow Switch Specification 1.3.5, section A.1.)
-
-Not here: what the messages mean (`messages.py`).
-"""
+"""The OpenFlow 1.3 message header, and splitting a byte stream into messages (specification 1.3.5, A.1)."""
 
 from __future__ import annotations
 
@@ -67,10 +61,7 @@ class Port(IntEnum):
 
 
 class Malformed(ValueError):
-    """Bytes that are not OpenFlow 1.3.
-
-    code: (error type, error code) of the error message that a switch answers with.
-    """
+    """Bytes that are not valid OpenFlow 1.3. `code` is the (type, code) of the switch's error reply."""
 
     def __init__(self, text: str, code: tuple[int, int] = (1, 6)) -> None:  # BAD_REQUEST, BAD_LEN
         super().__init__(text)
@@ -78,7 +69,7 @@ class Malformed(ValueError):
 
 
 class Message(NamedTuple):
-    """One message: its type, its transaction and all its bytes, header included."""
+    """A raw OpenFlow message: its type, its transaction id and its bytes, including the header."""
 
     type: int
     xid: int
@@ -86,38 +77,42 @@ class Message(NamedTuple):
 
     @property
     def body(self) -> bytes:
-        """What follows the header."""
+        """The message's bytes after the header."""
         return self.data[8:]
 
 
 def pack(kind: int, body: bytes = b"", xid: int = 0) -> bytes:
-    """A message with its header."""
+    """Prefix a message body with its OpenFlow header."""
     return HEADER.pack(VERSION, kind, 8 + len(body), xid) + body
 
 
 def unpack(data: bytes) -> Message:
-    """Exactly one message.  Raises Malformed."""
+    """Parse the header of exactly one message. Raises Malformed."""
     if len(data) < 8:
         raise Malformed(f"{len(data)} bytes are no OpenFlow header")
     version, kind, length, xid = HEADER.unpack_from(data)
     if version != VERSION and kind != Type.HELLO:
         raise Malformed(f"OpenFlow version {version} is not 1.3", (1, 0))
     if length != len(data):
-        raise Malformed(f"the header says {length} bytes, there are {len(data)}")
+        raise Malformed(
+            f"the OpenFlow header gives a length of {length} bytes, but the message has {len(data)}"
+        )
     return Message(kind, xid, data)
 
 
 def split(buffer: bytes) -> tuple[list[bytes], bytes]:
-    """The whole messages at the start of a stream, and the bytes left over.
+    """Split a stream into its complete messages and the remaining bytes.
 
-    Raises Malformed when no next message can be found: the length is below that of a header.
+    Raises Malformed if a length field is smaller than a header.
     """
     messages: list[bytes] = []
     at, size = 0, len(buffer)
     while size - at >= 8:
         length = (buffer[at + 2] << 8) | buffer[at + 3]
         if length < 8:
-            raise Malformed(f"a message of {length} bytes cannot be cut from the stream")
+            raise Malformed(
+                f"an OpenFlow header gives a length of {length} bytes, which is less than a header"
+            )
         if size - at < length:
             break
         messages.append(buffer[at : at + length])

@@ -1,1 +1,1 @@
-"""Which failures of links a network survives without its controller: the best tables, and the real ones."""
+"""Static resilience: which link failures a network survives without help from its controller."""

@@ -1,7 +1,4 @@
-"""`demi resilience`: can switches alone deliver every packet while links fail?  The tables, or why not.
-
-Not here: the decision (`targets/sdn/resilience`).
-"""
+"""The command `demi resilience`, which finds failover tables for a network or shows that none exist."""
 
 from __future__ import annotations
 
@@ -30,7 +27,7 @@ _KINDS = {GROUPS: "fast-failover groups", TABLES: "tables"}
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """One question as the solver takes it.  most: how many links may fail."""
+    """One resilience problem: a topology, a destination `host`, and the `most` links that may fail."""
 
     topology: Topology
     host: str
@@ -43,9 +40,13 @@ def resilience(
     context: typer.Context,
     topology: Annotated[
         str,
-        typer.Argument(help="grid:3, ring:6, another name, or a JSON file.", metavar="TOPOLOGY"),
+        typer.Argument(
+            help="A topology name such as grid:3 or ring:6, or a JSON file.", metavar="TOPOLOGY"
+        ),
     ],
-    to: Annotated[str, typer.Option("--to", help="The host that packets are for.", metavar="HOST")],
+    to: Annotated[
+        str, typer.Option("--to", help="The destination host of the packets.", metavar="HOST")
+    ],
     failures: Annotated[
         str, typer.Option(help="How many links may fail at the same time: a number, or all.")
     ] = "all",
@@ -89,24 +90,25 @@ def resilience(
         progress.update(f"resilience {topology}  {plural(len(list(graph.failures(most))), 'case')}")
         found = synthesis.decide(list(graph.failures(most)))
         if found.possible:
-            return _possible(session, asked, rules, found, out)
+            return _report_possible(session, asked, rules, found, out)
         if found.possible is None:
-            return _unknown(session, asked)
-        return _impossible(session, asked, synthesis, found.certificate)
+            return _report_unknown(session, asked)
+        return _report_impossible(session, asked, synthesis, found.certificate)
 
 
 def _number(failures: str) -> int | None:
-    """How many links may fail; None for all."""
+    """Parse `--failures` into a number of links, or None for `all`."""
     if failures == "all":
         return None
     if not failures.isascii() or not failures.isdigit():
         raise UsageError(
-            f"{failures!r} is no number of links", where="--failures", remedy="1, 2, ... or all"
+            f"{failures!r} is not a number of links", where="--failures", remedy="1, 2, ... or all"
         )
     return int(failures)
 
 
-def _head(asked: Asked) -> list[Line]:
+def _heading(asked: Asked) -> list[Line]:
+    """Return the output line that describes the network and the destination."""
     graph = asked.graph
     size = f"{plural(len(graph.names), 'switch').replace('switchs', 'switches')}, "
     size += plural(len(graph.links), "link")
@@ -117,28 +119,29 @@ def _head(asked: Asked) -> list[Line]:
     ]
 
 
-def _fail(asked: Asked) -> str:
-    """`up to 2 links fail`."""
+def _describe_failures(asked: Asked) -> str:
+    """Describe the assumed failures, as in `up to 2 links fail`."""
     if asked.most == len(asked.graph.links):
         return "any links fail"
     return "1 link fails" if asked.most == 1 else f"up to {asked.most} links fail"
 
 
-def _possible(
+def _report_possible(
     session: CommandSession, asked: Asked, rules: Rules, found: Answer, out: Path | None
 ) -> int:
+    """Print the tables that were found, confirm and save any groups, and return the exit code."""
     from demi.targets.sdn.resilience import groups
     from demi.targets.sdn.resilience.synthesis import Groups
 
     data: dict[str, Any] = {"cases": found.cases}
-    said = f"possible: {_KINDS[asked.kind]} deliver every packet while {_fail(asked)}"
-    cases = f"{count(found.cases)}: a switch that sends, and the links that are down"
-    lines = [*_head(asked), Line("result", said, "good"), Line("cases", cases)]
+    said = f"possible: {_KINDS[asked.kind]} deliver every packet while {_describe_failures(asked)}"
+    cases = f"{count(found.cases)} combinations of a sending switch and failed links"
+    lines = [*_heading(asked), Line("result", said, "good"), Line("cases", cases)]
     if isinstance(rules, Groups):
         table = groups.rows(asked.topology, asked.graph, rules, found.true)
         lost = groups.confirm(asked.topology, asked.host, table, asked.most)
         if lost is not None:  # demi's own mistake, which must not end as "possible"
-            raise AssertionError(f"the groups do not do it: {lost.broken().text}")
+            raise AssertionError(f"the synthesized groups fail in simulation: {lost.broken().text}")
         lines.append(Line("confirmed", "in simulated switches with these groups"))
         data["groups"] = groups.written(asked.topology, asked.host, table)
         shown = [(row.switch, row.came, row.said) for row in table]
@@ -154,7 +157,7 @@ def _possible(
 
 
 def _table(rows: Sequence[tuple[str, str, str]], every: bool) -> list[Line]:
-    """switch, where packets come from, and what is tried."""
+    """Format rows of (switch, ingress, ports to try) as a table, shortened unless `every` is set."""
     shown = rows if every else rows[:ROWS_MAX]
     wide = [
         max([len(head), *(len(row[at]) for row in shown)]) for at, head in ((0, "at"), (1, "from"))
@@ -168,9 +171,10 @@ def _table(rows: Sequence[tuple[str, str, str]], every: bool) -> list[Line]:
     return lines
 
 
-def _unknown(session: CommandSession, asked: Asked) -> int:
+def _report_unknown(session: CommandSession, asked: Asked) -> int:
+    """Report that the solver gave up, and return the exit code."""
     lines = [
-        *_head(asked),
+        *_heading(asked),
         Line("result", "unknown: the solver gave up, which says nothing", "warn"),
     ]
     next_commands = _smaller(asked, max(asked.most - 1, 1))
@@ -178,13 +182,14 @@ def _unknown(session: CommandSession, asked: Asked) -> int:
     return int(ExitCode.NOTHING)
 
 
-def _impossible(
+def _report_impossible(
     session: CommandSession, asked: Asked, synthesis: Synthesis, certificate: Sequence[int]
 ) -> int:
+    """Print a minimal set of failure cases that no tables survive, and return the exit code."""
     graph = asked.graph
     certificate = synthesis.shrink(certificate)
-    said = f"impossible: no {_KINDS[asked.kind]} deliver every packet while {_fail(asked)}"
-    lines = [*_head(asked), Line("result", said, "bad")]
+    said = f"impossible: no {_KINDS[asked.kind]} deliver every packet while {_describe_failures(asked)}"
+    lines = [*_heading(asked), Line("result", said, "bad")]
     lines.append(
         Line(
             "because",
@@ -208,7 +213,7 @@ def _impossible(
 
 
 def _survived(asked: Asked, synthesis: Synthesis) -> int:
-    """The largest number of failures that tables of this kind survive."""
+    """Return the largest number of simultaneous failures that tables of this kind can survive."""
     for most in range(1, asked.most + 1):
         if not synthesis.decide(list(asked.graph.failures(most))).possible:
             return most - 1
@@ -216,6 +221,7 @@ def _survived(asked: Asked, synthesis: Synthesis) -> int:
 
 
 def _command(asked: Asked, most: int, kind: str) -> str:
+    """Return the `demi resilience` command for this network with other options."""
     from demi.console.messages import command
 
     words = ["resilience", asked.topology.name, "--to", asked.host]
@@ -224,13 +230,19 @@ def _command(asked: Asked, most: int, kind: str) -> str:
 
 
 def _smaller(asked: Asked, most: int) -> list[str]:
+    """Return a suggested command that retries with at most `most` failures."""
     return [_command(asked, most, asked.kind)]
 
 
 def _summary(
-    verdict: str, code: ExitCode, asked: Asked, lines: Sequence[Line], next_commands: Sequence[str] = (),
+    verdict: str,
+    code: ExitCode,
+    asked: Asked,
+    lines: Sequence[Line],
+    next_commands: Sequence[str] = (),
     **data: Any,
-) -> Any:  # fmt: skip
+) -> Any:
+    """Build the command's summary message, with the problem's parameters as JSON data."""
     from demi.console.messages import summary
 
     known = {"topology": asked.topology.name, "to": asked.host, "failures": asked.most}

@@ -1,11 +1,7 @@
-"""The question: a destination, switches that send to it, and the sets of links that may be down.
+"""The graph of a static resilience problem: a destination, its sources and the links that may fail.
 
-Links are bits, so a set of failed links is a number, and what a switch knows of the
-failures is that number under the mask of its own links.
-
-Static resilience: tables are fixed before anything fails, and each switch sees only its own links
-(Chiesa et al., "On the resiliency of static forwarding tables", IEEE/ACM Transactions on Networking, 2017).
-Not here: finding tables (`synthesis.py`), checking those of real switches (`real_tables.py`).
+Tables are fixed in advance, and each switch sees only its own links (Chiesa et al., "On the resiliency
+of static forwarding tables", IEEE/ACM Transactions on Networking, 2017). Sets of links are bit masks.
 """
 
 from __future__ import annotations
@@ -20,15 +16,19 @@ from demi.core.errors import TargetError, nearest
 from demi.targets.sdn.network.topology import Topology
 
 HOST = -1
-"""The link by which packets come in that begin here."""
+"""The pseudo-link by which packets from a switch's own hosts enter."""
 FAILURES_MAX = 200_000  # sets of failed links; each is walked from every switch
 
 
 @dataclass(frozen=True)
 class Graph:
-    """names: of the switches.  links: pairs of their positions.  to: where the destination is.
+    """A network as a graph of numbered switches.
 
-    sources: switches at which packets begin.
+    Attributes:
+        names: The names of the switches.
+        links: Each link as a pair of switch indexes.
+        to: The destination's switch.
+        sources: The switches at which packets start.
     """
 
     names: tuple[str, ...]
@@ -38,7 +38,7 @@ class Graph:
 
     @cached_property
     def at(self) -> list[int]:
-        """The links of each switch, as a set of bits."""
+        """The links of each switch, as a bit mask."""
         found = [0] * len(self.names)
         for number, ends in enumerate(self.links):
             for end in ends:
@@ -47,7 +47,7 @@ class Graph:
 
     @cached_property
     def distance(self) -> list[int]:
-        """Links between each switch and the destination."""
+        """The number of hops from each switch to the destination."""
         found, todo = {self.to: 0}, [self.to]
         for here in todo:
             for number in bits(self.at[here]):
@@ -58,12 +58,12 @@ class Graph:
         return [found.get(switch, len(self.names)) for switch in range(len(self.names))]
 
     def far(self, link: int, here: int) -> int:
-        """The other end of a link."""
+        """Return the switch at the other end of a link from `here`."""
         a, b = self.links[link]
         return b if here == a else a
 
     def connected(self, failed: int) -> tuple[int, ...]:
-        """The sources from which links still lead to the destination."""
+        """Return the sources that can still reach the destination when the links in `failed` are down."""
         reached, todo = {self.to}, [self.to]
         for here in todo:
             for number in bits(self.at[here] & ~failed):
@@ -74,18 +74,19 @@ class Graph:
         return tuple(source for source in self.sources if source in reached)
 
     def failures(self, most: int) -> Iterator[int]:
-        """All sets of at most so many failed links, small ones first."""
+        """Yield every bit mask of at most `most` failed links, smallest sets first."""
         for size in range(min(most, len(self.links)) + 1):
             for chosen in combinations(range(len(self.links)), size):
                 yield sum(1 << number for number in chosen)
 
     def said(self, failed: int) -> str:
-        """`s1-s2, s2-s3`; `no link` for none."""
+        """Format a bit mask of links, as in `s1-s2, s2-s3` or `no link`."""
         names = (self.links[number] for number in bits(failed))
         return ", ".join(f"{self.names[a]}-{self.names[b]}" for a, b in names) or "no link"
 
 
 def bits(number: int) -> Iterator[int]:
+    """Yield the positions of the set bits of a number, lowest first."""
     while number:
         low = number & -number
         yield low.bit_length() - 1
@@ -93,9 +94,9 @@ def bits(number: int) -> Iterator[int]:
 
 
 def question(topology: Topology, host: str, failures: int | None) -> tuple[Graph, int]:
-    """The graph for one host, and how many links may fail: all for None.
+    """Build the graph for a destination host, and return it with the number of links that may fail.
 
-    Raises TargetError for an unknown host, or for more cases than can be walked.
+    `failures=None` means all links. Raises TargetError for an unknown host or too many failure cases.
     """
     if host not in topology.at:
         known = nearest(host, list(topology.hosts)) if topology.hosts else "the network has no host"
@@ -120,7 +121,7 @@ def question(topology: Topology, host: str, failures: int | None) -> tuple[Graph
 
 
 def ports(topology: Topology) -> dict[tuple[int, int], int]:
-    """(position of a switch, number of a link) -> the port that the link is plugged into."""
+    """Return the port number for each (switch index, link index)."""
     place = {name: number for number, name in enumerate(topology.switches)}
     found = {}
     for number, (a, p, b, q) in enumerate(topology.links):

@@ -1,7 +1,6 @@
-"""Tables that survive failures, as fast-failover groups of OpenFlow: for people, for programs, for switches.
+"""Turn a solver's failover tables into OpenFlow fast-failover groups, for display and for controllers.
 
-What a solver proposes is put into simulated switches and every failure is walked there
-again, so an error of the translation cannot stay unnoticed.
+The groups are also installed in simulated switches and checked again, to catch translation errors.
 """
 
 from __future__ import annotations
@@ -34,9 +33,11 @@ MAX_LEN = 0xFFFF  # of an output that is no controller: without meaning
 
 
 class Row(NamedTuple):
-    """At a switch, packets that come by a port (0: of its hosts) leave by the first of `tries` that is up.
+    """One failover rule: packets that enter by `port` (0 for hosts) leave by the first live port of
+    `tries`.
 
-    came, said: both in words.
+    Attributes:
+        came, said: The ingress and the ports to try, as text.
     """
 
     switch: str
@@ -47,7 +48,7 @@ class Row(NamedTuple):
 
 
 def rows(topology: Topology, graph: Graph, groups: Groups, true: frozenset[int]) -> list[Row]:
-    """The table of every switch but the one that has the destination."""
+    """Return the failover rules of every switch except the destination's, from the solver's assignment."""
     plug, names = ports(topology), graph.names
     found = []
     for switch, name in enumerate(names):
@@ -66,12 +67,12 @@ def rows(topology: Topology, graph: Graph, groups: Groups, true: frozenset[int])
 
 
 def entered(graph: Graph, switch: int, came: int) -> str:
-    """Where packets come from, in words."""
+    """Name the neighbour from which packets enter a switch by the link `came`, or "its hosts"."""
     return "its hosts" if came == HOST else graph.names[graph.far(came, switch)]
 
 
 def lines(graph: Graph, choices: Iterable[Choice]) -> Iterator[tuple[str, str, str]]:
-    """A table of another kind than groups: switch, where from and what is up, what is taken."""
+    """Format general forwarding choices as (switch, ingress and live links, next hop)."""
     for switch, came, up, out in map(astuple, choices):
         others = ", ".join(graph.names[graph.far(link, switch)] for link in bits(up))
         far = "back" if out == came else graph.names[graph.far(out, switch)]
@@ -79,7 +80,7 @@ def lines(graph: Graph, choices: Iterable[Choice]) -> Iterator[tuple[str, str, s
 
 
 def written(topology: Topology, host: str, table: Iterable[Row]) -> list[dict[str, Any]]:
-    """For controllers: what the switch with that datapath id does with packets for an address."""
+    """Return the failover rules as JSON rows for a controller, with datapath ids and MAC addresses."""
     where, port = topology.at[host]
     mac = ":".join(f"{byte:02x}" for byte in topology.macs[host].to_bytes(6, "big"))
     last = Row(where, 0, (port,), "", "")
@@ -95,17 +96,19 @@ def written(topology: Topology, host: str, table: Iterable[Row]) -> list[dict[st
 
 
 def messages(topology: Topology, host: str, table: list[Row]) -> Iterator[tuple[str, bytes]]:
-    """(switch, message) for each group and flow entry, as a controller would send them."""
+    """Yield (switch, OpenFlow message) for each group and flow entry that implements the rules."""
     mac = topology.macs[host]
     to = ((oxm.ETH_DST, mac, oxm.full_mask(oxm.ETH_DST)),)
     where, port = topology.at[host]
     last = Instructions(apply=(("output", port, MAX_LEN),))
     yield where, encode_flow_mod(FlowMod(ADD, 0, 1, to, last))
     for row in table:
-        buckets = tuple([
-            Bucket((("output", Port.IN_PORT if port == row.port else port, MAX_LEN),), 0, port)
-            for port in row.tries
-        ])  # fmt: skip
+        buckets = tuple(
+            [
+                Bucket((("output", Port.IN_PORT if port == row.port else port, MAX_LEN),), 0, port)
+                for port in row.tries
+            ]
+        )
         group = mac << 16 | row.port
         yield row.switch, encode_group_mod(GroupMod(0, FAILOVER, group, buckets))
         came = ((oxm.IN_PORT, row.port, oxm.full_mask(oxm.IN_PORT)),) if row.port else ()
@@ -114,7 +117,7 @@ def messages(topology: Topology, host: str, table: list[Row]) -> Iterator[tuple[
 
 
 def confirm(topology: Topology, host: str, table: list[Row], most: int) -> Lost | None:
-    """Put the tables into simulated switches and let up to `most` links fail there; None: all arrives."""
+    """Check the rules in simulated switches with up to `most` failed links; return a lost packet or None."""
     wiring = Wiring(topology)
     for name, message in messages(topology, host, table):
         switch = wiring.switches[name]

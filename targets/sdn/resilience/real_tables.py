@@ -1,11 +1,7 @@
-"""The smallest set of links whose failure loses packets that could still arrive, in real tables.
+"""Find the smallest set of link failures that makes the real flow tables lose deliverable packets.
 
-A failure changes the way of a packet only if a switch on its way would do something else, so
-after each walk only those links are tried next, and all sets that matter are found without the others.
-
-A switch notices at once which of its ports are down (fast-failover groups, flooding), and its controller
-has not done anything yet.  Not here: the walk without failures (`check/walk.py`), finding tables
-(`synthesis.py`).
+Only links whose failure would change a packet's path are tried next, which avoids most sets. Switches
+notice their own ports going down immediately, and the controller does not react.
 """
 
 from __future__ import annotations
@@ -28,9 +24,11 @@ Cut = frozenset[Link]
 
 
 class Way(NamedTuple):
-    """Where the copies of a packet went.  used: links whose failure would change it.
+    """Where the copies of a packet went.
 
-    why: what becomes of it where it does not arrive.
+    Attributes:
+        used: The links whose failure would change the result.
+        why: What happens to the packet if it does not arrive.
     """
 
     path: tuple[str, ...]
@@ -41,7 +39,7 @@ class Way(NamedTuple):
 
 
 class Failures:
-    """Walks through the tables of one moment, with some links down."""
+    """Simulates forwarding through the current flow tables with some links assumed down."""
 
     def __init__(self, wiring: Wiring) -> None:
         self._wiring = wiring
@@ -52,7 +50,7 @@ class Failures:
             self._ports[name].append(port)
 
     def walk(self, start: Node, cut: Cut) -> Way:
-        """Where packets that come in there go while these links are down."""
+        """Follow a packet from `start` while the links in `cut` are down."""
         wiring, todo = self._wiring, [start]
         seen: set[Node] = set()
         path: dict[str, None] = {}
@@ -68,7 +66,7 @@ class Failures:
                 continue
             seen.add(node)
             result = self._process(*node, cut)
-            used.update(self._used(node, cut, result))
+            used.update(self._relevant_links(node, cut, result))
             asked = asked or bool(result.controller)
             ends.update(dict.fromkeys(f"they are lost at {node[0]}" for _ in result.lost))
             for output in result.outputs:
@@ -80,15 +78,15 @@ class Failures:
         why = next(iter(ends), f"they end at {node[0]}")
         return Way(tuple(path), frozenset(used), frozenset(arrived), asked, why)
 
-    def _used(self, node: Node, cut: Cut, result: Result) -> Iterator[Link]:
-        """Links of this switch without which it would do something else."""
+    def _relevant_links(self, node: Node, cut: Cut, result: Result) -> Iterator[Link]:
+        """Yield the links of a switch whose failure would change how it forwards this packet."""
         for port in self._ports[node[0]]:
             for link in self._link((node[0], port)):
                 if link not in cut and self._process(*node, cut | {link}) != result:
                     yield link
 
     def _process(self, name: str, headers: Headers, cut: Cut) -> Result:
-        """A switch that sees its ports at these links go down."""
+        """Run a packet through a switch's pipeline, with its ports on the links in `cut` down."""
         switch = self._wiring.switches[name]
         assert switch is not None  # no link leads to one that is down
         down = frozenset([port for link in cut for where, port in link if where == name])
@@ -105,19 +103,20 @@ class Failures:
         return changed.process(headers)
 
     def _link(self, port: Port) -> Iterator[Link]:
-        """The link at a port, by its ends in order; none where a host is or nothing."""
+        """Yield the switch-to-switch link at a port, if there is one."""
         far = self._wiring.far_end(port)
         if isinstance(far, tuple):
             yield (port, far) if port < far else (far, port)
 
     def connected(self, a: str, b: str, cut: Cut) -> bool:
-        """Do links still lead from one switch to the other?"""
+        """Return whether two switches are still connected when the links in `cut` are down."""
         islands = self._islands.get(cut)
         if islands is None:
-            islands = self._islands[cut] = self._parts(cut)
+            islands = self._islands[cut] = self._components(cut)
         return islands[a] == islands[b]
 
-    def _parts(self, cut: Cut) -> Mapping[str, int]:
+    def _components(self, cut: Cut) -> Mapping[str, int]:
+        """Map each switch to its connected component, with the links in `cut` down."""
         wiring = self._wiring
         parts = {name: number for number, name in enumerate(wiring.switches)}
         for near in wiring.cables:
@@ -129,7 +128,7 @@ class Failures:
 
 
 class Lost(NamedTuple):
-    """These packets get lost while these links are down."""
+    """A counterexample: the packets of a pair of hosts are lost while the links in `cut` are down."""
 
     pair: Pair
     cut: Cut
@@ -137,11 +136,11 @@ class Lost(NamedTuple):
 
     @property
     def links(self) -> str:
-        """`s1-s2 and s2-s3`."""
+        """The failed links as text, such as `s1-s2 and s2-s3`."""
         return " and ".join(sorted(f"{a[0]}-{b[0]}" for a, b in self.cut))
 
     def broken(self) -> Broken:
-        """The same as a violation."""
+        """Describe this counterexample as a violation."""
         src, dst = self.pair.src.name, self.pair.dst.name
         text = f"with {self.links} down, packets {src} > {dst} do not arrive, though links lead there: "
         return Broken(
@@ -152,9 +151,8 @@ class Lost(NamedTuple):
 
 
 def smallest(wiring: Wiring, pairs: Iterable[Pair], policy: Policy, most: int) -> Lost | None:
-    """The first pair that the fewest failed links lose, though links still lead from one host to the other.
-
-    most: how many links may fail.  None: packets survive as many failures as that.
+    """Find the fewest failed links, up to `most`, that lose the packets of a still connected pair,
+    or None.
     """
     failures = Failures(wiring)
     todo: list[tuple[Pair, set[Cut]]] = [
@@ -179,21 +177,25 @@ def smallest(wiring: Wiring, pairs: Iterable[Pair], policy: Policy, most: int) -
 
 @dataclass(slots=True)
 class Resilience:
-    """What arrives now still does while up to `most` more links are down, before the controller acts."""
+    """The invariant that packets survive `most` more link failures without the controller's help."""
 
     policy: Policy
     most: int
     name: str = "Resilience"
-    doc: str = "packets still arrive while some links are down, if links lead there"
+    doc: str = "packets between connected hosts still arrive while some links are down"
     _fates: Fates = field(init=False)
 
     def __post_init__(self) -> None:
+        """Create the cache of forwarding outcomes."""
         self._fates = Fates(self.policy, {})
 
     def start(self) -> Memory:
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Search for link failures that lose packets, if the network is quiescent and its tables
+        have changed.
+        """
         assert isinstance(view, NetworkView)
         wiring = view.world.wiring
         stamp = (wiring.version, view.world.tables_version())

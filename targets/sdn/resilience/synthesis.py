@@ -1,16 +1,11 @@
-"""Can tables that never change deliver all packets to which links still lead?  Decided by SAT.
+"""Decide by SAT whether static tables can deliver all packets whose destination is still connected.
 
-A walk that goes round in circles is a clause (one of its choices must be another one), so a
-solver and a walker answer each other until no walk fails, or no choice is left (counterexample-guided
-synthesis; Solar-Lezama et al., ASPLOS'06).
+This is counterexample-guided synthesis (Solar-Lezama et al., ASPLOS'06): each looping path adds a
+clause that one of its choices must differ, until no path fails or the clauses are unsatisfiable. In
+that case, a minimal set of failures is the certificate. This module needs python-sat.
 
-What a switch may look at is a `Rules`:
-- `Groups`: one list of ports per port of entry, of which the first that is up is taken.  These are the
-  fast-failover groups of OpenFlow 1.3.5, section 5.6.1.
-- `Tables`: any function of the port of entry and the links that are up.
-
-Where no table can do it, the failures whose clauses contradict one another are the certificate; each of
-them is needed.  Needs python-sat.
+`Groups` allows one ordered port list per ingress port, like OpenFlow's fast-failover groups (1.3.5,
+section 5.6.1). `Tables` allows any function of the ingress port and the live links.
 """
 
 from __future__ import annotations
@@ -24,14 +19,14 @@ from demi.core.errors import TargetError
 from demi.targets.sdn.resilience.graph import HOST, Graph, bits
 
 CONFLICTS_MAX = 1_000_000
-"""Of the solver in one call; about a minute, after which the answer is unknown."""
+"""The solver's conflict budget per call, about a minute. After that, the answer is unknown."""
 CLAUSES_EACH = 64  # failed walks that are learned from before the solver is asked again
 SOLVER = "g4"  # Glucose 4: assumptions, cores and budgets
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """At a switch, for packets that came by a link, with these links up: the link that is taken."""
+    """A forwarding decision: at `switch`, with ingress link `came` and live links `up`, take link `out`."""
 
     switch: int
     came: int
@@ -40,22 +35,22 @@ class Choice:
 
 
 class Rules(Protocol):
-    """What a table may depend on, as variables of a solver, each of which gets the next number."""
+    """An encoding of one kind of forwarding table as SAT variables."""
 
     variables: Iterator[int]
 
     def choose(self, switch: int, came: int, up: int, true: frozenset[int]) -> int:
-        """The link that is taken where these variables are true."""
+        """Return the output link that a switch takes under the assignment `true`."""
 
     def other(self, choice: Choice) -> list[int]:
-        """Literals of which one is true exactly when another link is taken."""
+        """Return literals of which at least one is true exactly when a different link is taken."""
 
     def rest(self) -> Iterable[list[int]]:
-        """Clauses on variables that are new since the last call."""
+        """Return the structural clauses for variables created since the last call."""
 
 
 class _Preferences:
-    """Links of a switch in the order in which they would be tried without reasons: the nearest first."""
+    """A base for table encodings, which orders each switch's links by distance to the destination."""
 
     def __init__(self, graph: Graph) -> None:
         self.graph = graph
@@ -63,7 +58,7 @@ class _Preferences:
         self._new: list[list[int]] = []
 
     def preferred(self, switch: int, came: int) -> list[int]:
-        """Towards the destination first, back where it came from last."""
+        """Return a switch's links, nearest to the destination first and the ingress link last."""
         graph = self.graph
         return sorted(
             bits(graph.at[switch]),
@@ -71,19 +66,20 @@ class _Preferences:
         )
 
     def rest(self) -> Iterable[list[int]]:
+        """Return the structural clauses for variables created since the last call."""
         new, self._new = self._new, []
         return new
 
 
 class Groups(_Preferences):
-    """A variable for two links at one port of entry: is the less preferred one tried first?"""
+    """The SAT encoding of fast-failover groups, with one variable for the order of each pair of links."""
 
     def __init__(self, graph: Graph) -> None:
         super().__init__(graph)
         self._before: dict[tuple[int, int], dict[tuple[int, int], int]] = {}
 
     def _pairs(self, switch: int, came: int) -> dict[tuple[int, int], int]:
-        """(a, b) -> the literal that says that a is tried before b."""
+        """Return the literal "a is tried before b" for each pair of links, creating them on first use."""
         found = self._before.get((switch, came))
         if found is None:
             found = self._before[switch, came] = {}
@@ -97,6 +93,7 @@ class Groups(_Preferences):
         return found
 
     def choose(self, switch: int, came: int, up: int, true: frozenset[int]) -> int:
+        """Return the first live link in the order that the assignment `true` defines."""
         before, best = self._pairs(switch, came), -1
         for link in bits(up):
             if best < 0 or _holds(before[link, best], true):
@@ -104,11 +101,12 @@ class Groups(_Preferences):
         return best
 
     def other(self, choice: Choice) -> list[int]:
+        """Return the literals that put some other live link before the chosen one."""
         before = self._pairs(choice.switch, choice.came)
         return [before[link, choice.out] for link in bits(choice.up) if link != choice.out]
 
     def order(self, switch: int, came: int, true: frozenset[int]) -> list[int]:
-        """The list of a port of entry."""
+        """Return the full failover order of the links for one ingress of a switch."""
         up, found = self.graph.at[switch], []
         while up:
             found.append(self.choose(switch, came, up, true))
@@ -117,14 +115,16 @@ class Groups(_Preferences):
 
 
 class Tables(_Preferences):
-    """For each port of entry and links that are up, variables: the first that is true names the link."""
+    """The SAT encoding of arbitrary tables: per ingress and set of live links, the first true
+    variable wins.
+    """
 
     def __init__(self, graph: Graph) -> None:
         super().__init__(graph)
         self._rows: dict[tuple[int, int, int], dict[int, int]] = {}
 
     def _row(self, switch: int, came: int, up: int) -> dict[int, int]:
-        """Link -> its variable, the preferred link last: it needs none."""
+        """Return the variable of each live link, with the preferred link last as the default."""
         found = self._rows.get((switch, came, up))
         if found is None:
             links = [link for link in self.preferred(switch, came) if up >> link & 1][::-1]
@@ -132,10 +132,12 @@ class Tables(_Preferences):
         return found
 
     def choose(self, switch: int, came: int, up: int, true: frozenset[int]) -> int:
+        """Return the first link whose variable is true, or else the preferred link."""
         row = self._row(switch, came, up)
         return next((link for link, variable in row.items() if variable in true), [*row][-1])
 
     def other(self, choice: Choice) -> list[int]:
+        """Return the literals that select a link other than the chosen one."""
         row = self._row(choice.switch, choice.came, choice.up)
         links = list(row)
         earlier = [row[link] for link in links[: links.index(choice.out)]]
@@ -143,15 +145,20 @@ class Tables(_Preferences):
 
 
 def _holds(literal: int, true: frozenset[int]) -> bool:
+    """Return whether a SAT literal is satisfied, given the set of true variables."""
     return literal in true if literal > 0 else -literal not in true
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """possible: None when the solver gave up.  true: the variables of the tables.
+    """The result of table synthesis.
 
-    choices: all that packets meet.  cases: how many walks they deliver.
-    certificate: sets of failed links that no tables survive together.
+    Attributes:
+        possible: Whether tables exist, or None if the solver gave up.
+        true: The satisfying assignment.
+        choices: All forwarding decisions that packets encounter.
+        cases: How many combinations of source and failures were checked.
+        certificate: Sets of failed links that no tables survive together.
     """
 
     possible: bool | None
@@ -162,7 +169,7 @@ class Answer:
 
 
 class Synthesis:
-    """The dialogue of solver and walker; what was learned of a failure holds for every later question."""
+    """Counterexample-guided synthesis of failover tables. Learned clauses are kept between calls."""
 
     def __init__(self, graph: Graph, rules: Rules) -> None:
         self._graph, self._rules = graph, rules
@@ -174,7 +181,7 @@ class Synthesis:
         self._learned: set[tuple[int, ...]] = set()
 
     def decide(self, failures: Sequence[int]) -> Answer:
-        """Tables that survive each of these sets of failed links, or the proof that there are none."""
+        """Find tables that survive each of these sets of failed links, or a proof that none exist."""
         graph = self._graph
         for failed in failures:
             if failed not in self._sources:
@@ -199,10 +206,16 @@ class Synthesis:
                 return Answer(True, true, choices, cases)
 
     def _walk_all(
-        self, failures: Sequence[int], at: int, true: frozenset[int],
+        self,
+        failures: Sequence[int],
+        at: int,
+        true: frozenset[int],
         known: dict[tuple[int, int, int], int],
-    ) -> tuple[int, int]:  # fmt: skip
-        """Learn from the next walks that fail, in a circle from `at`.  known: choices that were made."""
+    ) -> tuple[int, int]:
+        """Simulate the failure cases cyclically from index `at`, and learn a batch of clauses.
+
+        Returns the index at which to continue and the number of clauses learned.
+        """
         learned = 0
         for step in range(len(failures)):
             now = (at + step) % len(failures)
@@ -216,7 +229,7 @@ class Synthesis:
     def _walk(
         self, here: int, failed: int, true: frozenset[int], known: dict[tuple[int, int, int], int]
     ) -> list[Choice]:
-        """The choices of a packet that never arrives; none for one that does."""
+        """Follow a packet under an assignment. Return its choices if it loops, or [] if it arrives."""
         graph, came = self._graph, HOST
         way: list[Choice] = []
         seen: set[tuple[int, int]] = set()
@@ -233,7 +246,7 @@ class Synthesis:
         return []
 
     def _learn(self, failed: int, way: Sequence[Choice]) -> bool:
-        """One of these choices must be another one."""
+        """Add the clause that one choice on a looping path must change. Returns False if it is known."""
         if failed not in self._asked:
             self._asked[failed] = next(self._rules.variables)
         clause = sorted({literal for choice in way for literal in self._rules.other(choice)})
@@ -247,7 +260,7 @@ class Synthesis:
         return True
 
     def shrink(self, certificate: Sequence[int]) -> tuple[int, ...]:
-        """Without failures that are not needed: the others alone are still too much."""
+        """Reduce a certificate to a minimal set of failures that is still unsatisfiable."""
         kept = list(certificate)
         for failed in sorted(certificate, key=lambda one: -one.bit_count()):
             if failed in kept:
@@ -258,6 +271,7 @@ class Synthesis:
 
 
 def _solver() -> Any:
+    """Create a SAT solver. Raises TargetError if python-sat is not installed."""
     try:
         from pysat.solvers import Solver
     except ImportError:

@@ -1,12 +1,9 @@
-"""The agent of a switch: it numbers the changes of each port, and says what ports and tables are when asked.
+"""SCL's switch agent, which numbers the changes of each port and reports ports and tables on request.
 
-A number per port is all the order that SCL needs; it must never go back, so an agent that
-begins anew says how often it did.
+A port's numbers must never decrease, so they include how often the agent has restarted. Its messages:
 
-    links  {"PORT": [number, has it a link]}                       when a port changes
-    state  the same for all ports, and what is in the tables       when asked
-
-Not here: who asks (`proxy.py`).
+    links {"PORT": [number, has a link]}     when a port changes
+    state                                    the same for all ports, with the tables, on request
 """
 
 from __future__ import annotations
@@ -23,15 +20,21 @@ LIFE = 1 << 20  # changes of a port in the life of an agent: more than any run h
 
 
 class Agent(Switch):
-    """A switch with its agent.  lives: of each switch, how many agents there were before this one.
+    """A switch with an SCL agent.
 
-    flaws: `agent-restart` (numbers begin at 0 again), `empty-table` (no answer for a table
-    without entries).
+    Attributes:
+        lives: How often each switch's agent has restarted.
+        flaw: The bug to enable: `agent-restart` (numbers start over) or `empty-table` (not reported).
     """
 
     def __init__(
-        self, dpid: int, ports: Mapping[int, bool], table_size: int, lives: dict[int, int], flaw: str = ""
-    ) -> None:  # fmt: skip
+        self,
+        dpid: int,
+        ports: Mapping[int, bool],
+        table_size: int,
+        lives: dict[int, int],
+        flaw: str = "",
+    ) -> None:
         super().__init__(dpid, ports, table_size)
         self._lives = lives
         self._flaw = flaw
@@ -39,17 +42,19 @@ class Agent(Switch):
         lives[dpid] = lives.get(dpid, -1) + 1
 
     def restart(self) -> list[Effect]:
-        """The agent ends and begins anew; the switch goes on.  It has seen no change yet."""
+        """Restart the agent but not the switch, and report all ports with new sequence numbers."""
         self._lives[self.dpid] += 1
         self._numbers = dict.fromkeys(self._numbers, 0)
         return [ToChannel(EVERYBODY, extension({"links": self._links(self._numbers)}))]
 
     def port(self, number: int, state: bool | None) -> list[Effect]:
+        """Change a port's state, and report it with the port's next sequence number."""
         super().port(number, state)
         self._numbers[number] = self._numbers.get(number, 0) + 1
         return [ToChannel(EVERYBODY, extension({"links": self._links([number])}))]
 
     def _links(self, ports: Iterable[int]) -> dict[str, Any]:
+        """Return the sequence number and link state of each of these ports, as JSON."""
         life = 0 if self._flaw == "agent-restart" else self._lives[self.dpid] * LIFE
         up = self.forwarding.ports
         return {
@@ -57,6 +62,7 @@ class Agent(Switch):
         }
 
     def message(self, data: bytes, who: int, now: float) -> list[Effect]:
+        """Answer a proxy's state query with the ports and tables; handle other messages as a plain switch."""
         if len(data) < 8 or data[1] != Type.EXPERIMENTER:
             return super().message(data, who, now)
         try:
@@ -71,11 +77,12 @@ class Agent(Switch):
 
 
 class Agents:
-    """Makes the switches of one run, each with its agent."""
+    """A factory for the switches of one run, each with an SCL agent."""
 
     def __init__(self, flaw: str = "") -> None:
         self._flaw = flaw
         self._lives: dict[int, int] = {}
 
     def __call__(self, dpid: int, ports: Mapping[int, bool], table_size: int) -> Switch:
+        """Create a switch with an agent."""
         return Agent(dpid, ports, table_size, self._lives, self._flaw)

@@ -1,12 +1,7 @@
-"""The design that SCL is compared with: proxies agree on one order of changes before a controller hears of
-any.
+"""The alternative to SCL: proxies order all link changes by Raft before a controller learns of them.
 
-A change is a command to Raft, and a controller is told of it when it is committed; so all controllers see
-one sequence (a replicated state machine), and where no majority can be reached they see nothing at all.
-
-The node is the target `raft`'s own; only its messages and timers are carried here.
-
-Not here: SCL's way (`gossip.py`).
+All controllers see the same sequence, and see nothing while no majority is reachable. The Raft node is
+that of the `raft` target.
 """
 
 from __future__ import annotations
@@ -32,7 +27,7 @@ PROPOSE = "propose"
 
 
 class Consensus:
-    """See `Sharing`.  Its log and votes survive a crash, as on a disk.  members: all proxies."""
+    """A `Sharing` strategy that replicates link changes by Raft among `members`. Its log survives crashes."""
 
     def __init__(self, name: str, members: Sequence[str]) -> None:
         self.name = name
@@ -41,6 +36,7 @@ class Consensus:
         self.start(0.0, False)
 
     def start(self, now: float, again: bool) -> None:
+        """Initialize the proxy's state. After a crash (`again`), the Raft log and votes are kept."""
         self._now = now
         self.log = LinkLog()
         self.fresh: list[Change] = []
@@ -55,27 +51,28 @@ class Consensus:
             self._node.follow(self._context, self._node.term)
         else:
             self._node = RaftNode(VARIANTS["fixed"])
-            self._take(self.name, messages.ChangeConfiguration(self._members))
+            self._deliver(self.name, messages.ChangeConfiguration(self._members))
 
     # ---- what a node of the target `raft` asks of its context
 
     @property
     def _context(self) -> Context:
+        """This object, in its role as the Raft node's actor context."""
         return cast(Context, self)
 
     def send(self, name: str, message: Any) -> None:
-        """A message to another node, or to itself."""
+        """Queue a Raft message for another proxy, or for this one."""
         if name == self.name:
             self._own.append((name, message))
         else:
             self.sent.append((name, between(type(message).__name__, message)))
 
     def forward(self, sender: str, message: Any) -> None:
-        """To itself, as if from `sender`."""
+        """Queue a message for this proxy's Raft node, as if it came from `sender`."""
         self._own.append((sender, message))
 
     def set_timer(self, name: str, after: float) -> None:
-        """Elections begin at different times, or nobody ever wins one."""
+        """Set a Raft timer. Election timeouts are staggered by member, so that one candidate can win."""
         later = self._members.index(self.name) / 2 if name == ELECTION else 0.0
         self._timers[name] = self._now + after * SLOWER * (1 + later)
 
@@ -85,6 +82,7 @@ class Consensus:
     # ---- as a proxy sees it
 
     def report(self, now: float, changes: Sequence[Change]) -> None:
+        """Take link changes from a switch agent, and propose the new ones to Raft."""
         self._now = now
         news = [change for change in changes if self.log.add(change)]
         if news:
@@ -92,6 +90,7 @@ class Consensus:
             self._propose()
 
     def _propose(self) -> None:
+        """Send all uncommitted commands to the Raft leader, if one is known."""
         leader = self.name if self._node.role == LEADER else self._node.leader
         for command in self._open:
             if leader == self.name:
@@ -100,22 +99,25 @@ class Consensus:
                 self.sent.append((leader, between(PROPOSE, command)))
 
     def hear(self, now: float, name: str, said: Any) -> None:
+        """Handle a proposal or a Raft message from another proxy."""
         self._now = now
         label, content = said
         if label == PROPOSE:
             self._append(content)
         else:
-            self._take(name, _message(label, content))
+            self._deliver(name, _decode_message(label, content))
 
     def _append(self, command: str) -> None:
-        """To the log, where this node leads and the command is not there yet."""
+        """Submit a command to the local Raft node, unless its log already has it."""
         if all(entry.command != command for entry in self._node.log):
-            self._take(self.name, messages.ClientMessage(command))
+            self._deliver(self.name, messages.ClientMessage(command))
 
     def deadline(self) -> float:
+        """Return the time of the next Raft timer or retry."""
         return min((*self._timers.values(), self._again))
 
     def tick(self, now: float) -> None:
+        """Retry pending proposals and fire the Raft timers that are due."""
         self._now = now
         if self._again <= now:
             self._again = now + PERIOD
@@ -125,12 +127,13 @@ class Consensus:
             self._node.on_timer(self._context, name)
         self._settle()
 
-    def _take(self, sender: str, message: Any) -> None:
+    def _deliver(self, sender: str, message: Any) -> None:
+        """Deliver a message to the local Raft node, and process the consequences."""
         self._own.append((sender, message))
         self._settle()
 
     def _settle(self) -> None:
-        """Messages to itself arrive, and what is committed by then is told."""
+        """Deliver the Raft node's messages to itself, and publish newly committed link changes."""
         while self._own:
             self._node.on_message(self._context, *self._own.popleft())
         for entry in self._node.log[self._told : self._node.committed]:
@@ -142,8 +145,8 @@ class Consensus:
         self._told = max(self._told, self._node.committed)
 
 
-def _message(label: str, content: Any) -> Any:
-    """A message of Raft from its JSON form."""
+def _decode_message(label: str, content: Any) -> Any:
+    """Rebuild a Raft message from its JSON form."""
     made = getattr(messages, label)(*content)
     if isinstance(made, messages.AppendEntries):
         return made._replace(entries=tuple(messages.Entry(*entry) for entry in made.entries))

@@ -1,10 +1,8 @@
-"""How several controllers are coordinated: not at all, by SCL, or by agreement on one order of events.
+"""Set up the coordination between several controllers, which are themselves the same in each mode.
 
-    none  each controller speaks with every switch that it reaches
-    scl   proxies and agents                                    (`proxy.py`, `agent.py`, `gossip.py`)
-    rsm   the same, but Raft orders what controllers are told   (`consensus.py`)
-
-The controllers are the same in all three, so what differs is what the coordination does.
+none   each controller talks to every switch that it can reach
+scl    proxies and agents gossip link changes
+rsm    as scl, but Raft orders the link changes
 """
 
 from __future__ import annotations
@@ -31,7 +29,7 @@ FLAWS = ("digest-gap", "agent-restart", "empty-table")
 
 
 def check_coordination(config: Config) -> None:
-    """Raises TargetError for what is not known."""
+    """Raise TargetError if the coordination options are unknown or inconsistent."""
     way, flaw = config["coordination"], config["flaw"]
     if way not in WAYS:
         raise TargetError(f"there is no coordination {way!r}", remedy=nearest(way, WAYS))
@@ -45,7 +43,7 @@ def check_coordination(config: Config) -> None:
 
 
 def coordinated(config: Config, controllers: Sequence[Controller]) -> Sequence[Controller]:
-    """The controllers as the network sees them."""
+    """Wrap the controllers in the proxies or observers that the configuration requires."""
     check_coordination(config)
     size, names = config["table_size"], [controller.name for controller in controllers]
     if config["replay_orders"] or (config["eventual"] and config["coordination"] == "none"):
@@ -54,6 +52,7 @@ def coordinated(config: Config, controllers: Sequence[Controller]) -> Sequence[C
         return controllers
 
     def sharing(name: str) -> Sharing:
+        """Create the strategy by which the proxy `name` shares link changes: Raft or gossip."""
         if config["coordination"] == "rsm":
             return Consensus(name, names)
         return Gossip([other for other in names if other != name], config["flaw"] == "digest-gap")
@@ -62,14 +61,14 @@ def coordinated(config: Config, controllers: Sequence[Controller]) -> Sequence[C
 
 
 def switches(config: Config) -> Callable[[], MakeSwitch]:
-    """What makes the switches of a run: with agents where there are proxies."""
+    """Return a function that gives each run its switch factory, with agents if there are proxies."""
     if config["coordination"] == "none":
         return lambda: Switch
     return lambda: Agents(config["flaw"])
 
 
 def domains(config: Config) -> list[list[str]]:
-    """The switches that each controller reaches, as in `s1,s2 s3`; [] where each reaches all."""
+    """Parse which switches each controller reaches, as in `s1,s2 s3`. [] means that each reaches all."""
     found = [[] if word == NOBODY else word.split(",") for word in config["domains"].split()]
     known = find_topology(config["topology"]).switches
     for name in [name for domain in found for name in domain]:
@@ -77,5 +76,5 @@ def domains(config: Config) -> list[list[str]]:
             raise TargetError(f"domains: there is no switch {name!r}", remedy=nearest(name, known))
     if found and len(found) != config["controllers"]:
         text = f"{len(found)} domains for {config['controllers']} controllers"
-        raise TargetError(text, remedy="write one for each controller, such as s1,s2 s3")
+        raise TargetError(text, remedy='give one domain for each controller, as in "s1,s2 s3"')
     return found

@@ -1,9 +1,6 @@
-"""How proxies come to know the same changes: each tells the others what it has, and they send what it lacks.
+"""Gossip between SCL proxies: each sends a digest of its log, and the others reply with what it lacks.
 
-Nobody waits for anybody, so each part of a network that is cut in two goes on with what
-it knows.
-
-Not here: an order that all agree on (`consensus.py`).
+No proxy waits for another, so each side of a partition carries on with what it knows.
 """
 
 from __future__ import annotations
@@ -19,10 +16,12 @@ PERIOD = 5.0  # seconds between two digests; each makes a run longer
 
 
 class Sharing(Protocol):
-    """What a proxy does with what agents tell it, and with what other proxies say.
+    """The protocol by which a proxy shares link changes with the other proxies.
 
-    log: all that it heard of.  fresh: changes that its controller may be told now; the proxy takes them out.
-    sent: messages for other proxies; the proxy takes them out.
+    Attributes:
+        log: All changes that it has learned.
+        fresh: Changes ready for its controller; the proxy removes them.
+        sent: Messages for other proxies; the proxy removes them.
     """
 
     log: LinkLog
@@ -30,28 +29,28 @@ class Sharing(Protocol):
     sent: list[tuple[str, Between]]
 
     def start(self, now: float, again: bool) -> None:
-        """The proxy begins, or begins again after a crash."""
+        """Initialize the state, at first start or, if `again` is set, after a crash."""
 
     def report(self, now: float, changes: Sequence[Change]) -> None:
-        """An agent tells of these."""
+        """Take link changes that a switch agent has reported."""
 
     def hear(self, now: float, name: str, said: Any) -> None:
-        """Another proxy says something: the content of a `Between`."""
+        """Handle the decoded content of a datagram from the proxy `name`."""
 
     def deadline(self) -> float:
-        """When `tick` is due."""
+        """Return the time at which `tick` must next be called."""
 
     def tick(self, now: float) -> None:
-        """That time has come."""
+        """Do the periodic work that is due at `now`."""
 
 
 def between(label: str, content: Any) -> Between:
-    """A message from proxy to proxy."""
+    """Encode a labelled JSON message from one proxy to another."""
     return Between(json.dumps([label, content]).encode(), label=label)
 
 
 class Gossip:
-    """See `Sharing`.  others: names of the other proxies.  gap: see `LinkLog`."""
+    """A `Sharing` strategy that gossips with the proxies `others`. `gap` enables a bug of `LinkLog`."""
 
     def __init__(self, others: Sequence[str], gap: bool = False) -> None:
         self._others = others
@@ -59,15 +58,18 @@ class Gossip:
         self.start(0.0, False)
 
     def start(self, now: float, again: bool) -> None:
+        """Start with an empty log, and schedule the first digest."""
         self.log = LinkLog(self._gap)
         self.fresh: list[Change] = []
         self.sent: list[tuple[str, Between]] = []
         self._due = now + PERIOD
 
     def report(self, now: float, changes: Iterable[Change]) -> None:
+        """Add link changes to the log, and queue those that are the newest of their port."""
         self.fresh += [change for change in changes if self.log.add(change)]
 
     def hear(self, now: float, name: str, said: Any) -> None:
+        """Add the changes that another proxy sent, or answer its digest with those it lacks."""
         label, content = said
         if label == "lacking":
             self.report(now, [Change(*change) for change in content])
@@ -75,8 +77,10 @@ class Gossip:
             self.sent.append((name, between("lacking", lacking)))
 
     def deadline(self) -> float:
+        """Return when the next digest is due."""
         return self._due
 
     def tick(self, now: float) -> None:
+        """Send this log's digest to every other proxy."""
         self._due = now + PERIOD
         self.sent += [(name, between("digest", self.log.digest())) for name in self._others]

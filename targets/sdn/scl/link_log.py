@@ -1,9 +1,6 @@
-"""What a proxy knows of the links: the numbered changes of each port, and what another log lacks of them.
+"""A proxy's log of numbered port changes.
 
-A log is a set of numbers per port, so its digest is the ranges of numbers that it has, and
-two proxies need not have heard anything in the same order.
-
-The digest of 1, 2, 4 is `[[1, 2], [4, 4]]`.
+Its digest lists the ranges of numbers that it has for each port: 1, 2, 4 gives `[[1, 2], [4, 4]]`.
 """
 
 from __future__ import annotations
@@ -14,7 +11,7 @@ from typing import NamedTuple
 
 
 class Change(NamedTuple):
-    """A port got or lost its link.  number: which of its changes this was."""
+    """A port's link going up or down, with the port's sequence `number` for that change."""
 
     dpid: int
     port: int
@@ -23,38 +20,42 @@ class Change(NamedTuple):
 
 
 Digest = Mapping[str, Sequence[tuple[int, int | None]]]
-"""`dpid:port` -> the ranges of numbers, first and last; None: all that follow."""
+"""For each `dpid:port`, the inclusive ranges of known sequence numbers; None means unbounded."""
 
 
 class LinkLog:
-    """gap: the defect `digest-gap`: where only the newest number follows a hole, the digest claims the hole
-    and all that will follow."""
+    """The port changes that a proxy knows.
+
+    `gap` enables the bug `digest-gap`: if only the newest number follows a hole, the digest claims the
+    hole and all later numbers.
+    """
 
     def __init__(self, gap: bool = False) -> None:
         self._gap = gap
         self._ports: dict[tuple[int, int], dict[int, bool]] = {}
 
     def add(self, change: Change) -> bool:
-        """Keep a change; is it the newest of its port?"""
+        """Add a change, and return whether it is the newest of its port."""
         known = self._ports.setdefault(change[:2], {})
         newest = change.number > max(known, default=-1)
         known.setdefault(change.number, change.up)
         return newest
 
     def ports(self, dpid: int) -> dict[int, bool]:
-        """Port -> has it a link, by the newest change."""
+        """Return the latest known link state of each port of a switch."""
         return {
             port: known[max(known)] for (where, port), known in self._ports.items() if where == dpid
         }
 
     def digest(self) -> Digest:
-        """What this log has, in short."""
+        """Return the ranges of sequence numbers that this log has for each port."""
         return {
             f"{dpid}:{port}": self._ranges(sorted(known))
             for (dpid, port), known in sorted(self._ports.items())
         }
 
     def _ranges(self, numbers: list[int]) -> list[tuple[int, int | None]]:
+        """Compress sorted sequence numbers into inclusive ranges."""
         ends = [place for place, (a, b) in enumerate(pairwise(numbers), 1) if b - a > 1]
         found = [(numbers[a], numbers[b - 1]) for a, b in pairwise([0, *ends, len(numbers)])]
         if self._gap and len(found) > 1 and found[-1][0] == found[-1][1]:
@@ -62,7 +63,7 @@ class LinkLog:
         return [*found]
 
     def lacking(self, digest: Digest) -> Iterator[Change]:
-        """The changes that a log with this digest does not have, in order."""
+        """Yield, in order, the changes in this log that the digest does not cover."""
         for (dpid, port), known in sorted(self._ports.items()):
             ranges = digest.get(f"{dpid}:{port}", ())
             for number, up in sorted(known.items()):

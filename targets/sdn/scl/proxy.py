@@ -1,13 +1,8 @@
-"""The proxy of a controller: the only one that its controller speaks with, and that speaks for it.
+"""SCL's proxy, which stands between one controller and the switch agents.
 
-    an agent reports a change  ->  it enters the log  ->  the controller is told, as if by its switch
-    the controller changes an entry  ->  the proxy notes that, and passes it on to the agent
-    every 5 s: ask agents for their ports and tables, and put right what differs from what is wanted
-
-The controller sees every switch that anybody ever reported, reachable or not, so it needs
-to know nothing of the control network, and an ordinary one works.
-
-Not here: how changes reach other proxies (`gossip.py`, `consensus.py`).
+It logs the port changes that agents report, and presents them to the controller as switch messages. It
+forwards the controller's table changes to the agents. Every 5 seconds, it queries the agents and
+repairs their tables. The controller sees every switch ever reported, so it needs no modification.
 """
 
 from __future__ import annotations
@@ -31,15 +26,16 @@ FROM_SWITCHES = frozenset((Type.PACKET_IN, Type.FLOW_REMOVED))  # passed on to t
 
 
 class Proxy(Wrapped):
-    """A controller with its proxy.  sharing: see `Sharing`.  table_size: entries per table of a switch."""
+    """A controller wrapped in an SCL proxy, which exchanges link changes with other proxies by `sharing`."""
 
     def __init__(self, inner: Controller, sharing: Sharing, table_size: int = TABLE_SIZE) -> None:
         super().__init__(inner)
         self._sharing = sharing
         self._table_size = table_size
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
+        """Clear the proxy's shadow switches, connections and queues."""
         self._imagined = Imagined(self.inner, self._table_size)
         self._reached: set[int] = set()  # agents
         self._inbox: list[tuple[int | str, bytes]] = []
@@ -49,62 +45,75 @@ class Proxy(Wrapped):
     # ---- the life of a run
 
     def start(self, seed: int) -> None:
+        """Start the controller and the proxy for a new run."""
         super().start(seed)
         self._sharing.start(self.now, False)
-        self._begin()
+        self._reset()
 
     def restart(self) -> None:
+        """Restart the controller and the proxy after a crash."""
         super().restart()
         self._sharing.start(self.now, True)
-        self._begin()
+        self._reset()
 
     def crash(self) -> None:
+        """Crash the controller, and discard the proxy's volatile state."""
         super().crash()
-        self._begin()
+        self._reset()
 
     # ---- agents and other proxies
 
     def connect(self, dpid: int) -> bool:
+        """Mark a switch agent as reachable. Returns False if the controller is down."""
         if self.alive:
             self._reached.add(dpid)
         return self.alive
 
     def disconnect(self, dpid: int) -> None:
+        """Mark a switch agent as unreachable, without telling the controller."""
         self._reached.discard(dpid)
 
     def leave(self, dpid: int) -> bool:
+        """Return False: a proxy does not support half-open channels."""
         return False  # datagrams know no connection that could be half open
 
     def feed(self, dpid: int, data: bytes) -> None:
+        """Queue a message from a switch agent until `quiesce`."""
         if self.alive:
             self._inbox.append((dpid, data))
 
     def hear(self, name: str, message: Between) -> None:
+        """Queue a datagram from another proxy until `quiesce`."""
         if self.alive:
             self._inbox.append((name, message.data))
 
     def collect(self) -> list[tuple[int, bytes]]:
+        """Return the (datapath id, message) pairs for the agents since the last call."""
         found, self._out = self._out, []
         return found
 
     def closed(self) -> list[int]:
+        """Return []: a proxy never closes a channel."""
         return []
 
     def said(self) -> list[tuple[str, Between]]:
+        """Return the datagrams for other proxies since the last call."""
         found, self._sharing.sent = self._sharing.sent, []
         return found
 
     def quiesce(self) -> None:
+        """Process all queued messages, running the controller after each."""
         inbox, self._inbox = self._inbox, []
         for sender, data in inbox:
             if isinstance(sender, str):
                 self._sharing.hear(self.now, sender, json.loads(data))
             else:
-                self._agent(sender, data)
-            self._run()
-        self._run()
+                self._on_agent_message(sender, data)
+            self._run_controller()
+        self._run_controller()
 
-    def _agent(self, dpid: int, data: bytes) -> None:
+    def _on_agent_message(self, dpid: int, data: bytes) -> None:
+        """Handle an agent's message: log its link changes, and repair its table if it reports one."""
         if data[1] == Type.HELLO:
             self._out.append((dpid, ASK))
         elif data[1] in FROM_SWITCHES:
@@ -120,8 +129,8 @@ class Proxy(Wrapped):
 
     # ---- the controller
 
-    def _run(self) -> None:
-        """The controller is told what it may know, and runs to rest; its changes go to the agents."""
+    def _run_controller(self) -> None:
+        """Pass new link changes to the controller, run it, and queue its changes for the reachable agents."""
         fresh, self._sharing.fresh = self._sharing.fresh, []
         news: dict[int, dict[int, bool]] = {}
         for change in fresh:
@@ -134,6 +143,7 @@ class Proxy(Wrapped):
     # ---- time
 
     def deadline(self) -> float | None:
+        """Return the time of the next timer of the proxy or its controller, or None if it is down."""
         if not self.alive:
             return None
         own = min(self._due, self._sharing.deadline())
@@ -141,15 +151,17 @@ class Proxy(Wrapped):
         return own if inner is None else min(own, inner)
 
     def advance(self, seconds: float) -> None:
+        """Advance time by `seconds`, firing the timers of the proxy and its controller in order."""
         end = self.now + seconds
         while (due := min(self._due, self._sharing.deadline())) <= end:
             self.inner.advance(max(0.0, due - self.now))
-            self._run()
+            self._run_controller()
             self._tick(due)
         self.inner.advance(max(0.0, end - self.now))
-        self._run()
+        self._run_controller()
 
     def _tick(self, now: float) -> None:
+        """Do the periodic work that is due: share the log, and query the agents."""
         if self._sharing.deadline() <= now:
             self._sharing.tick(now)
         if self._due <= now:
@@ -159,12 +171,15 @@ class Proxy(Wrapped):
     # ---- what it knows and wants
 
     def heard(self, dpid: int) -> Mapping[int, bool]:
+        """Return a switch's port states according to the proxy's log."""
         return self._sharing.log.ports(dpid)
 
     def told(self, dpid: int) -> Mapping[int, bool]:
+        """Return a switch's port states as the controller has been told them."""
         known = self._imagined.switches.get(dpid)
         return known.forwarding.ports if known is not None else {}
 
     def wants(self, dpid: int) -> frozenset[bytes]:
+        """Return the flow entries and groups that the controller wants on a switch."""
         known = self._imagined.switches.get(dpid)
         return content(known) if known is not None else frozenset()

@@ -166,7 +166,7 @@ def test_a_setting_that_cannot_be(settings: dict[str, object], said: str) -> Non
         ('{"waypoint": [["h1", "h3", "s2"], ["h1", "h3", "s1"]]}', "through s2 and through s1"),
         ('{"isolate": [["h1", "h3"]], "isolate": []}', "'isolate' is there twice"),
         ('{"isolate": [["h1", "h1"]]}', "about two hosts"),
-        ('{"isolate": "h1"}', "is a list of rules"),
+        ('{"isolate": "h1"}', "must be a list of rules"),
     ],
 )
 def test_a_policy_that_cannot_be(policy: str, said: str) -> None:

@@ -260,15 +260,15 @@ def test_topologies(name: str, switches: int, hosts: int, links: int) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ('{"hosts": {"h1": "9x"}}', "host h1 names '9x', which is no name"),
-        ('{"hosts": {"c1": "s1"}}', "host c1 names 'c1', which is no name"),
-        ('{"hosts": {"h1": ["s1"]}}', "which is no name"),
+        ('{"hosts": {"h1": "9x"}}', "host h1 names '9x', not a valid host or switch name"),
+        ('{"hosts": {"c1": "s1"}}', "host c1 names 'c1', not a valid host or switch name"),
+        ('{"hosts": {"h1": ["s1"]}}', "not a valid host or switch name"),
         ('{"host": {"h1": "s1"}}', "has no 'host'"),
-        ('{"hosts": {"s1": "s1"}}', "'s1' is a host and a switch"),
+        ('{"hosts": {"s1": "s1"}}', "both a host and a switch"),
         ('{"switches": {"s1": 0}, "hosts": {"h1": "s2"}}', "host h1 names an unknown switch 's2'"),
         ('{"switches": {"a": 3, "b": 3}}', "a and b have the same datapath id 3"),
-        ('{"switches": {"a": -1}}', "switch a has no datapath id -1"),
-        ('{"switches": {"a": 1, "b": 2}, "links": [["a", "b"], ["b", "a"]]}', "once more"),
+        ('{"switches": {"a": -1}}', "switch a has an invalid datapath id -1"),
+        ('{"switches": {"a": 1, "b": 2}, "links": [["a", "b"], ["b", "a"]]}', "a second link"),
         (
             '{"hosts": {"h1": "s1"}, "links": [["s1", "h1"]]}',
             "link 1 joins switches, and 'h1' is a host",
