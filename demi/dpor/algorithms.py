@@ -1,26 +1,22 @@
-"""What each depth-first algorithm plans at a race, delay bounding, which plans nothing, and stateful search.
+"""The depth-first exploration algorithms, delay bounding and stateful search.
 
-*Naive*: every interleaving, the ground truth that the others are compared with.
+*Naive* runs every interleaving. It is the reference for the others.
 
-*Classic DPOR*: Flanagan and Godefroid, POPL 2005, with sleep sets, repaired.  The original adds any
-process that leads to the racing event; together with sleep sets that loses classes (10 of 12 on three
-writers in a row).  Chosen here: an initial of the reversing continuation that happens before the racing
-event, which always exists.
+*Classic DPOR* is Flanagan and Godefroid (POPL 2005), with sleep sets. The original adds any process
+that leads to the racing event, which loses classes when combined with sleep sets. This version adds an
+initial of the reversing continuation that happens before the racing event; one always exists.
 
-*Source-DPOR*: Abdulla, Aronis, Jonsson, Sagonas, POPL 2014, algorithm 1.  To reverse a race it is enough
-that some initial of the reversing continuation is tried at the node before it.  Every maximal execution
-is explored once; what may be wasted are runs that end in sleep-set blocks.
+*Source-DPOR* is algorithm 1 of Abdulla, Aronis, Jonsson and Sagonas (POPL 2014). To reverse a race, it
+tries some initial of the reversing continuation. It explores each maximal execution once, but some runs
+may end blocked by sleep sets.
 
-*Delay bounding*: Emmi, Qadeer, Rakamaric, POPL 2011.  Most schedules that matter are the base schedule
-with a few delays: O(n^D) for n steps and D delays, for any number of nodes.  The base order is part of
-the definition: *rotating* is a queue whose head a delay moves to the end; *fixed* is oldest first, where
-a delay skips an event.  Delays belong to a schedule and not to its class, so nothing is reduced here.
+*Delay bounding* (Emmi, Qadeer and Rakamaric, POPL 2011) runs a base schedule with up to D delays, which
+gives O(n^D) schedules of n steps. With the *rotating* base order, a delay moves the head of a queue to
+its end; with *fixed*, it skips the oldest event. Equivalent schedules are not merged.
 
-*Stateful*: every reachable state once, breadth first, which makes the first violation found a shortest one.
-Where many histories lead to one state (small protocols), counting states beats counting classes.  A state is
-what the world holds, what the invariants remember and what the bounds have used up (`state_identity.py`).
-Every step of every state is taken, so properties of several nodes at one moment are covered in full; nothing
-is reduced.
+*Stateful* search visits every reachable state once, breadth first, so its first violation is a shortest
+one. A state comprises the world, the invariants' memory and the bounds' counters (`state_identity.py`).
+It takes every transition, so it fully covers properties that compare several nodes at one moment.
 """
 
 from __future__ import annotations
@@ -46,7 +42,11 @@ from demi.scheduler.record import Taken
 
 
 def on_race_source(frame: SearchFrame, history: Execution, f: int, e: int) -> None:
-    """frame: before f.  Plan an initial of v = notdep(f, e) . e unless one is planned."""
+    """Reverse the race between positions `f` and `e` as source-DPOR does.
+
+    At `frame`, the node before `f`, plan an initial of v = notdep(f, e) . e unless one is already
+    planned.
+    """
     events, planned = history.events, frame.planned
     before = 0 if e == f + 1 else history.not_after(f, e)
     if not before:
@@ -56,7 +56,8 @@ def on_race_source(frame: SearchFrame, history: Execution, f: int, e: int) -> No
             if history.relation.dynamic:
                 frame.retry_if_wider(event, history.footprints[f], history.footprints[e])
         return
-    # where e may touch something else without f, it is no initial of more than itself
+    # With a state-dependent relation, e may have another footprint without f. It then counts as an
+    # initial only if nothing else precedes it.
     initials = history.initials(before if history.relation.dynamic else before | 1 << e)
     for at in initials:
         if events[at] in planned:
@@ -64,19 +65,25 @@ def on_race_source(frame: SearchFrame, history: Execution, f: int, e: int) -> No
     first = events[initials[0]]
     if first in frame.enabled:
         frame.plan(first)
-    else:  # not by the relation of any world here; lose nothing
+    # This cannot happen with the built-in worlds. Trying everything keeps the search complete.
+    else:
         frame.plan_all()
 
 
 def walk_source(space: Space, tally: ExecutionTally, first: First = lowest) -> Walk:
-    """Source sets and sleep sets."""
+    """Create a source-DPOR search with sleep sets."""
     return Walk(space, tally, on_race_source, first=first)
 
 
 def on_race_classic(frame: SearchFrame, history: Execution, f: int, e: int) -> None:
-    """frame: before f.  Plan an initial of v that is e or happens before e, unless one is planned."""
+    """Reverse the race between positions `f` and `e` as classic DPOR does.
+
+    At `frame`, the node before `f`, plan an initial that is `e` or happens before it, unless one is
+    planned.
+    """
     events, before = history.events, history.not_after(f, e)
-    dynamic = history.relation.dynamic  # e may touch something else without f: see `on_race_source`
+    # e may have another footprint without f; see `on_race_source`.
+    dynamic = history.relation.dynamic
     if dynamic and not before and events[e] in frame.enabled:
         frame.retry_if_wider(events[e], history.footprints[f], history.footprints[e])
     past = history.past[e] | 1 << e
@@ -91,12 +98,12 @@ def on_race_classic(frame: SearchFrame, history: Execution, f: int, e: int) -> N
 
 
 def walk_classic(space: Space, tally: ExecutionTally, first: First = lowest) -> Walk:
-    """Persistent sets and sleep sets."""
+    """Create a classic DPOR search, with persistent sets and sleep sets."""
     return Walk(space, tally, on_race_classic, first=first)
 
 
 def walk_naive(space: Space, tally: ExecutionTally, first: First = lowest) -> Walk:
-    """No reduction and no sleep sets."""
+    """Create a search of all interleavings, without any reduction."""
     return Walk(space, tally, None, sleeping=False, first=first)
 
 
@@ -107,8 +114,11 @@ ORDERS = ("rotating", "fixed")
 class Turn:
     """A node of a delay-bounded search.
 
-    order: what may happen here, in the base order.  tries: how many of them the delays that are left reach.
-    spent: delays on the way here.  at: which of them was taken last.
+    Attributes:
+        order: The enabled events, in the base order.
+        tries: How many of them the remaining delays can reach.
+        spent: The delays used on the path to this node.
+        at: The index of the event taken last.
     """
 
     order: list[Event]
@@ -119,10 +129,12 @@ class Turn:
 
 
 class DelayWalk:
-    """One search with at most `delays` delays per run.
+    """A search of all schedules with at most `delays` delays.
 
-    classes: their ids.  last: the run that was counted last, as the place of each of its steps in the base
-    order; where this is set before `run`, the search goes on behind that run.
+    Attributes:
+        classes: The ids of the equivalence classes seen.
+        last: The last run counted, as each step's index in the base order. If it is set before `run`,
+            the search resumes after that run.
     """
 
     def __init__(
@@ -138,26 +150,26 @@ class DelayWalk:
         self._rotating = order == "rotating"
 
     def run(self) -> None:
-        """Walk all schedules.  Raises `Stop`."""
+        """Run all schedules within the delay bound. Raises `Stop` if the search ends early."""
         self.tally.start(self.space)
-        way = self.last or ()  # to the last run that was counted, which is taken once more
-        path = self._down([], [], 0, way)
+        way = self.last or ()  # A resumed search first replays the last run that was counted.
+        path = self._run_to_end([], [], 0, way)
         if self.last is None:
-            self._end(path)
+            self._count_run(path)
         while path:
             turn = path[-1]
             self.space.history.pop()
             if turn.at + 1 < turn.tries:
                 self.space.load(turn.saved, len(path) - 1)
-                self._down(path, *self._take(turn, turn.at + 1))
-                self._end(path)
+                self._run_to_end(path, *self._take(turn, turn.at + 1))
+                self._count_run(path)
             else:
                 path.pop()
 
-    def _down(
+    def _run_to_end(
         self, path: list[Turn], queue: Sequence[Event], spent: int, way: Sequence[int] = ()
     ) -> list[Turn]:
-        """To the end of a run: by the base order, or first by the places of `way`."""
+        """Extend `path` to the end of a run, following the indexes in `way` and then the base order."""
         space = self.space
         while True:
             enabled = space.enabled()
@@ -177,7 +189,7 @@ class DelayWalk:
             path.append(turn)
 
     def _take(self, turn: Turn, at: int) -> tuple[list[Event], int]:
-        """Take what comes after `at` delays; returns the queue behind it and the delays spent."""
+        """Take the event that `at` delays select, and return the remaining queue and the total delays."""
         space, order = self.space, turn.order
         turn.at = at
         space.advance(order[at])
@@ -186,7 +198,8 @@ class DelayWalk:
         ahead, behind = order[:at], order[at + 1 :]
         return (behind + ahead if self._rotating else ahead + behind), turn.spent + at
 
-    def _end(self, path: list[Turn]) -> None:
+    def _count_run(self, path: list[Turn]) -> None:
+        """Count the finished run as complete, or as cut off by the step bound."""
         space = self.space
         self.classes.add(space.history.class_id())
         self.last = tuple([turn.at for turn in path])
@@ -198,21 +211,26 @@ class DelayWalk:
 
 
 StateKey = Callable[[World], Hashable]
-"""What identifies a state of a world, where the digest is not wanted (symmetry, speed)."""
+"""A function that identifies a world's state instead of its digest, for symmetry or speed."""
 
 CHECK_EVERY = 256
 FREEZE_EVERY = 512
-"""States; all that is kept of them is kept to the end: no use in looking at it again."""
+"""After this many new states, the garbage collector is told to stop scanning them: they are never freed."""
 
 
 class ClockRead(Exception):
-    """A node read its clock for the first time: from now on clocks are part of a state; start over."""
+    """Restarts a stateful search, because a node has read its clock and clocks must now be part of states."""
 
 
 @dataclass(frozen=True, slots=True)
 class States:
-    """states: unique ones, the initial one included.  transitions: steps taken.  depth: of the deepest
-    state, on its shortest path, in steps.  cut: states at the bound on steps that have a next step.
+    """The result of a stateful search.
+
+    Attributes:
+        states: The distinct states, including the initial one.
+        transitions: The steps taken.
+        depth: The largest distance of a state from the initial one.
+        cut: The states at the step bound that still have a next step.
     """
 
     states: int
@@ -225,16 +243,18 @@ class States:
 
 
 Step = tuple[int, Event]
-"""The state that a state was first reached from, and the event that led there."""
+"""The parent state from which a state was first reached, and the event that led there."""
 BEGINNING: Step = (-1, (-1, -1, -1, -1))
 
 
 class StateSearch:
-    """One breadth-first search over a space.
+    """A breadth-first search over all reachable states.
 
-    steps: that led to each state, in the order in which states were found.  done: after the last state whose
-    steps were all taken, its number plus one, with the states, transitions and cut states up to there.
-    graph: for obligations, in worlds whose loops can be recognized.
+    Attributes:
+        steps: The step that led to each state, in order of discovery.
+        done: The counts of expanded states, states, transitions and cut states, as of the last full
+            expansion.
+        graph: The transitions, kept for finding livelocks if the world can recognize loops.
     """
 
     def __init__(self, space: Space, key: StateKey | None = None) -> None:
@@ -244,7 +264,8 @@ class StateSearch:
         self.clocks = reads_clock(space.world)
         self._index: dict[Hashable, int] = {}
         self.steps: list[Step] = []
-        self._waiting: deque[tuple[int, Mark, int]] = deque()  # number, mark, depth
+        # (state number, saved position, depth)
+        self._waiting: deque[tuple[int, Mark, int]] = deque()
         self._owed = [i for i, one in enumerate(space.invariants) if isinstance(one, Obligation)]
         space.invariants = tuple(
             [replace(o, loops=False) if isinstance(o, Obligation) else o for o in space.invariants]
@@ -259,9 +280,9 @@ class StateSearch:
         self.done = (0, 1, 0, 0)
 
     def go_on(self, steps: Sequence[Step], done: tuple[int, int, int, int]) -> None:
-        """Stand where an earlier search of the same stood, by one step for each state that it had found.
+        """Resume an earlier search by replaying the step that led to each of its states.
 
-        Raises DivergenceError when a step does not lead to a state of its own again.
+        Raises DivergenceError if a step no longer leads to a new state.
         """
         expanded, _, self.transitions, self.cut = self.done = done
         marks = {0: self._waiting.pop()}
@@ -277,7 +298,9 @@ class StateSearch:
                 self.space.take(event)
                 self._add((parent, event), depth + 1)
             if not self._waiting:
-                raise diverged(self.space, depth, "the same events led to another state")
+                raise diverged(
+                    self.space, depth, "replaying the same events led to a different state"
+                )
             marks[number] = self._waiting.pop()
         self._waiting.extend([marks[number] for number in range(expanded, len(self.steps))])
 
@@ -289,7 +312,9 @@ class StateSearch:
         seconds: float = 0.0,
         progress: Report | None = None,
     ) -> States:
-        """Search.  keep: violations to find before stopping, 0 to go on to the end."""
+        """Search until all states are expanded, a limit is hit or `keep` violations are found (0:
+        no limit).
+        """
         started = time.monotonic()
         ended = SearchEnd.DONE
         try:
@@ -320,6 +345,7 @@ class StateSearch:
         )  # fmt: skip
 
     def _expand(self, index: int, saved: Mark, depth: int) -> None:
+        """Take every enabled step from a state, recording new states and violations."""
         space = self.space
         self._back(index, saved)
         enabled = space.enabled()
@@ -336,17 +362,18 @@ class StateSearch:
             if space.violation is not None:
                 name = space.violation.fingerprint
                 if name not in self.violations:
-                    self.violations[name] = (space.violation, self._choices(index, event))
+                    self.violations[name] = (space.violation, self._schedule_to(index, event))
             new = self._add((index, event), depth + 1)
             if self.graph is not None and space.violation is None:
                 moment = space.view.moment(whole=False)
-                assert moment is not None  # else there is no graph
+                assert moment is not None  # A graph exists only for worlds that have moments.
                 self.graph.steps[index].append((moment.taken, new))
 
     def _add(self, step: Step, depth: int) -> int:
-        """The number of the present state; if it is new, its steps are to be taken, too."""
+        """Return the number of the current state, and queue it for expansion if it is new."""
         space = self.space
-        state = space.checkpoint()  # first, as the digest then need not read unchanged nodes again
+        # Checkpoint first, so that the digest can skip the unchanged nodes.
+        state = space.checkpoint()
         if not self.clocks and reads_clock(space.world):
             raise ClockRead
         key = self._key()
@@ -355,19 +382,19 @@ class StateSearch:
             return known
         self._index[key] = new = len(self.steps)
         if (new + 1) % FREEZE_EVERY == 0:
-            gc.collect(1)  # what handlers left in cycles
+            gc.collect(1)  # Free the reference cycles that handlers left, before they get frozen.
             gc.freeze()
         self.steps.append(step)
         self._waiting.append((new, space.save(state), depth))
         self._depth = depth
         if self.graph is not None:
             moment = space.view.moment(whole=False)
-            assert moment is not None  # else there is no graph
+            assert moment is not None  # A graph exists only for worlds that have moments.
             self.graph.add(moment.due, [i for i in self._owed if space.memory[i] is not None])
         return new
 
     def livelocks(self) -> Violations:
-        """After `run`: loops of the states met in which an obligation stays open for ever."""
+        """After `run`, return the fair loops of states in which an obligation stays open forever."""
         if self.graph is None:
             return {}
         found = [self.graph.loop(obligation) for obligation in self._owed]
@@ -375,14 +402,17 @@ class StateSearch:
         return livelocks(self.space.setup, ways)
 
     def _back(self, index: int, saved: Mark) -> None:
+        """Put the world back into the state with this number."""
         self.space.restore_path(saved, self._path(index) if self.space.re_executes else ())
 
     def _path(self, index: int) -> tuple[Event, ...]:
+        """Return the events that lead from the initial state to the state with this number."""
         path = []
         while index > 0:
             index, event = self.steps[index]
             path.append(event)
         return tuple(reversed(path))
 
-    def _choices(self, index: int, event: Event) -> tuple[Taken, ...]:
+    def _schedule_to(self, index: int, event: Event) -> tuple[Taken, ...]:
+        """Return the schedule that reaches the numbered state and then takes `event`."""
         return schedule(self.space, (*self._path(index), event))

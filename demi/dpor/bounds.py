@@ -15,10 +15,15 @@ TIMER, CRASH, DROP = int(Kind.TIMER), int(Kind.CRASH), int(Kind.DROP)
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """None: no bound.  steps: length of a run.  delays: see `algorithms.py`.  crashes, drops, timers: of
-    these events in one run.  timers_per_node: firings at any one node in one run.  interruptions: events that
-    come between two turns of a node (`interpose/asyncio/timers.py`); None: a node is at rest when something
-    comes.
+    """The limits of an exploration. None means unlimited.
+
+    Attributes:
+        steps: The length of a run.
+        delays: The delays in a run; see `algorithms.py`.
+        crashes, drops, timers: The number of these events in a run.
+        timers_per_node: The timer firings at any one node in a run.
+        interruptions: The events that arrive between two event loop turns of a node. With None, a node
+            is always quiescent when an event arrives.
     """
 
     steps: int | None = None
@@ -30,25 +35,26 @@ class Bounds:
     interruptions: int | None = None
 
     def __post_init__(self) -> None:
+        """Raise UsageError if a bound is negative."""
         for one in fields(self):
             value = getattr(self, one.name)
             if value is not None and value < 0:
                 raise UsageError(f"the bound {one.name} may not be negative")
 
     def __str__(self) -> str:
-        """`steps 40, timers 2`; "none" without bounds."""
+        """Format the bounds as in `steps 40, timers 2`, or as "none"."""
         named = [(one.name, getattr(self, one.name)) for one in fields(self)]
         text = ", ".join([f"{name} {value}" for name, value in named if value is not None])
         return text or "none"
 
     def budgets(self) -> frozenset[int]:
-        """The kinds of event whose total is bounded."""
+        """Return the kinds of event whose total number per run is bounded."""
         totals = ((CRASH, self.crashes), (DROP, self.drops), (TIMER, self.timers))
         return frozenset([kind for kind, value in totals if value is not None])
 
 
 def shares(total: int, nodes: int) -> list[tuple[int, ...]]:
-    """Every way to share a total among nodes, all at one node first."""
+    """Return every way to divide a total among the nodes, those with the fewest nodes first."""
     found: list[tuple[int, ...]] = [()]
     for _ in range(nodes - 1):
         found = [(*one, more) for one in found for more in range(total - sum(one) + 1)]
@@ -57,9 +63,11 @@ def shares(total: int, nodes: int) -> list[tuple[int, ...]]:
 
 
 class Gate:
-    """Disables events that exceed a bound; `bit` collects the bounds that disabled something.
+    """Filters out the events that would exceed a bound.
 
-    over_budget: what the last `passed` disabled because a total is used up.
+    Attributes:
+        bit: The names of the bounds that have excluded an event.
+        over_budget: The events that the last `passed` excluded because their total is used up.
     """
 
     def __init__(self, bounds: Bounds, nodes: int) -> None:
@@ -81,12 +89,12 @@ class Gate:
         self.over_budget: list[Event] = []
 
     def reset(self) -> None:
-        """A run begins."""
+        """Reset the counters for a new run."""
         self._counts = dict.fromkeys(self._limits, 0)
         self._fired = (0,) * self._nodes
 
     def passed(self, enabled: Sequence[Event]) -> list[Event]:
-        """What may still happen."""
+        """Return those enabled events that are within the bounds."""
         over = {kind for kind, (most, _) in self._limits.items() if self._counts[kind] >= most}
         kept = []
         self.over_budget = []
@@ -104,6 +112,7 @@ class Gate:
         return kept
 
     def took(self, event: Event) -> None:
+        """Count an executed event against its bounds."""
         kind, node = kind_of(event), event[1]
         if kind in self._counts:
             self._counts[kind] += 1
@@ -112,11 +121,11 @@ class Gate:
             self._fired = (*fired[:node], fired[node] + 1, *fired[node + 1 :])
 
     def save(self) -> object:
-        """Immutable copy of the counters."""
+        """Return an immutable copy of the counters."""
         return tuple(self._counts.items()), self._fired
 
     def counters(self, where: Sequence[int]) -> tuple[tuple[int, ...], ...]:
-        """The counters as numbers, if node i were node `where[i]`."""
+        """Return the counters as tuples of numbers, with node i renamed to `where[i]`."""
         fired = [0] * self._nodes
         for node, count in enumerate(self._fired):
             fired[where[node]] = count
@@ -124,5 +133,6 @@ class Gate:
         return tuple(totals), tuple(fired)
 
     def load(self, saved: Any) -> None:
+        """Restore the counters from the result of `save`."""
         counts, self._fired = saved
         self._counts = dict(counts)

@@ -1,15 +1,11 @@
-"""Dependence: which two steps may not be swapped.
+"""The dependence relation of DPOR: which pairs of steps may not be swapped.
 
-A step *touches* resources (a node, the tail of a channel, a link, a budget), and two
-steps depend on each other when one writes what the other touches; so every event kind, network model
-and bound is described by one line that says what it touches, and the algorithms know nothing of them.
+A step reads and writes resources, such as a node, a channel's tail, a link or a budget. Two steps are
+dependent if one writes what the other touches. This footprint is a function of the step's causal past,
+so it stays valid while the step is in a sleep set.
 
-What a step touches is known once it has run and is a function of its causal past, so it may be kept for
-as long as the step sleeps.  A target's `commutes` hook only lifts the conflict at the node itself: two
-messages of one channel, or two deliveries that send on one channel, stay dependent.
-
-Worlds other than actors, and slow links: a fault, a failing step or a `wide` one conflicts with everything.
-Not here: happens-before (`History`), checking the hook (`tally.py`).
+A target's `commutes` hook removes only the conflict at the node itself. In worlds other than actors,
+and with slow links, a fault, a failing step or a `wide` step conflicts with everything.
 """
 
 from __future__ import annotations
@@ -33,25 +29,23 @@ Hook = Callable[[str, Any, str, Any], bool]
 
 
 def kind_of(event: Event) -> int:
-    """The kind that counts for a bound: that a node goes on with its turns is no timer."""
+    """Return the event's kind for counting against bounds, where a node's continuation is not a timer."""
     return GOES_ON if is_continuation(event) else event[0]
 
 
 class NeedWider(Exception):
-    """The relation is too narrow: start over with sends touching their channel (`tails`).
+    """Restarts the search with a wider relation, in which sends touch their channel (`tails`).
 
-    A node sends in another's name, what a message lets the hook say differs from run to run, or an invariant
-    asks for the first time whether anything can still happen.
+    This is needed if a node sends in another's name, if the hook's view of a message differs between
+    runs, or if an invariant asks whether the system is quiescent.
     """
 
 
 def may_change_rest(step: Step) -> bool:
-    """May the step begin or end a moment at which nothing is on its way, in some order of independent steps?
+    """Return whether a step could begin or end quiescence, in some order of independent steps.
 
-    While a message or timer happens, it is on its way itself; so if it leads to another one, there is no
-    moment of rest before it or after it, whatever else is on its way.  Other steps of a node's own may end
-    the last of what was on its way.  What comes from outside changes nothing of it unless it sends, arms,
-    cancels or drops something.
+    A message or timer that causes another one keeps the system busy before and after it. An external
+    event matters only if it sends, arms, cancels or drops something.
     """
     leads_on = bool(step.sent) or any(one not in step.cancelled for one in step.armed)
     if step.event[0] < FIRST_EXTERNAL:
@@ -60,11 +54,13 @@ def may_change_rest(step: Step) -> bool:
 
 
 class Footprint(NamedTuple):
-    """What a step touched.
+    """The resources that a step has touched.
 
-    writes, reads: sets of resources as bits.  process: steps of one process are never a race.
-    content: number of the message's content for the hook, -1 when the hook does not apply.
-    pushed: channels it sent on, where only the hook needs them.
+    Attributes:
+        writes, reads: Bit sets of resources.
+        process: The step's process; two steps of one process never race.
+        content: The number of its message content for the hook, or -1 if the hook does not apply.
+        pushed: The channels that it sent on, if only the hook needs them.
     """
 
     writes: int
@@ -74,7 +70,7 @@ class Footprint(NamedTuple):
     pushed: int = 0
 
     def may_conflict_beyond(self, one: Footprint, other: Footprint) -> bool:
-        """May a step that is independent of both others depend on this one?"""
+        """Return whether a step that is independent of both `one` and `other` could depend on this one."""
         writes = one.writes | other.writes
         return bool(
             self.writes & ~writes
@@ -100,13 +96,15 @@ class SupportsTables(Protocol):
 
 
 class Relation:
-    """The dependence of one world under one program.
+    """The dependence relation of one world under one program.
 
-    externals: all that will ever be offered.  budgets: kinds of event whose number is bounded, so that
-    any two of them compete.  watched: steps that change what invariants see depend on each other.
-    plain: only nodes are touched and there is no hook, which algorithms may use to go faster.
-    tails: sends touch the tail of their channel; see `NeedWider`.
-    dynamic: what a step touches besides its node depends on the state it runs in.
+    Attributes:
+        externals: All external events that will be offered.
+        budgets: The kinds of event whose number is bounded, so that any two compete.
+        watched: Whether steps that change what invariants see depend on each other.
+        plain: Whether steps touch only their node and there is no hook, which allows shortcuts.
+        tails: Whether sends touch the tail of their channel; see `NeedWider`.
+        dynamic: Whether a step's footprint depends on the state that it runs in.
     """
 
     def __init__(
@@ -135,7 +133,8 @@ class Relation:
         self.tails = tails or self._disturbed
         self.hook = hook if self.model in ("fifo", "bag") and self.precise else None
         self.hook_ignored = hook is not None and self.hook is None
-        # bits: nodes, link per channel, head per channel, tail per channel, inbox per node, the rest
+        # Resource bits, in order: nodes; link, head and tail of each channel; each node's inbox; the
+        # rest.
         pairs = count * count
         self._link0, self._head0, self._tail0 = count, count + pairs, count + 2 * pairs
         inbox0 = count + 3 * pairs
@@ -158,7 +157,7 @@ class Relation:
     # ---- what a step touches
 
     def content(self, event: Event) -> int:
-        """The number of a pending message's content for the hook; -1 when it has none."""
+        """Return the number that identifies a pending event's content for the hook, or -1 if it has none."""
         kind = event[0]
         world = self._world
         if kind == DELIVER:
@@ -176,7 +175,12 @@ class Relation:
         return number
 
     def footprint(self, event: Event, step: Step, content: int, changed: bool) -> Footprint:
-        """What the step of `event` touched.  content: from before it ran.  changed: as seen."""
+        """Compute the footprint of an executed step.
+
+        Args:
+            content: The event's content number, taken before it ran.
+            changed: Whether the step changed what invariants see.
+        """
         if self._database is not None:
             reads, writes = map(self._bits_of_tables, self._database.last_table_access())
             return Footprint(writes | 1 << event[2], reads, self.process(event))
@@ -188,7 +192,7 @@ class Relation:
                 )
             return footprint
         kind = event[0]
-        writes, reads = self._of_kind(event)
+        writes, reads = self._kind_footprint(event)
         if self.budgets and kind_of(event) in self.budgets:
             writes |= 1 << (self._budget0 + kind)
         for node in step.involved:
@@ -196,12 +200,12 @@ class Relation:
         if changed:
             writes |= self._view
         if self._faults or self.clocked:
-            alone = not self.clocked and self._alone(event, step)
+            alone = not self.clocked and self._is_node_local(event, step)
             reads, writes = (
                 (reads | self._global, writes) if alone else (reads, writes | self._global)
             )
-        tails, pushed = self._of_sends(step)
-        content = self._said(event, content, step, pushed)
+        tails, pushed = self._send_footprint(step)
+        content = self._hook_content(event, content, step, pushed)
         return Footprint(writes | tails, reads, self.process(event), content, pushed)
 
     def _bits_of_tables(self, tables: frozenset[str]) -> int:
@@ -211,8 +215,8 @@ class Relation:
             bits.setdefault(name, self._global << (len(bits) + 1)) for name in sorted(tables)
         )
 
-    def _of_kind(self, event: Event) -> tuple[int, int]:
-        """What an event of its kind writes and reads, whatever its handler does."""
+    def _kind_footprint(self, event: Event) -> tuple[int, int]:
+        """Return the resources that an event writes and reads by its kind, regardless of its handler."""
         kind, node, peer, _ = event
         writes, reads = 1 << node, 0
         if kind == DELIVER:
@@ -222,13 +226,16 @@ class Relation:
             if self._disturbed:
                 writes |= 1 << (self._head0 + at)
         elif kind in LINKS:
-            writes = self._of_links(event)
+            writes = self._link_writes(event)
         elif kind in (DROP, DUPLICATE):
-            writes = self._of_disturbance(event)
+            writes = self._disturbance_writes(event)
         return writes, reads
 
-    def _said(self, event: Event, content: int, step: Step, pushed: int) -> int:
-        """The content for the hook after all; NeedWider when a message is not always of the same use."""
+    def _hook_content(self, event: Event, content: int, step: Step, pushed: int) -> int:
+        """Return the content number that the hook may use for this step, or -1.
+
+        Raises NeedWider if the same message behaves differently in different runs.
+        """
         if content < 0:
             return content
         plain = not (step.armed or step.cancelled or step.failure) and step.received
@@ -237,8 +244,8 @@ class Relation:
             raise NeedWider
         return now[0]
 
-    def _of_sends(self, step: Step) -> tuple[int, int]:
-        """What sending touches, and the channels sent on."""
+    def _send_footprint(self, step: Step) -> tuple[int, int]:
+        """Return the resources that a step's sends write, and the channels sent on."""
         writes = pushed = 0
         for kind, dst, src, _ in step.sent:
             if kind == DELIVER:
@@ -250,13 +257,14 @@ class Relation:
                     writes |= 1 << (self._inbox0 + dst)
         return writes, pushed
 
-    def _alone(self, event: Event, step: Step) -> bool:
-        """In a world that is not known: did the step stay at its node?"""
+    def _is_node_local(self, event: Event, step: Step) -> bool:
+        """Return whether a step affected only its own node, for worlds without precise footprints."""
         foreign = any(sent[2] != event[1] for sent in step.sent)
         more = step.wide or step.failure or step.lost or foreign
         return event[0] in (DELIVER, TIMER, INJECT) and not more
 
-    def _of_links(self, event: Event) -> int:
+    def _link_writes(self, event: Event) -> int:
+        """Return the resources that cutting or healing a link writes."""
         if not self.precise:
             return self._global
         external = self._world.external(event)
@@ -264,25 +272,27 @@ class Relation:
         writes = 1 << (self._link0 + b * self._nodes + a)
         return writes if external.one_way else writes | 1 << (self._link0 + a * self._nodes + b)
 
-    def _of_disturbance(self, event: Event) -> int:
+    def _disturbance_writes(self, event: Event) -> int:
+        """Return the resources that dropping or duplicating a message writes."""
         if not self.precise:
             return self._global
         external = self._world.external(event)
         src, dst = (self._world.names.index(name) for name in external.nodes)
         at = dst * self._nodes + src
         writes = 1 << (self._head0 + at) | 1 << (self._tail0 + at)
-        if self.model in ("causal", "mailbox"):  # also what else may arrive, and what src knows
+        # It also changes which other messages may arrive, and what the sender knows.
+        if self.model in ("causal", "mailbox"):
             writes |= 1 << dst | 1 << src | 1 << (self._inbox0 + dst)
         return writes
 
     def process(self, event: Event) -> Process:
-        """The process of the papers: a channel, an inbox, a message, a timer or an external."""
+        """Return an event's process in the sense of the DPOR papers: its channel or inbox, or else itself."""
         found = self._processes.get(event)
         if found is None:
             kind, node, peer, _ = event
             if (
                 kind == DELIVER and self.model == "streams"
-            ):  # one per connection; datagrams are a bag
+            ):  # Each connection is one process; datagrams are unordered.
                 lane = event[3] >> 20
                 found = (kind, node, peer, lane) if lane else event
             elif kind == DELIVER and self.model != "bag":
@@ -295,7 +305,7 @@ class Relation:
     # ---- the relation
 
     def dependent(self, a: Footprint, b: Footprint) -> bool:
-        """May a and b not be swapped?"""
+        """Return whether two steps are dependent, so that they may not be swapped."""
         aw, ar, ap, ac, apushed = a
         bw, br, bp, bc, bpushed = b
         common = aw & (bw | br) | ar & bw
@@ -310,7 +320,7 @@ class Relation:
         return not (self.asked(ac, bc) if commute is None else commute)
 
     def asked(self, a: int, b: int) -> bool:
-        """What the hook says of two contents; it must not depend on their order."""
+        """Return whether the `commutes` hook accepts two contents in both orders, and cache the answer."""
         assert self.hook is not None
         (label_a, msg_a), (label_b, msg_b) = self._known[a], self._known[b]
         commute = bool(self.hook(label_a, msg_a, label_b, msg_b)) and bool(
@@ -321,6 +331,7 @@ class Relation:
 
 
 def _frozen(args: Any) -> object:
+    """Convert nested dictionaries and lists to hashable tuples."""
     if isinstance(args, dict):
         return tuple(sorted((key, _frozen(value)) for key, value in args.items()))
     return tuple(_frozen(part) for part in args) if isinstance(args, list) else args

@@ -1,12 +1,11 @@
-"""The depth-first walk that naive enumeration, classic DPOR and source-DPOR share, and its nodes.
+"""The depth-first search shared by naive enumeration, classic DPOR and source-DPOR.
 
-The algorithms differ only in what a node must try at first (everything, or one event)
-and in what a race adds to an earlier node; races found anywhere below change only what a node plans, so
-a node needs no knowledge of its children and a walk is its stack of nodes.
+The algorithms differ only in what a node tries first (everything, or one event) and in what a race adds
+to an earlier node. A search's whole state is its stack of nodes.
 
-Sleep sets: Godefroid, LNCS 1032, 1996.  A sleeping event was explored from an earlier node and nothing
-that depends on it has happened since: going there again would repeat an equivalent execution.  When a
-run is cut by its length, every ancestor is made to try everything: see `Bounds`.
+An event is in a sleep set (Godefroid, LNCS 1032, 1996) if it was explored from an earlier node and
+nothing dependent has happened since, so taking it would repeat an equivalent execution. When a run is
+cut off by the step bound, all of its ancestors try every event.
 """
 
 from __future__ import annotations
@@ -23,12 +22,15 @@ from demi.dpor.tally import ExecutionTally, HookCheck, share_of
 
 
 class SearchFrame:
-    """A node of the search.
+    """A node on the stack of a depth-first search.
 
-    asleep: event -> what it touches; sleeping from above, then also explored from here.
-    planned: everything to try here so far; todo: its part that is not yet tried.
-    event: the step that led here.  tried: how many children were entered.
-    doubts: see `retry_if_wider`; empty for most relations.
+    Attributes:
+        asleep: The sleep set with footprints: inherited events, and those already explored from here.
+        planned: All events to try here (the backtrack set).
+        todo: The planned events not yet tried.
+        event: The event that led here.
+        tried: How many children were entered.
+        doubts: The pending checks of `retry_if_wider`.
     """
 
     __slots__ = (
@@ -54,21 +56,21 @@ class SearchFrame:
         self.doubts: list[tuple[Event, Footprint, Footprint]] = []
 
     def plan(self, event: Event) -> None:
-        """Try this event here too."""
+        """Add an event to this node's backtrack set."""
         if event not in self.planned:
             self.planned[event] = None
             self.todo.append(event)
 
     def plan_all(self) -> None:
-        """Try everything here: what is asleep covers the rest."""
+        """Add all enabled events to this node's backtrack set."""
         for one in self.enabled:
             self.plan(one)
 
     def plan_without(self, event: Event) -> None:
-        """`event`, taken from here, broke something: also try what may happen without it.
+        """Plan another event here, because `event` caused a violation.
 
-        A run is judged up to its first violation, so what is independent of the event is not covered by the
-        run that goes on behind it.  The event sleeps then, and any other one is enough to begin with.
+        A run ends at its first violation, so it does not cover the events that are independent of
+        `event`. That event is now asleep, and any other one suffices as a start.
         """
         asleep = self.asleep
         if all(one in asleep for one in self.todo):
@@ -78,11 +80,11 @@ class SearchFrame:
                     return
 
     def retry_if_wider(self, event: Event, before: Footprint, seen: Footprint) -> None:
-        """`event` raced with the step `before` that left this node, touching `seen`.
+        """Plan all events here if `event` has a wider footprint from this node than it had in the race.
 
-        Taken from here it may touch more than it did there, so that steps that were independent of both
-        are not independent of it: then trying `event` first does not stand for taking them first, and
-        everything is tried.  Known once `event` was taken from here.
+        It raced with the step `before`, and touched `seen`. If it touches more from here, trying it
+        first no longer stands for the steps that were independent of both. The check waits until it has
+        been taken.
         """
         if event in self.asleep:
             if self.asleep[event].may_conflict_beyond(before, seen):
@@ -91,7 +93,9 @@ class SearchFrame:
             self.doubts.append((event, before, seen))
 
     def settle(self, event: Event, footprint: Footprint) -> None:
-        """`event` was explored from here and touched `footprint`."""
+        """Put an explored event into the sleep set, and resolve the pending `retry_if_wider` checks
+        for it.
+        """
         self.asleep[event] = footprint
         if self.doubts:
             if any(
@@ -104,39 +108,39 @@ class SearchFrame:
 
 
 class FixedFrame(SearchFrame):
-    """A node above the part of the tree that this walk owns: everything is tried there by others."""
+    """A node above the subtree that this search owns. Other workers try all of its events."""
 
     __slots__ = ()
 
     def plan(self, event: Event) -> None:
-        """Nothing to do."""
+        """Do nothing: other workers explore this node's events."""
 
     def retry_if_wider(self, event: Event, before: Footprint, seen: Footprint) -> None:
-        """Nothing to do."""
+        """Do nothing: other workers explore this node's events."""
 
 
 OnRace = Callable[[SearchFrame, Execution, int, int], None]
-"""on_race(node before f, history, f, e): plan at the node what reverses the race."""
+"""A function (node before f, history, f, e) that plans the reversal of a race at that node."""
 
 First = Callable[[list[Event]], Event]
-"""The base strategy: which of the events that are not asleep goes first."""
+"""The base strategy, which picks the first event to try among those not asleep."""
 
 Node = tuple[Event, dict[Event, Footprint], tuple[Event, ...]]
-"""A node as data: the step that led there, what sleeps, and what is planned."""
+"""A search node as data: the event that led there, its sleep set and its planned events."""
 
 NO_EVENT: Event = (-1, -1, -1, -1)
 NO_FOOTPRINT = Footprint(0, 0, ())
 
 
 def lowest(events: list[Event]) -> Event:
-    """The canonical base strategy."""
+    """Pick the first event in sorted order. This is the default base strategy."""
     return events[0]
 
 
 class Walk:
-    """One search; `run` may be interrupted by `Stop` and its stack then tells what is left.
+    """A depth-first DPOR search. `base` counts the stack nodes above the subtree that it owns.
 
-    base: how many nodes above the ones that it owns.
+    If `Stop` interrupts it, its stack describes the remaining work.
     """
 
     def __init__(
@@ -161,7 +165,7 @@ class Walk:
         self._hook = HookCheck(space) if space.relation.hook is not None else None
 
     def run(self) -> None:
-        """Walk the whole tree.  Raises `Stop`."""
+        """Explore the whole tree. Raises `Stop` if the search ends early."""
         if not self.frames:
             self.tally.start(self.space)
             self._enter(self.space.enabled(), {}, NO_EVENT, NO_FOOTPRINT)
@@ -183,7 +187,7 @@ class Walk:
     def begin_at(
         self, path: Sequence[Event], asleep: dict[Event, Footprint], stack: Sequence[Node] = ()
     ) -> None:
-        """Own only the subtree that `path` leads to: with this sleep set, or as `stack` left it."""
+        """Restrict the search to the subtree at `path`, starting from a sleep set or a saved `stack`."""
         space = self.space
         self.tally.start(space)
         for event in path:
@@ -200,7 +204,7 @@ class Walk:
 
     @property
     def stack(self) -> list[Node]:
-        """What `rebuild` and `begin_at` go on from: the nodes that this walk owns."""
+        """The nodes that this search owns, as data from which `rebuild` and `begin_at` can resume."""
         return [
             (
                 frame.event,
@@ -211,12 +215,12 @@ class Walk:
         ]
 
     def rebuild(self, stack: Sequence[Node]) -> None:
-        """Go back to the stack of a walk over the whole tree.  Then `run`."""
+        """Restore the saved stack of a search of the whole tree, ready for `run`."""
         self.space.start()
         self._rebuild(stack)
 
     def _rebuild(self, stack: Sequence[Node]) -> None:
-        """Below the present state, which is that of the first node."""
+        """Replay saved nodes onto the stack. The world must be in the state of the first one."""
         space = self.space
         for depth, (event, asleep, planned) in enumerate(stack):
             footprint = space.advance(event)[0] if depth else NO_FOOTPRINT
@@ -231,7 +235,7 @@ class Walk:
             self.frames.append(frame)
 
     def _renumbered(self, asleep: dict[Event, Footprint]) -> dict[Event, Footprint]:
-        """Contents are numbered anew in each process."""
+        """Update a saved sleep set's content numbers, which differ between processes."""
         content = self.space.relation.content
         return {
             q: footprint if footprint.content < 0 else footprint._replace(content=content(q))
@@ -239,6 +243,7 @@ class Walk:
         }
 
     def _next(self, frame: SearchFrame) -> Event | None:
+        """Remove and return a node's next planned event that is not asleep, or None."""
         asleep = frame.asleep
         for place, event in enumerate(frame.todo):
             if event not in asleep:
@@ -248,6 +253,7 @@ class Walk:
         return None
 
     def _leave(self, frame: SearchFrame) -> None:
+        """Pop a finished node, and put its event into the parent's sleep set."""
         self._fresh = False
         frames = self.frames
         if len(frames) > 1:
@@ -257,6 +263,7 @@ class Walk:
             self.space.history.pop()
 
     def _step(self, frame: SearchFrame, event: Event) -> None:
+        """Take an event from a node, plan the reversal of its races, and enter the child node."""
         space = self.space
         footprint, races = space.advance(event)
         asleep = frame.asleep
@@ -281,7 +288,8 @@ class Walk:
                 for above, below in pairwise(owned):
                     above.plan_without(below.event)
         enabled = space.enabled()
-        if self._on_race is not None:  # before the node counts: the search may stop there
+        # Plan before the child is counted, since the search may stop there.
+        if self._on_race is not None:
             for gone in space.disabled(frame.enabled, enabled):
                 frame.plan(gone)
                 if space.relation.dynamic:
@@ -291,7 +299,7 @@ class Walk:
         self._enter(enabled, asleep, event, footprint)
 
     def _reverse_over_budget(self, f: int, event: Event) -> None:
-        """A race with an event that never was: it is thought to come last for a moment."""
+        """Reverse the race of position `f` with an event that a bound prevented, as if that came last."""
         history = self.space.history
         end = len(history)
         v = history.not_after(f, end)
@@ -327,7 +335,7 @@ class Walk:
         event: Event,
         footprint: Footprint,
     ) -> None:
-        """Put a node on the stack: whole or not at all, since an interrupt may come anywhere."""
+        """Push a node, and count it if it is a leaf. It is pushed only once complete, in case of Ctrl-C."""
         space = self.space
         awake = [one for one in enabled if one not in asleep] if asleep else enabled
         frame = SearchFrame(enabled, asleep, event, footprint, None)
@@ -343,7 +351,7 @@ class Walk:
             self.frames.append(frame)
             self._fresh = not moved
             return
-        if cut:  # nothing is lost within the bound: from here up, everything is tried
+        if cut:  # To miss nothing within the bound, all ancestors try every event.
             space.gate.bit.add("steps")
             for above in self.frames[self.base :]:
                 above.plan_all()
@@ -354,7 +362,7 @@ class Walk:
         count(space, self.share)
 
     def share(self) -> float:
-        """The share of the tree that lies behind, counting what is planned so far."""
+        """Estimate the fraction of the tree that is explored, based on what is planned so far."""
         return share_of(
             [
                 (frame.tried - 1, frame.tried + len(frame.todo))

@@ -8,29 +8,30 @@ from demi.core.events import Event
 from demi.core.world import Step
 from demi.dpor.dependence import DELIVER, Footprint, Relation
 
-STEPS_MAX = 2_000  # a run this long is taken for endless; it is cut and the search says so
+# A run of this length is considered endless. It is cut off, and the result says so.
+STEPS_MAX = 2_000
 
 
 class SendOrder:
-    """Which message was sent causally before which, for causal delivery: send by send, as bits.
+    """The causal order of sends, as bit sets, for networks with causal delivery.
 
-    A message knows what its sender knew when it sent it: earlier sends of the same handler included,
-    later ones not.  One that is lost tells its receiver nothing.
+    A message carries what its sender knew when sending it, including earlier sends of the same handler.
     """
 
     def __init__(self, nodes: int) -> None:
         self._known: list[list[int]] = [
             [0] for _ in range(nodes)
-        ]  # per node, after each step there
-        self._stamp: dict[Event, int] = {}  # what a message knows, itself included
+        ]  # The sends that each node knows, after each of its steps.
+        self._stamp: dict[Event, int] = {}  # The sends that each message knows, including itself.
         self._bit: dict[Event, int] = {}
-        self._count = [0]  # sends before each step
+        self._count = [0]  # The number of sends so far, after each step.
 
     def boot(self, sent: Sequence[Event]) -> None:
-        """Sends of the initial state."""
+        """Record the messages sent in the initial state."""
         self._send(sent)
 
     def _send(self, sent: Sequence[Event]) -> None:
+        """Assign each new message a bit, and stamp it with its sender's knowledge."""
         count = self._count[-1]
         for event in sent:
             bit = self._bit[event] = 1 << count
@@ -41,10 +42,11 @@ class SendOrder:
         self._count[-1] = count
 
     def before(self, first: Event, second: Event) -> bool:
-        """Was `first` sent causally before `second`?"""
+        """Return whether `first` was sent causally before `second`."""
         return self._stamp.get(second, 0) & self._bit.get(first, 0) != 0
 
     def append(self, event: Event, step: Step) -> None:
+        """Record a step: its node learns from the delivered message, and then sends its own."""
         known = self._known[event[1]]
         heard = self._stamp.get(event, 0) if event[0] == DELIVER and step.received else 0
         known.append(known[-1] | heard)
@@ -52,7 +54,7 @@ class SendOrder:
         self._send([sent for sent in step.sent if sent[2] == event[1]])
 
     def pop(self, node: int) -> None:
-        """The newest step, at that node, is taken back."""
+        """Undo the newest step, which happened at `node`."""
         self._known[node].pop()
         self._count.pop()
 
@@ -63,10 +65,14 @@ _MASK = (1 << 64) - 1
 
 
 class Execution:
-    """events, feet, past (bits), cause (position of the step that made the event possible, or -1).
+    """The events of the current execution, with their happens-before order.
 
-    born: which position sent a delivery or armed a timer.  Entries of abandoned branches stay and are
-    overwritten: an event that is enabled now was created by the current execution.
+    Attributes:
+        footprints: The resources that each step touched.
+        past: For each position, the bit set of positions that happen before it.
+        cause: The position of the step that enabled each event, or -1.
+        created_at: The position that sent each message or armed each timer. Stale entries of abandoned
+            branches are harmless, since an enabled event was always created by the current execution.
     """
 
     def __init__(self, relation: Relation) -> None:
@@ -79,20 +85,20 @@ class Execution:
         self._plain = relation.plain
         self._at_node: list[list[int]] = [[] for _ in relation.names]
         self._sends = SendOrder(len(relation.names)) if relation.model == "causal" else None
-        self._numbered: list[Event] = []  # for `class_id`: the events of its last call,
-        self._numbers: list[int] = []  # their numbers,
-        self._sums: list[int] = []  # and for each the sum of the numbers of its past
+        self._numbered: list[Event] = []  # Cache of `class_id`: the events at its last call,
+        self._numbers: list[int] = []  # the hash of each,
+        self._sums: list[int] = []  # and the sum of the hashes of each one's past.
 
     def __len__(self) -> int:
         return len(self.events)
 
     def boot(self, sent: Sequence[Event]) -> None:
-        """What was sent before the first step."""
+        """Record the messages sent before the first step."""
         if self._sends is not None:
             self._sends.boot(sent)
 
     def append(self, event: Event, footprint: Footprint, step: Step) -> list[int]:
-        """Add the step just taken; returns the positions it races with, newest first."""
+        """Append the step just taken, and return the positions that it races with, newest first."""
         here = len(self.events)
         created_at = self.created_at
         cause = created_at.get(event, -1)
@@ -103,7 +109,7 @@ class Execution:
             past, races = self._predecessors(footprint, cover)
         if self._sends is not None:
             order, events = self._sends, self.events
-            here_too = event[1]  # only what goes to one node arrives in the order of sending
+            here_too = event[1]  # Causal delivery orders only messages to the same node.
             races = [
                 f for f in races if events[f][1] != here_too or not order.before(events[f], event)
             ]
@@ -122,7 +128,9 @@ class Execution:
         return races
 
     def _predecessor(self, node: int, footprint: Footprint, cover: int) -> tuple[int, list[int]]:
-        """Steps at one node are totally ordered: only the last one can race."""
+        """Return a step's past and races when steps conflict only at their node, so only its last
+        step can race.
+        """
         before = self._at_node[node]
         if not before:
             return cover, []
@@ -133,6 +141,7 @@ class Execution:
         return cover | self.past[last] | 1 << last, races
 
     def _predecessors(self, footprint: Footprint, cover: int) -> tuple[int, list[int]]:
+        """Return a step's happens-before past and its races, by scanning the steps not in `cover`."""
         races = []
         footprints, past = self.footprints, self.past
         dependent = self.relation.dependent
@@ -155,7 +164,7 @@ class Execution:
         return cover, races
 
     def pop(self) -> None:
-        """Take the newest event back."""
+        """Remove the newest event."""
         event = self.events.pop()
         self.footprints.pop()
         self.past.pop()
@@ -165,7 +174,7 @@ class Execution:
             self._sends.pop(event[1])
 
     def not_after(self, f: int, end: int) -> int:
-        """Bits of the events f+1 .. end-1 that do not happen after f."""
+        """Return the bit set of positions between `f` and `end` that do not happen after `f`: notdep(f)."""
         past = self.past
         found = 0
         for i in range(f + 1, end):
@@ -174,7 +183,7 @@ class Execution:
         return found
 
     def initials(self, sequence: int) -> list[int]:
-        """Positions in a set of events (bits) that have no predecessor in it, in order."""
+        """Return the positions in a bit set that have no happens-before predecessor within it."""
         past = self.past
         found = []
         rest = sequence
@@ -187,11 +196,11 @@ class Execution:
         return found
 
     def class_id(self) -> int:
-        """64 bits, equal exactly for equivalent executions (but for accidents), in any process.
+        """Return a 64-bit hash that is equal for equivalent executions, in any process.
 
-        The sum of a number for each event, which stands for the event and all that happens before it.
+        It sums one hash per event, which covers that event and everything that happens before it.
         """
-        same = 0  # as at the last call
+        same = 0  # The length of the prefix that is unchanged since the last call.
         for event, before in zip(self.events, self._numbered, strict=False):
             if event != before:
                 break
@@ -200,7 +209,7 @@ class Execution:
         del numbers[same:], sums[same:]
         for at in range(same, len(self.events)):
             below, rest = 0, past[at]
-            if rest:  # most of the past is that of the newest event in it
+            if rest:  # Reuse the sum of the newest event in the past, which covers most of it.
                 newest = rest.bit_length() - 1
                 below = sums[newest] + numbers[newest]
                 rest &= ~(past[newest] | 1 << newest)

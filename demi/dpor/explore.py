@@ -1,17 +1,12 @@
-"""The front: explore a program of a subject with an algorithm, within bounds, and say what was covered.
+"""The entry points of systematic exploration, which return a verdict together with what it covers.
 
-An answer is a verdict together with what it covers: complete or not, which bound was
-reached, how many classes, blocked runs and cut runs, and which relation was in use.
+Every invariant is checked after every step of one execution per equivalence class. That fully covers
+properties of single nodes. A property that compares several nodes at one moment may fail only in
+another execution of the class; `sound_for="global"` covers those too, and `Result.sound` says whether
+it is needed.
 
-What is checked: every invariant after every step of every explored execution, one execution per class
-of the dependence in use.  Nodes' own states and everything that depends on them in any order are covered
-in full.  A property of several nodes *at one moment* may hold at every moment of the explored executions
-and fail in an equivalent one; `sound_for="global"` makes steps that change what invariants see depend on
-each other.  `Result.sound` says whether that is needed.
-
-Without a named algorithm, classes and states are both tried for a second or two and the faster goes on;
-a program that is not sound as classes is gone over as states where it can be.  Iterative deepening
-raises one bound round by round, so that the violation that needs least is found first.
+By default, DPOR and stateful search are both tried briefly, and the more suitable one continues.
+`deepen` raises one bound round by round, so that the simplest violation is found first.
 """
 
 from __future__ import annotations
@@ -63,19 +58,24 @@ from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 from demi.scheduler.workers import TaskEngine
 
-BLOCKED_SHARE_MAX = 0.5  # above it, optimal's dearer race analysis pays
-TRY_RUNS, TRY_STATES = 3_000, 30_000  # a second or two each
-COMPARED = "an invariant may compare several nodes at one moment, which takes every state"
+# Above this fraction of blocked runs, optimal DPOR's costlier race analysis pays off.
+BLOCKED_SHARE_MAX = 0.5
+TRY_RUNS, TRY_STATES = 3_000, 30_000  # Each trial takes a second or two.
+COMPARED = "an invariant may compare several nodes at one moment, so every state must be visited"
 
 
 def classes_or_states(
     search: Callable[..., Result], visit: Callable[[str, int], Result], both: bool, sound: bool
 ) -> Result:
-    """search(algorithm, why, share of blocked runs to give up at, runs) and visit(why, states): one
-    search each.  both: states may be searched.  sound: classes are, for these invariants.
+    """Choose between DPOR and stateful search by short trials, and return the chosen search's result.
 
-    Both are tried for a fixed number of runs and of states; where neither ends, runs cut by their
-    length decide: every class of every length is then explored, which states do once.
+    If neither trial finishes, stateful search is chosen when DPOR's runs hit the step bound.
+
+    Args:
+        search: Runs DPOR, given (algorithm, reason, blocked fraction to give up at, run limit).
+        visit: Runs a stateful search, given (reason, state limit).
+        both: Whether a stateful search is possible.
+        sound: Whether one execution per class suffices for the invariants.
     """
     few = f"at most {BLOCKED_SHARE_MAX:.0%} of the runs were blocked"
     if both:
@@ -86,24 +86,29 @@ def classes_or_states(
         if tried.ended not in (SearchEnd.EXECUTIONS, SearchEnd.BLOCKED):
             return tried
         if tried.ended is SearchEnd.EXECUTIONS:
-            why = f"source had not ended after {TRY_RUNS:,} runs"
+            why = f"source-DPOR had not finished after {TRY_RUNS:,} runs"
             seen = visit(why, TRY_STATES)
             if seen.ended is not SearchEnd.EXECUTIONS:
                 return seen
             if tried.cut:
-                return visit(f"{tried.cut:,} of the first {TRY_RUNS:,} runs of source were cut", 0)
+                return visit(
+                    f"{tried.cut:,} of the first {TRY_RUNS:,} runs of source-DPOR hit the step bound",
+                    0,
+                )
     result = search("source", few, BLOCKED_SHARE_MAX)
     if result.ended is SearchEnd.BLOCKED:
         runs = result.executions + result.blocked
-        result = search("optimal", f"{result.blocked} of {runs} runs of source were blocked")
+        result = search(
+            "optimal", f"{result.blocked} of {runs} runs of source-DPOR were blocked by sleep sets"
+        )
     return result
 
 
 def delayed(space: Space, tally: ExecutionTally, first: First) -> DelayWalk:
-    """Delay bounding over the rotating queue."""
+    """Create a delay-bounded search. Raises UsageError if there is no bound on delays."""
     delays = space.setup.bounds.delays
     if delays is None:
-        raise UsageError("algorithm delays needs a bound on delays")
+        raise UsageError('the algorithm "delays" needs a bound on delays')
     return DelayWalk(space, tally, delays)
 
 
@@ -115,8 +120,8 @@ ALGORITHMS: dict[str, Callable[[Space, ExecutionTally, First], Searches]] = {
     "delays": delayed,
 }
 STATEFUL = "stateful"
-CUT_RUNS = "a bound on a total, or a run cut by its length, is beyond wakeup trees"
-ALIKE = "nodes are interchangeable: states that differ only in which is which count once"
+CUT_RUNS = "optimal DPOR does not support a bound on a total, or runs that hit the step bound"
+ALIKE = "nodes are interchangeable, so states that differ only in node names are counted once"
 
 
 def explore(
@@ -141,36 +146,40 @@ def explore(
     resume: Saved | None = None,
     share: tuple[int, ...] = (),
 ) -> Result:
-    """Explore every order in which the externals of `program` and all that follows may happen.
+    """Explore every order of the program's external events and of everything that they cause.
 
-    algorithm: a name in `ALGORITHMS`, "stateful", or "auto": source, moving to optimal when more than
-    half of the runs are blocked, or to stateful; with a bound on delays, "delays".
-    prefix: choices taken first, in this order.
-    keep: violations to find before stopping, 0 to explore to the end.  sound_for: see the module.
-    first: the base strategy.  on_leaf: sees every maximal execution; on_begin is called
-    first, and again when the search has to start over (another algorithm, a wider relation).
-    verify: run some executions twice to catch a target that does not repeat.
-    state_key: see `stateful.StateKey`.
-    resume: where an earlier exploration of the same ended (`Result.resume`); counts go on.
-    share: of the interruptions, for each node; (): every way to share them, one after the other.
+    Raises UsageError, DivergenceError or ContractError.
 
-    Raises UsageError, DivergenceError, ContractError.
+    Args:
+        algorithm: A name in `ALGORITHMS`, "stateful" or "auto". "auto" starts with source-DPOR and may
+            switch to optimal DPOR or stateful search; with a bound on delays, it uses "delays".
+        prefix: Choices to take first, in this order.
+        keep: How many violations to find before stopping, or 0 to explore everything.
+        sound_for: "local", or "global" to also cover invariants that compare several nodes.
+        first: The base strategy.
+        on_leaf: Is called for every maximal execution.
+        on_begin: Is called at the start, and whenever the search has to start over.
+        verify: Whether to repeat some executions, to detect a nondeterministic target.
+        state_key: Identifies states in a stateful search; see `StateKey`.
+        resume: The `Result.resume` of an earlier exploration to continue.
+        share: The interruptions allowed at each node, or () to try every division in turn.
     """
     known = ("auto", *ALGORITHMS, STATEFUL)
     if algorithm not in known:
         raise UsageError(f"unknown algorithm {algorithm!r}", remedy="known: " + ", ".join(known))
     if sound_for not in ("local", "global"):
-        raise UsageError(f"sound_for is local or global, not {sound_for!r}")
+        raise UsageError(f'sound_for must be "local" or "global", not {sound_for!r}')
     bounds = bounds or Bounds()
     if bounds.delays is not None and algorithm not in ("auto", "delays"):
         raise UsageError(
-            f"a bound on delays is about schedules: {algorithm} explores classes",
-            remedy="leave the algorithm to auto",
+            f"a bound on delays applies to single schedules, but {algorithm} explores "
+            "equivalence classes",
+            remedy='use the algorithm "auto"',
         )
     if bounds.interruptions is not None and algorithm == STATEFUL:
         raise UsageError(
-            "interruptions are explored in classes of runs, not in states",
-            remedy="leave the algorithm to auto",
+            "a stateful search does not support a bound on interruptions",
+            remedy='use the algorithm "auto"',
         )
     if bounds.interruptions is not None and not share:
         return over_shares(
@@ -189,11 +198,13 @@ def explore(
 
     began = time.monotonic()
 
-    def left() -> float:
+    def seconds_left() -> float:
+        """Return the remaining time, or 0 if there is no limit."""
         return max(OVER, seconds - (time.monotonic() - began)) if seconds else 0.0
 
     def visit(why: str, states_max: int) -> Result:
-        return _stateful(setup, why, state_key, keep, states_max, left(), progress, resume)
+        """Run a stateful search of at most `states_max` states; `why` is the reported reason."""
+        return _stateful(setup, why, state_key, keep, states_max, seconds_left(), progress, resume)
 
     if resume is not None and resume.get("algorithm") == STATEFUL:
         return visit("resumed", max_executions)
@@ -201,9 +212,12 @@ def explore(
         return visit("as asked", max_executions)
 
     def search(name: str, why: str, quit_blocked: float = 1.0, runs_max: int = 0) -> Result:
+        """Run the named DPOR algorithm; `why` is the reported reason."""
+
         def tally() -> ExecutionTally:
+            """Create the counters and limits for one attempt of the search."""
             return ExecutionTally(
-                max_executions=runs_max or max_executions, seconds=left(), keep=keep, on_leaf=on_leaf,
+                max_executions=runs_max or max_executions, seconds=seconds_left(), keep=keep, on_leaf=on_leaf,
                 progress=progress, quit_blocked=quit_blocked, verify=verify,
             )  # fmt: skip
 
@@ -218,13 +232,15 @@ def explore(
     world = subject.world
     both = on_leaf is None and not max_executions
     if both and space_has_loops(subject):
-        return visit("obligations can stay open in a loop of states", 0)
+        return visit(
+            "an obligation can stay open in a loop of states, which only a stateful search finds", 0
+        )
     sound = setup.watched or all_local(subject)
     return classes_or_states(search, visit, both and plain_actors(world) is not None, sound)
 
 
 def space_has_loops(subject: Subject) -> bool:
-    """Is something owed, in a world that recognizes its states?"""
+    """Return whether the subject has an obligation, and a world that can recognize repeated states."""
     owed = any(isinstance(one, Obligation) for one in subject.invariants)
     return owed and subject.world.observe().moment(whole=False) is not None
 
@@ -233,7 +249,7 @@ def _search(
     setup: Setup, name: str, why: str, make_tally: Callable[[], ExecutionTally], first: First,
     on_begin: Callable[[], None] | None, resume: Saved | None,
 ) -> Result:  # fmt: skip
-    """One search to its end; starts over where an algorithm or the relation turns out too narrow."""
+    """Run one DPOR search, restarting it if the algorithm or the dependence relation proves too narrow."""
     tails = resume is not None and bool(resume.get("tails"))
     while True:
         space, tally = Space(setup, tails), make_tally()
@@ -264,7 +280,11 @@ def _search(
             result = replace(result, resume=save(walk, name))
         elif early:
             result = replace(
-                result, notes=(*result.notes, f"{name} cannot be resumed: it starts over")
+                result,
+                notes=(
+                    *result.notes,
+                    f"a search with the algorithm {name} cannot be resumed, and will start over",
+                ),
             )
         return result
 
@@ -286,7 +306,7 @@ def explore_processes(
     share: tuple[int, ...] = (),
     elsewhere: Callable[[Partition], TaskEngine[SubtreeTask, Part]] | None = None,
 ) -> Result:
-    """Source-DPOR over several processes; see `explore` and `parallel.explore_parallel`."""
+    """Explore with source-DPOR in several processes. See `explore` for the arguments."""
     bounds = bounds or Bounds()
     if bounds.interruptions is not None and not share:
         return over_shares(
@@ -299,7 +319,7 @@ def explore_processes(
             known_inputs(program, prefix),
         )  # fmt: skip
     if bounds.delays is not None:
-        raise UsageError("a bound on delays is explored by one process")
+        raise UsageError("a search with a bound on delays runs in a single process")
 
     setup_of = partial(
         Setup, program=program, bounds=bounds, prefix=tuple(prefix), seed=seed,
@@ -337,9 +357,9 @@ def over_shares(
     resume: Saved | None,
     externals: Sequence[External],
 ) -> Result:
-    """search(share, seed, keep, seconds, resume) for each way to share interruptions, as one result.
+    """Run `search` for each division of the interruptions among the nodes, and merge the results.
 
-    Two things in one turn may be two tasks in one set; under the seed ~seed they leave it the other way.
+    Each division runs under `seed` and `~seed`, which iterate sets of tasks in opposite orders.
     """
     began = time.monotonic()
     begin, whole = load_shares(resume, externals)
@@ -354,7 +374,7 @@ def over_shares(
             return replace(whole, resume=save_shares(found, number, before))
         if keep and len(whole.violations) >= keep:
             break
-    assert whole is not None  # there is a way to share nothing, too
+    assert whole is not None  # There is always at least one division.
     return replace(whole, resume=None)
 
 
@@ -362,6 +382,7 @@ def _stateful(
     setup: Setup, why: str, key: StateKey | None, keep: int, max_states: int, seconds: float,
     progress: Report | None, resume: Saved | None,
 ) -> Result:  # fmt: skip
+    """Run a stateful search, restarting it if a node turns out to read its clock."""
     found: States | None = None
     while found is None:
         space, tally = Space(setup), ExecutionTally()
@@ -370,7 +391,7 @@ def _stateful(
             known = actors(space.world)
             if known is not None:
                 known.reads_clock |= bool(resume.get("clocks"))
-        with suppress(ClockRead):  # it starts over
+        with suppress(ClockRead):  # The loop then starts over, with clocks as part of the state.
             search = StateSearch(space, key)
             if resume is not None:
                 load_states(resume, search)
@@ -399,10 +420,9 @@ def _stateful(
 def deepen(
     search: Callable[[Bounds], Result], bounds: Bounds, name: str, low: int, high: int
 ) -> Iterator[tuple[Bounds, Result]]:
-    """Rounds with the bound `name` at low .. high, beside the other bounds.
+    """Search with the bound `name` at each value from `low` to `high`, and yield each round's result.
 
-    Ends after a round that found something, that ended early, or that `name` did not hold back: more of
-    it would change nothing.
+    It stops after a round that finds a violation, ends early, or was not limited by that bound.
     """
     for value in range(low, high + 1):
         within = replace(bounds, **{name: value})

@@ -1,13 +1,8 @@
-"""Optimal-DPOR with wakeup trees: Abdulla, Aronis, Jonsson, Sagonas, POPL 2014, algorithm 2.
+"""Optimal DPOR with wakeup trees: algorithm 2 of Abdulla, Aronis, Jonsson and Sagonas (POPL 2014).
 
-Planning the whole reversing continuation, and not only its first step, keeps the run
-that follows it from ending in a sleep-set block; so exactly one execution per class is started at all.
-
-Races are analysed over the whole trace at each maximal execution: looking only at what is new since the
-last branch is several times faster and loses classes when what a node sends depends on its state.
-A continuation that turns out not to be possible (a drop that finds nothing) is left out and counted.
-
-Not here: parsimonious race reversal (POP, CAV 2024), which needs no trees.
+Planning the whole continuation that reverses a race avoids runs blocked by sleep sets, so exactly one
+execution per class is started. Races are analysed over the whole trace at each maximal execution;
+analysing only the new suffix would lose classes when sends depend on state.
 """
 
 from __future__ import annotations
@@ -23,12 +18,12 @@ from demi.dpor.tally import ExecutionTally, HookCheck, share_of
 
 
 class NeedSource(Exception):
-    """A total or the length of runs is bounded, which wakeup trees know nothing of."""
+    """Restarts the search with source-DPOR, because wakeup trees do not support the bounds in effect."""
 
 
 @dataclass(slots=True)
 class WakeupBranch:
-    """One planned step of a wakeup tree and what is planned after it."""
+    """One planned step of a wakeup tree, with the subtree planned after it."""
 
     event: Event
     footprint: Footprint
@@ -37,10 +32,13 @@ class WakeupBranch:
 
 @dataclass(slots=True)
 class WakeupNode:
-    """A node on the stack.  asleep: sleep set and what was explored from here.  tree: planned.
+    """A node on the stack of optimal DPOR.
 
-    broke: those of them that broke something.  A run is judged up to its first violation, so the runs that
-    begin with such a step stand for those that contain it, and not for those that could go on with it.
+    Attributes:
+        asleep: The sleep set, including the events already explored from here.
+        tree: The wakeup tree.
+        broke: The sleeping events that caused a violation. Their runs ended there, so they cover only
+            the runs that contain them.
     """
 
     enabled: list[Event]
@@ -48,14 +46,14 @@ class WakeupNode:
     tree: list[WakeupBranch]
     broke: frozenset[Event] = frozenset()
     saved: Mark | None = None
-    races: list[int] = field(default_factory=list)  # of the step taken from here
-    gone: list[Event] = field(default_factory=list)  # what that step disabled
+    races: list[int] = field(default_factory=list)  # The races of the step taken from here.
+    gone: list[Event] = field(default_factory=list)  # The events that this step disabled.
     tried: int = 0
     probed: dict[tuple[Event, ...], Footprint | None] = field(default_factory=dict)
 
 
 class Sequence:
-    """A continuation v as positions of the history (bits), cheap to shorten from the front."""
+    """A continuation v, as a bit set of history positions that is cheap to shorten from the front."""
 
     __slots__ = ("history", "members", "reads", "where", "writes")
 
@@ -78,7 +76,10 @@ class Sequence:
         self.reads = reads
 
     def weak_initial(self, event: Event, footprint: Footprint) -> int:
-        """-2: no.  -1: an event that is not in v and is independent of all of it.  Else its position."""
+        """Test whether an event is a weak initial of this continuation.
+
+        Returns its position if it is an initial, -1 if it is independent of all of v, and -2 otherwise.
+        """
         at = self.where.get(event, -1)
         history = self.history
         members = self.members
@@ -97,7 +98,9 @@ class Sequence:
 
 
 def insert(v: Sequence, level: list[WakeupBranch]) -> bool:
-    """Plan v in a wakeup tree unless an equivalent continuation is planned; True when it was added."""
+    """Insert a continuation into a wakeup tree unless an equivalent one is there; return whether it
+    was added.
+    """
     while True:
         for branch in level:
             at = v.weak_initial(branch.event, branch.footprint)
@@ -115,6 +118,7 @@ def insert(v: Sequence, level: list[WakeupBranch]) -> bool:
 
 
 def _append(v: Sequence, level: list[WakeupBranch]) -> None:
+    """Add the remaining events of a continuation as a new branch of a wakeup tree."""
     history, rest = v.history, v.members
     while rest:
         low = rest & -rest
@@ -126,21 +130,25 @@ def _append(v: Sequence, level: list[WakeupBranch]) -> None:
 
 
 Planned = tuple[Event, Footprint, tuple["Planned", ...]]
-"""A branch as data."""
+"""A wakeup tree branch as plain data."""
 Saved = tuple[Event, dict[Event, Footprint], tuple[Planned, ...], frozenset[Event]]
-"""A node as data: the step that led there, what sleeps, its wakeup tree, and what of it broke something."""
+"""A node as plain data: its incoming event, sleep set, wakeup tree and violating events."""
 
 
-def _planned(tree: list[WakeupBranch]) -> tuple[Planned, ...]:
-    return tuple([(one.event, one.footprint, _planned(one.below)) for one in tree])
+def _tree_to_data(tree: list[WakeupBranch]) -> tuple[Planned, ...]:
+    """Convert a wakeup tree to nested tuples, for saving."""
+    return tuple([(one.event, one.footprint, _tree_to_data(one.below)) for one in tree])
 
 
-def _branches(tree: tuple[Planned, ...]) -> list[WakeupBranch]:
-    return [WakeupBranch(event, footprint, _branches(below)) for event, footprint, below in tree]
+def _tree_from_data(tree: tuple[Planned, ...]) -> list[WakeupBranch]:
+    """Rebuild a wakeup tree from nested tuples."""
+    return [
+        WakeupBranch(event, footprint, _tree_from_data(below)) for event, footprint, below in tree
+    ]
 
 
 class OptimalWalk:
-    """One search; `run` may be interrupted by `Stop` and its stack then tells what is left."""
+    """An optimal-DPOR search. If `Stop` interrupts it, its stack describes the remaining work."""
 
     def __init__(self, space: Space, tally: ExecutionTally, first: First = lowest) -> None:
         self.space = space
@@ -151,7 +159,7 @@ class OptimalWalk:
         self._hook = HookCheck(space) if space.relation.hook is not None else None
 
     def run(self) -> None:
-        """Walk the whole tree.  Raises `Stop`."""
+        """Explore the whole tree. Raises `Stop` if the search ends early."""
         if self.space.relation.budgets:
             raise NeedSource
         if not self.frames:
@@ -168,27 +176,28 @@ class OptimalWalk:
 
     @property
     def stack(self) -> list[Saved]:
-        """What `rebuild` goes on from."""
+        """The search's nodes as data, from which `rebuild` can resume."""
         events = (NO_EVENT, *self.space.history.events)
         return [
-            (event, dict(node.asleep), _planned(node.tree), node.broke)
+            (event, dict(node.asleep), _tree_to_data(node.tree), node.broke)
             for event, node in zip(events, self.frames, strict=False)
         ]
 
     def rebuild(self, stack: list[Saved]) -> None:
-        """Go back to the stack of an earlier walk.  Then `run`.
+        """Restore the stack of an earlier search, ready for `run`.
 
-        The races of a run are planned when it has ended, which the earlier walk may not have done.
+        If the stack ends in a finished run, its races are analysed, since the earlier search may not
+        have.
         """
         space = self.space
         space.start()
         awake: list[Event] = []
         for event, asleep, tree, broke in stack:
             if self.frames:
-                self.frames[-1].tree[0].below = []  # that is the tree of the next node
+                self.frames[-1].tree[0].below = []  # The next saved node holds this subtree.
                 self.frames[-1].races = space.advance(event)[1]
             enabled = space.enabled()
-            node = WakeupNode(enabled, dict(asleep), _branches(tree), broke)
+            node = WakeupNode(enabled, dict(asleep), _tree_from_data(tree), broke)
             awake = [one for one in enabled if one not in node.asleep]
             if self.frames:
                 self.frames[-1].gone = space.disabled(self.frames[-1].enabled, enabled)
@@ -196,9 +205,10 @@ class OptimalWalk:
                 node.saved = space.save()
             self.frames.append(node)
         if not awake:
-            self._analyse()
+            self._reverse_races()
 
     def _leave(self) -> None:
+        """Pop a finished node, and put its event into the parent's sleep set."""
         self._fresh = False
         if len(self.frames) > 1:
             above = self.frames[-2]
@@ -213,13 +223,14 @@ class OptimalWalk:
             self.frames.pop()
 
     def _plan_without(self, node: WakeupNode) -> None:
-        """Also try what may happen without what broke something here: see `Frame.plan_without`."""
+        """Plan some other event after one that caused a violation; see `SearchFrame.plan_without`."""
         if all(branch.event in node.asleep for branch in node.tree):
             awake = [one for one in node.enabled if one not in node.asleep]
             if awake:
                 node.tree.append(WakeupBranch(self._first(awake), NO_FOOTPRINT))
 
     def _step(self, node: WakeupNode) -> None:
+        """Take the first branch of a node's wakeup tree, and enter the child node."""
         space = self.space
         if self._fresh:
             self._fresh = False
@@ -244,9 +255,11 @@ class OptimalWalk:
         self, asleep: dict[Event, Footprint], tree: list[WakeupBranch], branch: WakeupBranch | None = None,
         broke: frozenset[Event] = frozenset(),
     ) -> None:  # fmt: skip
-        """Put a node on the stack: whole or not at all, since an interrupt may come anywhere.
+        """Push a node, and analyse its run if it is a leaf.
 
-        branch: what led here; it stays visible to `insert`, without what follows it.
+        It is pushed only once complete, in case of Ctrl-C.
+
+        `branch`, which led here, stays visible to `insert`, without its subtree.
         """
         space = self.space
         enabled = space.enabled()
@@ -270,13 +283,13 @@ class OptimalWalk:
         if not awake:
             count = self.tally.sleeping if enabled else self.tally.maximal
             count(space, self.share)
-            self._analyse()
+            self._reverse_races()
             tree.clear()
 
     # ---- races
 
-    def _analyse(self) -> None:
-        """Reverse every race of the whole trace."""
+    def _reverse_races(self) -> None:
+        """Plan the reversal of every race in the finished run."""
         history = self.space.history
         end = len(history)
         frames, past = self.frames, history.past
@@ -288,9 +301,9 @@ class OptimalWalk:
                 if not dynamic:
                     event = history.events[e]
                     if not past[e] & v and (event in node.asleep or event not in node.enabled):
-                        continue  # an initial that was explored; or nothing but f makes e possible
+                        continue  # Either this initial was already explored, or only f enables e.
                     self._plan(node, Sequence(history, v | 1 << e))
-                elif not self._covered(node, v):
+                elif not self._has_sleeping_initial(node, v):
                     seen = NO_FOOTPRINT if history.relation.precise else history.footprints[e]
                     self._plan_probed(f, v, history.events[e], history.cause[e], seen)
         for f in range(end):
@@ -298,34 +311,36 @@ class OptimalWalk:
                 self._plan_disabled(f, event)
 
     def _plan(self, node: WakeupNode, v: Sequence) -> None:
+        """Insert a continuation into a node's wakeup tree, unless a sleeping event covers it."""
         for event, footprint in node.asleep.items():
             at = v.weak_initial(event, footprint)
             if at >= 0 or (at == -1 and event not in node.broke):
                 return
         insert(v, node.tree)
 
-    def _covered(self, node: WakeupNode, v: int) -> bool:
-        """Is an initial of v asleep?  (Whatever the racing event will touch.)"""
+    def _has_sleeping_initial(self, node: WakeupNode, v: int) -> bool:
+        """Return whether an initial of the continuation `v` is in the node's sleep set."""
         history = self.space.history
         return any(history.events[at] in node.asleep for at in history.initials(v))
 
     def _plan_disabled(self, f: int, event: Event) -> None:
-        """A race with a step that f took away: without f it comes last, or as late as it may."""
+        """Reverse the race of position `f` with an event that it disabled, placing that event as
+        late as possible.
+        """
         history = self.space.history
         v = history.not_after(f, len(history))
-        if self._covered(self.frames[f], v):
+        if self._has_sleeping_initial(self.frames[f], v):
             return
         while not self._plan_probed(f, v, event, history.created_at.get(event, -1)) and v:
-            last = v.bit_length() - 1  # it takes the event away too
+            last = v.bit_length() - 1  # This step may also disable the event, so retry without it.
             v &= ~(1 << last)
 
     def _plan_probed(
         self, f: int, v: int, event: Event, cause: int, seen: Footprint = NO_FOOTPRINT
     ) -> bool:
-        """Plan v . event, which touches without f what a try shows; False when it cannot happen.
+        """Plan `v` followed by `event` at the node before `f`. Returns False if that is impossible.
 
-        seen: what it touched after f, where a step may depend on all others in one order only: then f is
-        no initial of it.
+        The event's footprint comes from a trial run, widened by `seen`, its footprint after `f`.
         """
         history = self.space.history
         footprint = self._probe(f, v, event)
@@ -348,16 +363,18 @@ class OptimalWalk:
     def _plan_last(
         self, f: int, members: int, event: Event, footprint: Footprint, past: int
     ) -> None:
-        """Plan members . event, where event is not (so) in the history."""
+        """Plan the continuation `members` followed by an event that is not in the history."""
         history, end = self.space.history, len(self.space.history)
-        history.events.append(event)  # for a moment, as if it came last
+        history.events.append(event)  # Temporarily treat the event as the last of the history.
         history.footprints.append(footprint)
         history.past.append(past)
         self._plan(self.frames[f], Sequence(history, members | 1 << end))
         del history.events[end:], history.footprints[end:], history.past[end:]
 
     def _probe(self, f: int, v: int, event: Event) -> Footprint | None:
-        """What a step touches after the events v from the node before f; None when it cannot happen."""
+        """Return an event's footprint after running `v` from the node before `f`, or None if it is
+        disabled.
+        """
         space, node, history = self.space, self.frames[f], self.space.history
         before = [history.events[at] for at in range(f, len(history)) if v >> at & 1]
         key = (event, *before)
@@ -366,7 +383,7 @@ class OptimalWalk:
         return node.probed[key]
 
     def share(self) -> float:
-        """The share of the tree that lies behind, counting what is planned so far."""
+        """Estimate the fraction of the tree that is explored, based on what is planned so far."""
         return share_of(
             [(n.tried - 1, n.tried + max(0, len(n.tree) - 1)) for n in self.frames[:-1]]
         )

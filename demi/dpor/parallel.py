@@ -1,14 +1,11 @@
-"""Exploring over processes that hand on what is left, with the classes of one process.
+"""Parallel source-DPOR, in which workers split off unfinished subtrees as new tasks.
 
-Where a node tries *everything* that is not asleep, no race found below can ask more of
-it.  So a process that has made some runs below a node stops and opens the topmost node of its stack that
-way: each event that was left there is a task with the sleep set it would have had, and the stack below is a
-task that goes on.  Nothing is explored twice, and each class once; a few more runs end blocked.
+After some runs, a worker stops and makes the topmost open node of its stack try every event that is not
+asleep, so that no race below can add to it. Each such event becomes a task, as does the rest of the
+stack. Each class is still explored once, though a few more runs end blocked.
 
-After how many runs that happens follows from the place of the task in the tree and never from a clock, and
-answers count in the order of the tree, so the result is the same for any number of processes.  A task is
-data, for this machine or another; that of a process that dies is done again.
-Not here: optimal, whose trees reach across subtrees.
+Splitting depends only on run counts, and results are merged in tree order, so the outcome is the same
+for any number of workers. Tasks are plain data, and are rerun if their worker dies.
 """
 
 from __future__ import annotations
@@ -30,16 +27,19 @@ from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 
-RUNS_FIRST, RUNS_MAX = 16, 4096  # of one task
-GROWTH = 4  # each task that it leaves may make so many times as many: opening nodes wastes runs
+RUNS_FIRST, RUNS_MAX = 16, 4096  # The run limits of a single task.
+# Each generation of tasks may make this many times more runs, because splitting wastes runs.
+GROWTH = 4
 TICK_SECONDS = 0.2
 
 
 @dataclass(frozen=True, slots=True)
 class SubtreeTask:
-    """What is left of a subtree: the path to it, and what sleeps there or the stack of who began it.
+    """An unexplored subtree: the `path` to it, and its sleep set or a partly explored `stack`.
 
-    runs: after so many it is handed on.  number: of this search.
+    Attributes:
+        runs: After this many runs, the rest is split into new tasks.
+        number: Its number within the search.
     """
 
     path: tuple[Event, ...]
@@ -51,10 +51,7 @@ class SubtreeTask:
 
 @dataclass(frozen=True, slots=True)
 class Partition:
-    """What a process needs to explore tasks; it is data, if `setup_of` is.
-
-    seconds: for all, 0 for no limit.
-    """
+    """The settings that a worker needs to explore subtree tasks. `seconds` is the total limit, or 0."""
 
     setup_of: Callable[[Subject], Setup]
     tails: bool
@@ -63,6 +60,7 @@ class Partition:
     collect: bool = False
 
     def begin(self, subject: Subject) -> Callable[[SubtreeTask], Part]:
+        """Prepare a worker for a subject, and return the function that explores one task."""
         setup = self.setup_of(subject)
         deadline = time.monotonic() + self.seconds if self.seconds else 0.0
         return lambda task: explore_task(
@@ -72,7 +70,7 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """What is left to explore, under a relation with `tails` or not."""
+    """The unexplored tasks of a search, and whether its dependence relation uses `tails`."""
 
     tails: bool
     tasks: list[SubtreeTask]
@@ -80,7 +78,7 @@ class Left:
 
 @dataclass(slots=True)
 class Part:
-    """What a task gave; `error` instead when it could not be explored.  left: tasks in its place."""
+    """The counts and violations from one task, or its `error`. `left` has the tasks that it split off."""
 
     executions: int = 0
     blocked: int = 0
@@ -96,7 +94,7 @@ class Part:
     left: list[SubtreeTask] = field(default_factory=list)
 
     def add(self, other: Part) -> None:
-        """Put two parts together."""
+        """Merge another task's result into this one."""
         self.executions += other.executions
         self.blocked += other.blocked
         self.cut += other.cut
@@ -111,13 +109,10 @@ class Part:
 
 
 def hand_on(walk: Walk, task: SubtreeTask) -> list[SubtreeTask]:
-    """What is left of a walk that `Stop` ended at a leaf, in the order of the tree.
-
-    Its topmost node with something left is opened; the world is left anywhere.
-    """
+    """Split the remaining work of a stopped search into tasks, in tree order. This moves the world."""
     space, frames, stack = walk.space, walk.frames, walk.stack
     events = tuple(space.history.events)
-    if not _unfinished(frames[walk.base : -1]):
+    if not _has_work_left(frames[walk.base : -1]):
         return []
     runs = min(GROWTH * task.runs, RUNS_MAX)
     for at in range(walk.base, len(events)):
@@ -126,27 +121,27 @@ def hand_on(walk: Walk, task: SubtreeTask) -> list[SubtreeTask]:
         if rest:
             below = tuple(stack[at + 1 - walk.base :])
             asleep = {**frame.asleep, events[at]: frames[at + 1].footprint}
-            opened = _opened(space, events[:at], asleep, rest, runs)
+            opened = _sibling_tasks(space, events[:at], asleep, rest, runs)
             begun = [SubtreeTask(events[: at + 1], {}, below, runs)]
-            return [*(begun if _unfinished(frames[at + 1 : -1]) else []), *opened]
+            return [*(begun if _has_work_left(frames[at + 1 : -1]) else []), *opened]
     return []
 
 
-def _unfinished(frames: Sequence[SearchFrame]) -> bool:
-    """Is there anything to try at these nodes?"""
+def _has_work_left(frames: Sequence[SearchFrame]) -> bool:
+    """Return whether any of these nodes still has an event to try."""
     return any(
         frame.doubts or any(one not in frame.asleep for one in frame.todo) for frame in frames
     )
 
 
-def _opened(
+def _sibling_tasks(
     space: Space,
     path: tuple[Event, ...],
     asleep: dict[Event, Footprint],
     rest: Sequence[Event],
     runs: int,
 ) -> list[SubtreeTask]:
-    """One subtree for each event, with what sleeps there when those before it are explored."""
+    """Create one task for each event in `rest`, with the sleep set left by the ones before it."""
     dependent = space.relation.dependent
     tasks = []
     for event in rest:
@@ -166,7 +161,7 @@ def _opened(
 def explore_task(
     setup: Setup, tails: bool, task: SubtreeTask, *, keep: int, deadline: float, collect: bool
 ) -> Part:
-    """Explore a subtree for some runs.  deadline: on the monotonic clock, 0 for none."""
+    """Explore a subtree for up to `task.runs` runs. `deadline` is on the monotonic clock, or 0."""
     part = Part()
     seconds = deadline - time.monotonic() if deadline else 0.0
     if seconds < 0:
@@ -210,14 +205,18 @@ def explore_parallel(
     resume: Left | None = None,
     elsewhere: Callable[[Partition], TaskEngine[SubtreeTask, Part]] | None = None,
 ) -> tuple[Part, Left]:
-    """Source-DPOR over `workers` processes; returns what it gave and what is left to do.
+    """Run source-DPOR in `workers` processes, and return the merged result and the remaining work.
 
-    elsewhere: makes what does the tasks, instead of processes on this machine.
+    A worker's exception is raised here. On Ctrl-C or timeout, the partial result is returned.
 
-    make: builds a subject in each process; setup_of: what to explore of it.
-    seconds: for all, 0 for no limit.  collect: keep the class ids.
-    progress(so far, tasks done, tasks known).  resume: do only this.
-    Raises what a worker raised.  Ctrl-C and the end of the time return what is known so far.
+    Args:
+        make: Builds the subject in each process.
+        setup_of: Says what to explore of it.
+        seconds: The total time limit, or 0.
+        collect: Whether to keep the class ids.
+        progress: Is called with the result so far, the tasks done and the tasks known.
+        resume: The remaining work of an earlier search.
+        elsewhere: Creates a task engine to use instead of local processes.
     """
     tails = resume is not None and resume.tails
     deadline = time.monotonic() + seconds if seconds else 0.0
@@ -238,13 +237,14 @@ def _pool(
     workers: int,
     elsewhere: Callable[[Partition], TaskEngine[SubtreeTask, Part]] | None,
 ) -> TaskEngine[SubtreeTask, Part]:
+    """Create the task engine: the one from `elsewhere`, or local worker processes."""
     if elsewhere is not None:
         return elsewhere(partition)
     return Workers(workers, lambda: partition.begin(make()))
 
 
 class _Order:
-    """The tasks of a search in the order of the tree; those that a task leaves take its place."""
+    """The pending tasks of a parallel search, in tree order. Split-off tasks take their parent's place."""
 
     def __init__(
         self,
@@ -259,6 +259,7 @@ class _Order:
         self._tasks = deque(self._submit(tasks))
 
     def _submit(self, tasks: Sequence[SubtreeTask]) -> list[SubtreeTask]:
+        """Number the tasks, submit them to the workers and return them."""
         numbered = [replace(one, number=self.known + at) for at, one in enumerate(tasks)]
         self.known += len(numbered)
         for task in numbered:
@@ -266,7 +267,7 @@ class _Order:
         return numbered
 
     def wait(self) -> None:
-        """Take what has come back, and begin what it leaves."""
+        """Collect finished tasks, and submit those that they split off."""
         for task, answer in self._pool.answers(TICK_SECONDS):
             part = deadly(self._make, task, answer) if isinstance(answer, Killed) else answer
             if part.ended is not SearchEnd.SECONDS:
@@ -274,7 +275,7 @@ class _Order:
             self._answers[task.number] = part
 
     def next(self) -> Part | None:
-        """The answer whose turn it is; None while it is not there."""
+        """Return the result of the next task in tree order, or None if it is not finished."""
         if not self._tasks or self._tasks[0].number not in self._answers:
             return None
         part = self._answers.pop(self._tasks.popleft().number)
@@ -284,19 +285,19 @@ class _Order:
 
     @property
     def left(self) -> list[SubtreeTask]:
-        """What no answer has counted for."""
+        """The tasks whose results have not been consumed."""
         return list(self._tasks)
 
 
 def deadly(make: Callable[[], Subject], task: SubtreeTask, death: Killed) -> Part:
-    """A subtree in which some run kills its process each time."""
+    """Return the error result of a task that kills its worker process every time."""
     names = make().world.names
     taken = [names[event[1]] for event in task.path if event[1] >= 0]
     return Part(
         error=TargetError(
-            f"a run ends its process each time: {death.text}",
-            where=f"one that begins with steps of {', '.join(taken) or 'any node'}",
-            remedy="demi fuzz names the seed of such a run",
+            f"a run kills its worker process every time: {death.text}",
+            where=f"a run that begins with steps of {', '.join(taken) or 'any node'}",
+            remedy="use demi fuzz to find the seed of such a run",
         )
     )
 
@@ -304,9 +305,9 @@ def deadly(make: Callable[[], Subject], task: SubtreeTask, death: Killed) -> Par
 def _gather(
     order: _Order, keep: int, progress: Callable[[Part, int, int], None] | None
 ) -> tuple[Part, list[SubtreeTask]]:
-    """Put the answers together in order, so that the first violation is the same in every run.
+    """Merge task results in tree order, and return the total with the unfinished tasks.
 
-    Returns them and the tasks that are not finished.
+    The fixed order makes the first violation the same in every search.
     """
     whole, left, done = Part(), [], 0
     try:

@@ -39,16 +39,19 @@ from demi.scheduler.record import Taken
 from demi.scheduler.session import Session
 
 Edge = tuple[Duty, int]
-"""What was taken, and the state that it led to."""
+"""The action taken, and the state that it led to."""
 Violations = dict[str, tuple[Violation, tuple[Taken, ...]]]
-"""By fingerprint, each with a run that shows it."""
+"""Violations by fingerprint, each with a schedule that reproduces it."""
 
 
 @dataclass(slots=True)
 class StateTransitions:
-    """States by number, in the order of their distance from the beginning.
+    """The graph of a stateful search, with states numbered in breadth-first order.
 
-    due: of each state.  steps: from each state.  open: the obligations that are open there.
+    Attributes:
+        due: The actions that fairness requires in each state.
+        steps: The outgoing edges of each state.
+        open: The obligations that are open in each state.
     """
 
     due: list[tuple[Duty, ...]] = field(default_factory=list)
@@ -56,45 +59,48 @@ class StateTransitions:
     open: list[frozenset[int]] = field(default_factory=list)
 
     def add(self, due: tuple[Duty, ...], owed: Iterable[int]) -> None:
-        """A new state."""
+        """Add a state with its fair actions and open obligations."""
         self.due.append(due)
         self.steps.append([])
         self.open.append(frozenset(owed))
 
     def loop(self, obligation: int) -> tuple[int, list[Edge]] | None:
-        """A state and a fair loop from there, with the obligation open all the way; None without any."""
+        """Find a fair cycle in which an obligation stays open. Returns its start and edges, or None."""
         owed = {state for state, some in enumerate(self.open) if obligation in some}
 
-        def after(state: int) -> Iterator[int]:
+        def successors(state: int) -> Iterator[int]:
+            """Yield the successors of a state in which the obligation is still open."""
             return (to for _, to in self.steps[state] if to in owed)
 
-        for component in components(sorted(owed), after):
+        for component in components(sorted(owed), successors):
             inside = set(component)
             steps = [edge for state in component for edge in self.steps[state] if edge[1] in inside]
             if steps and not starved([self.due[at] for at in component], [way for way, _ in steps]):
-                return min(component), self._round(min(component), inside)
+                return min(component), self._fair_cycle(min(component), inside)
         return None
 
-    def _round(self, start: int, inside: set[int]) -> list[Edge]:
-        """A short fair loop through `start` within a component that has one."""
-        way = self._way(start, inside, lambda duty, state: state == start)
+    def _fair_cycle(self, start: int, inside: set[int]) -> list[Edge]:
+        """Build a short fair cycle through `start`, inside a component that has one."""
+        way = self._shortest_path(start, inside, lambda duty, state: state == start)
         while True:
             states = [start, *(state for _, state in way[:-1])]
             hungry = starved([self.due[at] for at in states], [duty for duty, _ in way])
             if not hungry:
                 return way
-            detour = self._way(start, inside, self._feeds(min(hungry)))
+            detour = self._shortest_path(start, inside, self._satisfies(min(hungry)))
             end = detour[-1][1]
             if end != start:
-                detour += self._way(end, inside, lambda duty, state: state == start)
+                detour += self._shortest_path(end, inside, lambda duty, state: state == start)
             way = detour + way
 
-    def _feeds(self, one: Duty) -> Callable[[Duty, int], bool]:
-        """Steps after which something does not starve: it was taken, or is not possible."""
+    def _satisfies(self, one: Duty) -> Callable[[Duty, int], bool]:
+        """Return a predicate for the steps that take the action `one` or disable it."""
         return lambda duty, state: duty == one or one not in self.due[state]
 
-    def _way(self, start: int, inside: set[int], there: Callable[[Duty, int], bool]) -> list[Edge]:
-        """The shortest way from a state to a step that is wanted."""
+    def _shortest_path(
+        self, start: int, inside: set[int], there: Callable[[Duty, int], bool]
+    ) -> list[Edge]:
+        """Return the shortest path within `inside` from `start` to an edge that `there` accepts."""
         came: dict[int, tuple[int, Edge]] = {}
         waiting = deque([start])
         while waiting:
@@ -111,19 +117,19 @@ class StateTransitions:
                 if edge[1] != start and edge[1] not in came:
                     came[edge[1]] = state, edge
                     waiting.append(edge[1])
-        raise AssertionError("a component is strongly connected")
+        raise AssertionError("no path was found, although the component is strongly connected")
 
 
 def livelocks(setup: Setup, ways: Iterable[tuple[Sequence[Event], Sequence[Edge]]]) -> Violations:
-    """Run each stem with its loop: the obligation itself then says what is wrong.
+    """Execute each stem and loop, and return the violations that the obligations report.
 
-    Raises DivergenceError where a run that is back in a state goes on in another way.
+    Raises DivergenceError if a loop does not behave as it did in the search.
     """
     found: Violations = {}
     for stem, loop in ways:
         space, taken = Space(setup), list(stem)
         world = actors(space.world)
-        assert world is not None  # others have no moments, hence no loops
+        assert world is not None  # Only actor worlds can recognize loops.
         space.start()
         for event in stem:
             space.take(event)
@@ -134,14 +140,18 @@ def livelocks(setup: Setup, ways: Iterable[tuple[Sequence[Event], Sequence[Edge]
             if space.violation is not None:
                 break
         if space.violation is None:
-            raise diverged(space, len(taken) - 1, "a loop of states does not close")
+            raise diverged(
+                space,
+                len(taken) - 1,
+                "replaying a loop of states did not return to its first state",
+            )
         found[space.violation.fingerprint] = space.violation, schedule(space, taken)
     return found
 
 
 @dataclass(frozen=True, slots=True)
 class Counterexample:
-    """A state that satisfies all, and a step that breaks something.  broken: its name, and what is wrong."""
+    """A state that satisfies all invariants, and a step from it that violates one (`broken`: name, text)."""
 
     state: State
     event: str
@@ -150,11 +160,14 @@ class Counterexample:
 
 @dataclass(frozen=True, slots=True)
 class Induction:
-    """What came of it.
+    """The result of an inductiveness check.
 
-    states: of the domain.  satisfying: those in which all holds.  breaking: those of them in which a step
-    breaks something.  smallest: with the fewest messages in flight, None where the invariants are inductive.
-    moving: of those that satisfy all, how many have a step at all.
+    Attributes:
+        states: The states examined.
+        satisfying: Those in which all invariants hold.
+        breaking: The satisfying states with a step that violates one.
+        smallest: The counterexample with the fewest messages in flight, or None if inductive.
+        moving: The satisfying states that have any step at all.
     """
 
     states: int
@@ -171,20 +184,21 @@ def induct(
     conjectures: Sequence[Conjecture],
     progress: Callable[[int], None] | None = None,
 ) -> Induction:
-    """Try each step in each state in which the subject's invariants and the conjectures hold.
+    """Check that invariants and conjectures are inductive, by trying every step from every state that
+    satisfies them.
 
-    A step is a message, a timer, an input or a fault of the target; faults that belong together are one.
-    Raises TargetError for a world that is not one of actors, and for a state that it cannot have.
+    A step is a message, a timer, an input, or a fault with its repair. Raises TargetError if the target
+    is not made of actors, or if a state is impossible for it.
     """
     world = actors(subject.world)
     if world is None:
         raise TargetError(
-            f"{subject.target.name} is not made of actors",
-            remedy="only actors can be put into a state",
+            f"{subject.target.name} is not an actor system",
+            remedy="use an actor target: demi can put only actors into an arbitrary state",
         )
     start, session = emptied(world), subject.session(0)
     session.start()
-    at_start = _broken(session, conjectures)
+    at_start = _first_violated(session, conjectures)
     if at_start is not None:
         return Induction(0, 0, 0, Counterexample(State({}), "the system starts", at_start))
     outside, partly = from_outside(subject)
@@ -195,15 +209,15 @@ def induct(
         count += 1
         if progress is not None and count % 1000 == 0:
             progress(count)
-        _check(state, started)
+        _validate_state(state, started)
         put_into(world, start, state)
         session.memory = memories(subject.invariants)
         session.judge()
-        if _broken(session, conjectures) is not None:
+        if _first_violated(session, conjectures) is not None:
             continue
         satisfying += 1
         moving += bool(outside or world.enabled())
-        found = _step(session, conjectures, state, outside)
+        found = _find_breaking_step(session, conjectures, state, outside)
         if found is not None:
             breaking += 1
             if smallest is None or len(state.messages) < len(smallest.state.messages):
@@ -211,30 +225,32 @@ def induct(
     return Induction(count, satisfying, breaking, smallest, partly, moving)
 
 
-INPUTS_MAX = 100  # of one kind, with different arguments: each is tried in each state
+# The most argument combinations per kind of input, since each is tried in every state.
+INPUTS_MAX = 100
 
 
 def from_outside(subject: Subject) -> tuple[list[Sequence[External]], tuple[str, ...]]:
-    """All inputs and faults that the target's hunts draw, and the names of those that are too many."""
+    """Enumerate the target's inputs and faults. Also return the kinds that had too many to list fully."""
     profile = subject.target.profile(subject.config)
     given = [(one,) for one in (*profile.prefix, *profile.postfix) if isinstance(one, External)]
     found: dict[tuple[External, ...], None] = dict.fromkeys(given)
     partly = []
     for choice in profile.choices:
-        made = list(islice(_every(choice, subject.world.names), INPUTS_MAX + 1))
+        made = list(islice(_enumerate_choice(choice, subject.world.names), INPUTS_MAX + 1))
         found |= dict.fromkeys(made[:INPUTS_MAX])
         if len(made) > INPUTS_MAX:
             partly.append(choice.name)
     return list(found), tuple(partly)
 
 
-def _every(choice: Choice, names: Sequence[str]) -> Iterator[tuple[External, ...]]:
-    """What a choice makes of each sequence of draws, in their order."""
+def _enumerate_choice(choice: Choice, names: Sequence[str]) -> Iterator[tuple[External, ...]]:
+    """Yield the inputs that a random choice generates, for every possible sequence of draws."""
     draws: list[int] = []
     while True:
         bounds: list[int] = []
 
         def below(bound: int, bounds: list[int] = bounds) -> int:
+            """Stand in for a random draw below `bound`, by returning the next enumerated value."""
             bounds.append(bound)
             if len(bounds) > len(draws):
                 draws.append(0)
@@ -248,33 +264,34 @@ def _every(choice: Choice, names: Sequence[str]) -> Iterator[tuple[External, ...
         draws[-1] += 1
 
 
-def _check(state: State, started: Mapping[str, Node | None]) -> None:
-    """Raises TargetError for a state that the system cannot have.  started: its nodes after their start."""
+def _validate_state(state: State, started: Mapping[str, Node | None]) -> None:
+    """Raise TargetError if a state names a node or a field that the started system does not have."""
     for name in chain(state.nodes, *(message[:2] for message in state.messages)):
         if name not in started:
             remedy = nearest(str(name), started)
-            raise TargetError(f"a state names {name!r}, which is no node", remedy=remedy)
+            raise TargetError(f"a state refers to the unknown node {name!r}", remedy=remedy)
     for name, values in state.nodes.items():
         for field_name in values:
             if field_name != DURABLE and not hasattr(started[name], field_name):
                 raise TargetError(
-                    f"a state gives {name} the field {field_name!r}, which it does not have after its start",
+                    f"a state sets the field {field_name!r} of {name}, which that node does "
+                    "not have after it starts",
                     remedy="known: " + ", ".join(vars(started[name]) if started[name] else ()),
                 )
 
 
 def emptied(world: ActorWorld) -> object:
-    """The state after the start, without the messages that starting sent."""
+    """Return a checkpoint of the freshly started world, with no messages in flight."""
     for event in world.reset(0).sent:
         world.network.drop(event)
     return world.checkpoint()
 
 
-DURABLE = "durable"  # names what a node keeps in `ctx.durable`, beside its fields
+DURABLE = "durable"  # The pseudo-field for the contents of a node's `ctx.durable`.
 
 
 def put_into(world: ActorWorld, start: object, state: State) -> None:
-    """Go on from a state.  start: see `emptied`; what the state does not name is as there."""
+    """Put the world into a given state. Whatever that leaves out comes from the checkpoint `start`."""
     world.restore(start)
     own = {
         name: {field: value for field, value in fields.items() if field != DURABLE}
@@ -289,11 +306,11 @@ def put_into(world: ActorWorld, start: object, state: State) -> None:
             durable.update(fields[DURABLE])
 
 
-def _step(
+def _find_breaking_step(
     session: Session, conjectures: Sequence[Conjecture], state: State,
     outside: Sequence[Sequence[External]],
 ) -> Counterexample | None:  # fmt: skip
-    """The first step that breaks something in the state where the session is."""
+    """Try every step from the session's current state, and return the first counterexample or None."""
     world, here = session.world, session.mark()
     inside = [(event,) for event in world.enabled()]
     for events in chain(inside, (world.offer(externals) for externals in outside)):
@@ -303,7 +320,7 @@ def _step(
                 break
             taken.append(described(world, event))
             session.take(event)
-            broken = _broken(session, conjectures)
+            broken = _first_violated(session, conjectures)
             if broken is not None:
                 session.back(here)
                 return Counterexample(state, ", then ".join(taken), broken)
@@ -311,8 +328,8 @@ def _step(
     return None
 
 
-def _broken(session: Session, conjectures: Sequence[Conjecture]) -> tuple[str, str] | None:
-    """The first property that does not hold now: an invariant, or a conjecture."""
+def _first_violated(session: Session, conjectures: Sequence[Conjecture]) -> tuple[str, str] | None:
+    """Return the name and text of the first invariant or conjecture that fails now, or None."""
     violation = session.violation
     if violation is not None:
         return violation.invariant, violation.detail.text
@@ -325,7 +342,7 @@ def _broken(session: Session, conjectures: Sequence[Conjecture]) -> tuple[str, s
 
 
 def in_flight(world: World) -> Sequence[Message]:
-    """(sender, receiver, message) of all that was sent and has not arrived."""
+    """Return (sender, receiver, message) for every message in flight."""
     names = world.names
     return [
         (names[event[2]], names[event[1]], world.payload(event))
@@ -335,7 +352,7 @@ def in_flight(world: World) -> Sequence[Message]:
 
 
 def described(world: World, event: Event) -> str:
-    """`b gets 2 from a`, `the timer announce of a fires`, `the input write(a) comes`, `crash(a)`."""
+    """Describe an event in words, as in `b gets 2 from a` or `the timer announce of a fires`."""
     if event[0] >= FIRST_EXTERNAL:
         external = world.external(event)
         what = external.stem.removeprefix("ext:")
@@ -348,9 +365,11 @@ def described(world: World, event: Event) -> str:
 
 
 class Reached:
-    """An Observer of runs.  found: was the system ever in that state?
+    """An observer that checks whether runs reach a given state.
 
-    alike: or at least in one with these fields and messages, but other timers or durable values.
+    Attributes:
+        found: Whether the exact state was reached.
+        alike: Whether one with the same fields and messages was, ignoring timers and durable values.
     """
 
     def __init__(self, world: ActorWorld, state: State) -> None:
@@ -367,15 +386,18 @@ class Reached:
         self.found = self.alike = False
 
     def began(self, boot: Step) -> None:
-        self._look()
+        """Compare the initial state with the wanted one."""
+        self._compare()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Nothing: what happened is seen afterwards."""
+        """Do nothing: states are compared after each step."""
 
     def after(self, step: Step) -> None:
-        self._look()
+        """Compare the state after a step with the wanted one."""
+        self._compare()
 
-    def _look(self) -> None:
+    def _compare(self) -> None:
+        """Update `found` and `alike` from the world's current state."""
         nodes = self._world.anatomy().nodes
         if all(getattr(nodes[at], field, None) == value for at, field, value in self._fields):
             self.alike |= Counter(map(repr, in_flight(self._world))) == self._messages

@@ -1,11 +1,4 @@
-"""What an exploration says: a verdict together with all that it covers.
-
-"Nothing found" is worth what was looked at, so the verdict travels with the bounds that
-were reached, the relation in use, and whether the orders that were left out could matter.  Two searches of
-parts of one space are one result, which is as good as the weaker of them.
-
-Not here: where a search stood when it ended early (`resume.py`).
-"""
+"""The result of an exploration: a verdict, with the bounds and assumptions that limit what it covers."""
 
 from __future__ import annotations
 
@@ -24,30 +17,29 @@ from demi.interpose.network.faults import PAUSE
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 
-WAITS = "waits of the program are ignored: its externals may happen at any time"
+WAITS = "the program's waits are ignored, so its external events may happen at any time"
 MOMENTS = (
     "one run of each class was checked: an invariant that compares several nodes at one moment may fail in "
     "another run of the class; --global or --algorithm stateful checks every moment"
 )
 FAIR = (
-    "obligations are judged for fair runs: a message or timer that stays possible happens in the end, and "
-    "the restart or heal that belongs to a fault comes; other inputs and faults need not"
+    "obligations are checked for fair runs only: a message or timer that stays enabled "
+    "eventually happens, and so does the restart or heal of a fault; other inputs and faults "
+    "need not"
 )
 FIRST_WORKER = (
-    "a server has several workers: hunts try which one gets a connection, and so does an exploration with"
-    " demi.interrupt(NODE, workers=1) among its inputs"
+    "a server has several workers: demi fuzz varies which one gets a connection, but an "
+    "exploration does so only with demi.interrupt(NODE, workers=1) among its inputs"
 )
-AT_REST = (
-    "obligations are judged where nothing more can happen: this world does not recognize loops"
-)
-LOOPS = "of loops, only those that one run goes round were found; --algorithm stateful finds all"
+AT_REST = "obligations are checked only at quiescence, because this world cannot recognize loops"
+LOOPS = "only loops that a single run completes were found; --algorithm stateful finds all"
 ONE_A_TURN = (
     "one event per turn: each event waits until its node has finished with the one before; --bound "
     "interruptions=2 also tries earlier moments, such as two messages in one turn of the event loop"
 )
 ONE_OF_A_SET = (
-    "sets of tasks in two orders: where a program takes one of several, as with done.pop(), it is the "
-    "first or the last in an order that the seed decides; demi fuzz tries others"
+    "sets of tasks were tried in two orders only: a call such as done.pop() gets the first "
+    "or the last task of an order that depends on the seed; demi fuzz tries others"
 )
 NO_PAUSES = (
     "no pauses: time passes at a node only as its timers and messages bring it; an input demi.pause(node, "
@@ -58,23 +50,29 @@ EVERY_MOMENT = ("naive", "stateful", "delays")  # they see every moment of all t
 
 
 Saved = Mapping[str, Any]
-"""Where a search stood, as plain JSON (`resume.py`)."""
+"""The position of an interrupted search, as plain JSON (see `resume.py`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What an exploration says.
+    """The result of an exploration.
 
-    verdict: exhausted means that every class within the bounds was explored.  complete: and that no
-    bound limited anything.  limit: the bounds that did, and what ended the search early, "" if none.
-    cut: runs that reached the bound on steps.  classes: explored classes.  depth: longest run.
-    violations: first run per fingerprint, as a schedule for `scheduler.execute.record`.
-    algorithm, why: what was used in the end.  model: network, timers and dependence.  notes: statements
-    about what was not done.  states, transitions: of a stateful search, which has no executions.
-    resume: for `explore(resume=...)`, as plain JSON, when the search ended early and can go on.
-    sound: no invariant can fail in an order that was left out; see `explore.py`.
-    given: what the model takes as given inside a node, "" for nothing: orders that differ there are left out.
-    seeds: fingerprint of a violation -> the seed that shows it, where it is not the one that was given.
+    Attributes:
+        verdict: EXHAUSTED means that every class within the bounds was explored.
+        complete: Whether, in addition, no bound limited the search.
+        limit: The bounds that did, and whatever ended the search early, or "".
+        cut: The runs that hit the step bound.
+        classes: The equivalence classes explored.
+        depth: The length of the longest run.
+        violations: The first run for each fingerprint, as a schedule for `scheduler.execute.record`.
+        algorithm, why: The algorithm finally used, and the reason.
+        model: The network model, timer policy and dependence relation.
+        notes: Statements about what was not covered.
+        states, transitions: The counts of a stateful search, which has no executions.
+        resume: Plain JSON for `explore(resume=...)`, if the search ended early and can continue.
+        sound: Whether no invariant can fail only in an order that was skipped.
+        given: The choices inside nodes that were not explored, or "".
+        seeds: The seed that reproduces a violation, by fingerprint, if it is not the given one.
     """
 
     verdict: Verdict
@@ -103,19 +101,19 @@ class Result:
 
 
 def all_local(subject: Subject) -> bool:
-    """Does one order of independent steps show all that the invariants can see?"""
+    """Return whether all invariants are local, so that one execution per class suffices to check them."""
     return all(isinstance(one, Local) and one.local for one in subject.invariants)
 
 
 def draws_numbers(world: World) -> bool:
-    """Has a node ever drawn a random number?"""
+    """Return whether any node has drawn a random number."""
     known = actors(world)
     contexts = known.anatomy().contexts if known is not None else ()
     return any(one.has_stream for one in contexts)
 
 
-def _given(space: Space) -> tuple[str, list[str]]:
-    """What is not explored inside of nodes, in a few words, and the notes that explain it."""
+def _unexplored_choices(space: Space) -> tuple[str, list[str]]:
+    """Summarize the choices inside nodes that were not explored, and return notes that explain them."""
     can, interrupted = space.world.capabilities, space.setup.interruptions
     given, notes = [can.given], []
     if interrupted:
@@ -139,7 +137,7 @@ def _given(space: Space) -> tuple[str, list[str]]:
 
 
 def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Result:
-    """The result of a search that ended.  name: of the algorithm."""
+    """Build the result of a finished search that used the algorithm `name`."""
     bit = sorted(space.gate.bit)
     early = [] if tally.ended in (SearchEnd.DONE, SearchEnd.VIOLATION) else [tally.ended.value]
     if tally.violations:
@@ -157,7 +155,9 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
     if space.ignored_waits:
         notes.append(WAITS)
     if space.relation.hook_ignored:
-        notes.append("commutes is ignored: it is honoured for actors over fifo and bag only")
+        notes.append(
+            "the commutes hook is ignored: it applies only to actors on a fifo or bag network"
+        )
     if setup.watched:
         notes.append(
             "steps that change what invariants see are dependent (sound for global properties)"
@@ -165,10 +165,12 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
     if space.relation.clocked:
         notes.append("timers are not free: all nodes share one clock, so every order counts")
     can = space.world.capabilities
-    given, about = _given(space)
+    given, about = _unexplored_choices(space)
     notes += about
     if space.world.capabilities.lossy:
-        notes.append("lossy channels: losses happen by drop inputs only, not by overtaking")
+        notes.append(
+            "on lossy channels, messages are lost only by drop inputs, not by being overtaken"
+        )
     if tally.ended is SearchEnd.DONE and not tally.depth:
         notes.append("nothing is enabled in the initial state within the bounds")
     return Result(
@@ -195,7 +197,7 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
 
 
 def together(one: Result, other: Result) -> Result:
-    """Two searches of parts of one space, the later one second; what both cover is counted twice."""
+    """Merge the results of two searches of parts of one space. Any overlap is counted twice."""
     both = (*other.violations, *one.violations)
     violations = {found[0].fingerprint: found for found in both}
     limits = sorted({word for part in (one, other) for word in part.limit.split(", ") if word})

@@ -1,10 +1,8 @@
-"""Where an exploration stands, as JSON that another process goes on from.
+"""Save the position of an exploration as JSON, and resume it in another process.
 
-A depth-first search is its stack, and a stack is, per node, the step that led there, what
-sleeps and what is planned; a search over states is the step that first led to each.  Everything else is
-found again by taking the steps once more.
-
-The file's header says what was explored; going on with anything else is refused.  Not here: writing files.
+A depth-first search is saved as its stack, and a stateful search as the step that first led to each
+state. Everything else is rebuilt by replaying. A header records what was explored, and must match on
+resume.
 """
 
 from __future__ import annotations
@@ -34,7 +32,7 @@ Searches = Walk | OptimalWalk | DelayWalk
 
 
 def header(space: Space, algorithm: str) -> dict[str, Any]:
-    """What is being explored."""
+    """Describe the target, program, algorithm and bounds, for the header of a saved search."""
     setup = space.setup
     target = setup.subject.target
     can = space.world.capabilities
@@ -58,20 +56,20 @@ def header(space: Space, algorithm: str) -> dict[str, Any]:
 
 
 def can_resume(walk: object) -> bool:
-    """Can `save` write it down?  A hook knows steps to come, which wakeup trees hold, by number only."""
+    """Return whether `save` supports this search. Optimal DPOR with a `commutes` hook cannot be saved."""
     return not isinstance(walk, OptimalWalk) or walk.space.relation.hook is None
 
 
 def save(walk: Searches, algorithm: str) -> dict[str, Any]:
-    """The state of an interrupted walk."""
+    """Return the state of an interrupted depth-first search as JSON."""
     space, tally = walk.space, walk.tally
     place: dict[str, Any]
     if isinstance(walk, DelayWalk):
         place = {"last": walk.last, "classes": sorted(walk.classes)}
     elif isinstance(walk, Walk):
-        place = {"stack": [_node(node) for node in walk.stack]}
+        place = {"stack": [_encode_node(node) for node in walk.stack]}
     else:
-        place = {"stack": [_optimal_node(node) for node in walk.stack]}
+        place = {"stack": [_encode_optimal_node(node) for node in walk.stack]}
     return {
         **header(space, algorithm),
         "tails": space.relation.tails,
@@ -83,12 +81,12 @@ def save(walk: Searches, algorithm: str) -> dict[str, Any]:
 
 
 def save_tasks(space: Space, part: Part, left: Left) -> dict[str, Any]:
-    """The state of an interrupted search over several processes."""
+    """Return the state of an interrupted parallel search as JSON."""
     tasks = [
         [
             [list(event) for event in task.path],
-            _asleep(task.asleep),
-            [_node(node) for node in task.stack],
+            _encode_asleep(task.asleep),
+            [_encode_node(node) for node in task.stack],
         ]
         for task in left.tasks
     ]
@@ -103,7 +101,7 @@ def save_tasks(space: Space, part: Part, left: Left) -> dict[str, Any]:
 
 
 def save_states(search: StateSearch, algorithm: str) -> dict[str, Any]:
-    """The state of an interrupted search over states."""
+    """Return the state of an interrupted stateful search as JSON."""
     space, (expanded, states, _, _) = search.space, search.done
     edges = [] if search.graph is None else search.graph.steps[:expanded]
     return {
@@ -118,7 +116,7 @@ def save_states(search: StateSearch, algorithm: str) -> dict[str, Any]:
 
 
 def load_states(saved: Saved, search: StateSearch) -> None:
-    """Put a search where the saved one stood.  Raises UsageError for a file that is not whole."""
+    """Restore a stateful search from its saved state. Raises UsageError if that is damaged."""
     space = search.space
     try:
         expanded, states, transitions, cut, steps = map(int, saved["counts"])
@@ -128,11 +126,13 @@ def load_states(saved: Saved, search: StateSearch) -> None:
             for some in saved["edges"]
         ]
         bit = {str(one) for one in saved["bit"]}
-        violations = _read_found(saved, known_inputs(space.setup.program, space.setup.prefix))
+        violations = _violations_from_json(
+            saved, known_inputs(space.setup.program, space.setup.prefix)
+        )
     except (KeyError, TypeError, ValueError, StopIteration) as error:
         raise _damaged(error) from error
     if len(found) + 1 != states or any(parent >= at for at, (parent, _) in enumerate(found, 1)):
-        raise _damaged(ValueError("its states do not follow from one another"))
+        raise _damaged(ValueError("its list of states is inconsistent"))
     search.go_on(found, (expanded, states, transitions, cut))
     search.violations.update(violations)
     space.total = steps
@@ -142,19 +142,20 @@ def load_states(saved: Saved, search: StateSearch) -> None:
 
 
 def _found(violations: Mapping[str, tuple[Violation, tuple[Taken, ...]]]) -> list[Any]:
+    """Encode violations and their schedules as JSON."""
     return [
-        [violation_to_json(violation), [_taken(one) for one in choices]]
+        [violation_to_json(violation), [_encode_choice(one) for one in choices]]
         for violation, choices in violations.values()
     ]
 
 
 def check(saved: Saved, space: Space, algorithm: str) -> None:
-    """Is this what was being explored?  Raises UsageError that names the first difference."""
+    """Raise UsageError, naming the first difference, if a saved search does not match this one."""
     now = header(space, algorithm)
     if saved.get("version") != VERSION or saved.get("machine") != now.get("machine"):
         raise UsageError(
-            f"cannot resume: a demi with version {_version(saved)} of saved searches wrote this,"
-            f" this demi has version {_version(now)}",
+            f"cannot resume: the saved search has format version {_version(saved)}, but this "
+            f"demi uses version {_version(now)}",
             remedy="start over: delete the file, or name another one",
         )
     for name, value in now.items():
@@ -166,13 +167,13 @@ def check(saved: Saved, space: Space, algorithm: str) -> None:
 
 
 def _version(saved: Saved) -> str:
-    """`2`, or `2.3` where the third machine ran it, whose events another one does not know."""
+    """Format a saved search's version, as `2`, or as `2.3` with the version of the simulated machine."""
     machine = f".{saved['machine']}" if "machine" in saved else ""
     return f"{saved.get('version')}{machine}"
 
 
 def load(saved: Saved, walk: Searches) -> None:
-    """Put a walk where the saved one stood.  Raises UsageError for a file that is not whole."""
+    """Restore a depth-first search from its saved state. Raises UsageError if that is damaged."""
     space, tally = walk.space, walk.tally
     if "tasks" in saved:
         raise UsageError(
@@ -189,7 +190,9 @@ def load(saved: Saved, walk: Searches) -> None:
             again = partial(walk.rebuild, [_read_optimal_node(node) for node in saved["stack"]])
         executions, blocked, cut, depth, steps = saved["counts"]
         bit = {str(one) for one in saved["bit"]}
-        violations = _read_found(saved, known_inputs(space.setup.program, space.setup.prefix))
+        violations = _violations_from_json(
+            saved, known_inputs(space.setup.program, space.setup.prefix)
+        )
     except (KeyError, TypeError, ValueError, StopIteration) as error:
         raise _damaged(error) from error
     again()
@@ -197,12 +200,12 @@ def load(saved: Saved, walk: Searches) -> None:
     tally.executions, tally.blocked, tally.cut, tally.depth = executions, blocked, cut, depth
     space.total = steps
     if isinstance(walk, DelayWalk) and walk.last:
-        space.total -= len(walk.last)  # the way to the last run is taken once more
+        space.total -= len(walk.last)  # The last run is replayed, and must not be counted twice.
     space.gate.bit.update(bit)
 
 
 def load_tasks(saved: Saved, space: Space) -> tuple[Part, Left]:
-    """What `save_tasks` saved.  Raises UsageError for a file that is not whole."""
+    """Decode the result of `save_tasks`. Raises UsageError if it is damaged."""
     part = Part()
     if "stack" in saved:
         raise UsageError("cannot resume: it was saved by one process", remedy="go on with one")
@@ -218,7 +221,7 @@ def load_tasks(saved: Saved, space: Space) -> tuple[Part, Left]:
         part.executions, part.blocked, part.cut, part.depth, part.steps = saved["counts"]
         part.bit.update(saved["bit"])
         part.violations.update(
-            _read_found(saved, known_inputs(space.setup.program, space.setup.prefix))
+            _violations_from_json(saved, known_inputs(space.setup.program, space.setup.prefix))
         )
     except (KeyError, TypeError, ValueError, StopIteration) as error:
         raise _damaged(error) from error
@@ -226,9 +229,11 @@ def load_tasks(saved: Saved, space: Space) -> tuple[Part, Left]:
 
 
 def save_shares(found: Result, share: int, whole: Result | None) -> Saved | None:
-    """The state of an interrupted search that has gone through some ways to share interruptions.
+    """Return the state of a search that was interrupted in division number `share` of the interruptions.
 
-    found: the way that was interrupted, number `share`.  whole: what those before it gave.
+    Args:
+        found: The result of that division.
+        whole: The merged result of the earlier ones.
     """
     if found.resume is None or whole is None:
         return found.resume and {**found.resume, "share": share}
@@ -246,12 +251,12 @@ _PLAIN = tuple(
 
 
 def load_shares(saved: Saved | None, externals: Sequence[External]) -> tuple[int, Result | None]:
-    """What `save_shares` saved.  Raises UsageError for a file that is not whole."""
+    """Decode the result of `save_shares`. Raises UsageError if it is damaged."""
     if saved is None or "whole" not in saved:
         return (0 if saved is None else int(saved.get("share", 0))), None
     try:
         whole = dict(saved["whole"])
-        violations = _read_found(whole, externals)
+        violations = _violations_from_json(whole, externals)
         whole["verdict"], whole["ended"] = Verdict(whole["verdict"]), SearchEnd(whole["ended"])
         return int(saved["share"]), Result(**{**whole, "violations": tuple(violations.values())})
     except (KeyError, TypeError, ValueError, StopIteration) as error:
@@ -259,67 +264,92 @@ def load_shares(saved: Saved | None, externals: Sequence[External]) -> tuple[int
 
 
 def known_inputs(program: Program, prefix: Sequence[Taken]) -> list[External]:
-    """What the names of inputs in a saved search stand for."""
+    """Return the external events that the input ids of a saved search can refer to."""
     return [*program.externals(), *[one for one in prefix if isinstance(one, External)]]
 
 
-def _read_found(
+def _violations_from_json(
     saved: Saved, known: Sequence[External]
 ) -> dict[str, tuple[Violation, tuple[Taken, ...]]]:
+    """Decode the violations of a saved search, by fingerprint."""
     violations = {}
     for violation, choices in saved["violations"]:
         found = violation_from_json(violation)
-        violations[found.fingerprint] = (found, tuple([_read_taken(one, known) for one in choices]))
+        violations[found.fingerprint] = (
+            found,
+            tuple([_read_choice(one, known) for one in choices]),
+        )
     return violations
 
 
 def _damaged(error: Exception) -> UsageError:
+    """Build the error for a saved search that cannot be decoded."""
     return UsageError(f"cannot resume: the saved search is damaged ({error!r})")
 
 
 def _event(numbers: Any) -> Event:
+    """Decode an event from its list of four numbers."""
     kind, node, peer, n = map(int, numbers)
     return kind, node, peer, n
 
 
-def _node(node: Node) -> list[Any]:
+def _encode_node(node: Node) -> list[Any]:
+    """Encode a node of a depth-first search as JSON."""
     event, asleep, planned = node
-    return [list(event), _asleep(asleep), [list(one) for one in planned]]
+    return [list(event), _encode_asleep(asleep), [list(one) for one in planned]]
 
 
 def _read_node(node: Any) -> Node:
+    """Decode a node of a depth-first search."""
     event, asleep, planned = node
     return _event(event), _read_asleep(asleep), tuple([_event(one) for one in planned])
 
 
-def _optimal_node(node: OptimalNode) -> list[Any]:
+def _encode_optimal_node(node: OptimalNode) -> list[Any]:
+    """Encode a node of an optimal-DPOR search as JSON."""
     event, asleep, tree, broke = node
-    return [list(event), _asleep(asleep), _tree(tree), [list(one) for one in sorted(broke)]]
+    return [
+        list(event),
+        _encode_asleep(asleep),
+        _encode_tree(tree),
+        [list(one) for one in sorted(broke)],
+    ]
 
 
 def _read_optimal_node(node: Any) -> OptimalNode:
-    event, asleep, tree, *more = node  # an older search says nothing of what broke something
+    """Decode a node of an optimal-DPOR search."""
+    event, asleep, tree, *more = node  # Older saved searches lack the set of violating events.
     broke = frozenset([_event(one) for one in more[0]] if more else ())
     return _event(event), _read_asleep(asleep), _read_tree(tree), broke
 
 
-def _tree(tree: tuple[Planned, ...]) -> list[Any]:
-    return [[list(event), _foot(footprint), _tree(below)] for event, footprint, below in tree]
+def _encode_tree(tree: tuple[Planned, ...]) -> list[Any]:
+    """Encode a wakeup tree as JSON."""
+    return [
+        [list(event), _encode_footprint(footprint), _encode_tree(below)]
+        for event, footprint, below in tree
+    ]
 
 
 def _read_tree(tree: Any) -> tuple[Planned, ...]:
-    return tuple([(_event(one), _read_foot(foot), _read_tree(below)) for one, foot, below in tree])
+    """Decode a wakeup tree."""
+    return tuple(
+        [(_event(one), _read_footprint(foot), _read_tree(below)) for one, foot, below in tree]
+    )
 
 
-def _asleep(asleep: Mapping[Event, Footprint]) -> list[Any]:
-    return [[list(one), *_foot(footprint)] for one, footprint in asleep.items()]
+def _encode_asleep(asleep: Mapping[Event, Footprint]) -> list[Any]:
+    """Encode a sleep set as JSON."""
+    return [[list(one), *_encode_footprint(footprint)] for one, footprint in asleep.items()]
 
 
 def _read_asleep(asleep: Any) -> dict[Event, Footprint]:
-    return {_event(one): _read_foot(footprint) for one, *footprint in asleep}
+    """Decode a sleep set."""
+    return {_event(one): _read_footprint(footprint) for one, *footprint in asleep}
 
 
-def _foot(footprint: Footprint) -> list[Any]:
+def _encode_footprint(footprint: Footprint) -> list[Any]:
+    """Encode a footprint as JSON, with its bit sets in hexadecimal."""
     return [
         hex(footprint.writes),
         hex(footprint.reads),
@@ -329,18 +359,21 @@ def _foot(footprint: Footprint) -> list[Any]:
     ]
 
 
-def _read_foot(footprint: Any) -> Footprint:
+def _read_footprint(footprint: Any) -> Footprint:
+    """Decode a footprint."""
     writes, reads, process, content, pushed = footprint
     return Footprint(
         int(writes, 16), int(reads, 16), tuple(map(int, process)), int(content), int(pushed, 16)
     )
 
 
-def _taken(one: Event | External) -> Any:
+def _encode_choice(one: Event | External) -> Any:
+    """Encode one choice of a schedule: an external event by its id, and any other as four numbers."""
     return one.id if isinstance(one, External) else list(one)
 
 
-def _read_taken(one: Any, known: Sequence[External]) -> Event | External:
+def _read_choice(one: Any, known: Sequence[External]) -> Event | External:
+    """Decode one choice of a schedule, looking up external events in `known`."""
     if not isinstance(one, str):
         return _event(one)
     return next(external for external in known if external.id == one)

@@ -1,13 +1,9 @@
-"""What identifies a state in a stateful search: numbers for parts that were met before, and symmetry.
+"""Compute the keys that identify states in a stateful search, optionally up to symmetry.
 
-A step changes one node, so the rest of a state is made of parts already met; each gets
-a small number the first time (an immutable part is looked up by identity), and a state is a tuple of
-numbers.
-
-With symmetry (`Target.portrait`) a state stands for all that differ only in which node is which: its key
-is the smallest over the renamings.  Nodes are first told apart by their portraits with all other names
-left out, so that only what is left alike is permuted (after Clarke, Emerson, Jha, Sistla, CAV 1998; Ip,
-Dill, FMSD 1996).  Worlds other than actors are asked for their digest.  Not here: the search.
+Each distinct part of a state is interned as a small number, so a state is a tuple of numbers. With
+symmetry (`Target.portrait`), the key is the smallest over all renamings of nodes. Only nodes that look
+alike are permuted (after Clarke, Emerson, Jha and Sistla, CAV 1998; Ip and Dill, FMSD 1996). Worlds
+other than actors use their digest.
 """
 
 from __future__ import annotations
@@ -26,17 +22,14 @@ from demi.interpose.actors.world import ActorWorld, plain_actors
 from demi.interpose.canonical import canonical, renamed
 from demi.interpose.payload import Serialized
 
-KEPT_MAX = 200_000  # parts remembered by identity; cleared when full
+KEPT_MAX = 200_000  # The size of the cache by object identity, which is cleared when full.
 
 Where = tuple[int, ...]
-"""Renaming: node i becomes node where[i]."""
+"""A renaming of nodes: node i becomes node where[i]."""
 
 
 class Numbers:
-    """A number per canonical text, per object for as long as it is kept, and per renaming of a number.
-
-    kept: id of an immutable part -> the part and its number.
-    """
+    """Interns the parts of states as small numbers. `kept` caches immutable parts by object identity."""
 
     def __init__(self) -> None:
         self.kept: dict[int, tuple[object, int]] = {}
@@ -44,10 +37,11 @@ class Numbers:
         self._renamed: dict[Where, dict[int, int]] = {}
 
     def of_text(self, text: str) -> int:
+        """Return the number of a canonical text, assigning a new one if needed."""
         return self._texts.setdefault(text, len(self._texts))
 
     def keep(self, part: object, text: str) -> int:
-        """The number of an immutable part that is not in `kept`."""
+        """Return the number of an immutable part with this canonical text, and cache it by identity."""
         if len(self.kept) >= KEPT_MAX:
             self.kept.clear()
         number = self.of_text(text)
@@ -55,26 +49,27 @@ class Numbers:
         return number
 
     def of(self, part: object) -> int:
-        """The number of an immutable value."""
+        """Return the number of an immutable value, from the cache if possible."""
         known = self.kept.get(id(part))
         return self.keep(part, canonical(part)) if known is None else known[1]
 
     def renamed(self, where: Where) -> dict[int, int]:
-        """Numbers under a renaming, as far as they are known; the caller adds to it."""
+        """Return the mutable cache that maps numbers to their numbers under a renaming of nodes."""
         known = self._renamed.get(where)
         if known is None:
             known = self._renamed[where] = {}
         return known
 
 
-RENAMINGS_MAX = 720  # of nodes that nothing tells apart: six; more of them are left in order
+# All permutations of six indistinguishable nodes. Beyond that, nodes keep their order.
+RENAMINGS_MAX = 720
 
 Flight = tuple[int, int, list[tuple[int, Any]]]
-"""(dst, src, [(number, packet)])"""
+"""A channel's contents: (destination, source, [(number, packet)])."""
 
 
 def key_of(space: Space) -> Callable[[], Hashable]:
-    """How the states of a space are told apart."""
+    """Return a function that computes the key of the space's current state."""
     world = space.world
     known = plain_actors(world)
     if known is not None:
@@ -82,6 +77,7 @@ def key_of(space: Space) -> Callable[[], Hashable]:
     numbers = Numbers()
 
     def key() -> Hashable:
+        """Combine the world's digest, the invariants' memory and the bounds' counters into a state key."""
         memory = tuple([numbers.of(one) for one in space.memory])
         gate = space.gate.save() if space.gate.active else None
         return world.digest(), memory, gate, space.violation is not None
@@ -90,7 +86,7 @@ def key_of(space: Space) -> Callable[[], Hashable]:
 
 
 class ActorKey:
-    """The key of a world of actors.  symmetric: nodes may be renamed."""
+    """Computes state keys for an actor world. `symmetric` says whether nodes are interchangeable."""
 
     def __init__(self, space: Space, world: ActorWorld) -> None:
         subject = space.setup.subject
@@ -105,7 +101,8 @@ class ActorKey:
         self._world = world
         self._numbers = Numbers()
         self._same: Where = tuple(range(len(world.names)))
-        self._sorted: dict[tuple[int, ...], list[Where]] = {}  # numbers of nodes -> renamings
+        # The renamings to try, by the nodes' numbers.
+        self._sorted: dict[tuple[int, ...], list[Where]] = {}
         self._maps: dict[Where, dict[str, str]] = {}
         self._masks = [
             {other: "@" if at == node else "*" for at, other in enumerate(world.names)}
@@ -113,7 +110,7 @@ class ActorKey:
         ]
 
     def __call__(self) -> bytes:
-        """16 bytes."""
+        """Return a 16-byte hash of the current state, minimized over symmetric renamings."""
         parts, numbers = self._world.anatomy(), self._numbers
         nodes = self._nodes(parts)
         kept = numbers.kept
@@ -130,7 +127,7 @@ class ActorKey:
             least = marshal.dumps(self._plain(parts, nodes, flight, memory), 2)
         else:
             least, *others = [
-                marshal.dumps(self._under(where, parts, nodes, flight, memory), 2)
+                marshal.dumps(self._renamed_state(where, parts, nodes, flight, memory), 2)
                 for where in self._renamings(parts, nodes)
             ]
             if others:
@@ -138,7 +135,7 @@ class ActorKey:
         return blake2b(least, digest_size=16).digest()
 
     def _nodes(self, parts: Anatomy) -> list[int]:
-        """The number of each node's state."""
+        """Return the interned number of each node's state."""
         numbers, world = self._numbers, self._world
         nodes = []
         for node, saved in enumerate(parts.saved):
@@ -154,7 +151,7 @@ class ActorKey:
     def _plain(
         self, parts: Anatomy, nodes: list[int], flight: list[Flight], memory: list[int]
     ) -> tuple[Any, ...]:
-        """The state's numbers: plain ints, so that equal means equal bytes."""
+        """Return the whole state as nested numbers, so that equal states serialize to equal bytes."""
         numbers, space = self._numbers, self._space
         return (
             nodes, [(dst, src, *[number for number, _ in packets]) for dst, src, packets in flight],
@@ -164,7 +161,7 @@ class ActorKey:
             space.gate.counters(self._same) if space.gate.active else (), space.violation is not None,
         )  # fmt: skip
 
-    def _under(
+    def _renamed_state(
         self,
         where: Where,
         parts: Anatomy,
@@ -172,7 +169,7 @@ class ActorKey:
         flight: list[Flight],
         memory: list[int],
     ) -> tuple[Any, ...]:
-        """`_plain` after a renaming."""
+        """Return the state as `_plain` does, but with the nodes renamed by `where`."""
         numbers, space, names = self._numbers, self._space, self._names(where)
         known = numbers.renamed(where)
         moved = [0] * len(where)
@@ -210,11 +207,16 @@ class ActorKey:
     # ---- the parts
 
     def _text(self, node: int, names: dict[str, str], parts: Anatomy) -> str:
+        """Return a node's canonical state with node names replaced.
+
+        Raises ContractError if it uses randomness.
+        """
         actor, context = parts.nodes[node], parts.contexts[node]
         assert self._portrait is not None
         if actor is not None and context.drawn() is not None:
             raise ContractError(
-                f"nodes are declared alike, but {self._world.names[node]} draws from its own ctx.random",
+                "the target declares its nodes interchangeable, but "
+                f"{self._world.names[node]} draws from its own ctx.random",
                 where=f"portrait of {self._space.setup.subject.target.name}",
                 remedy="return None from the target's portrait",
             )
@@ -223,7 +225,7 @@ class ActorKey:
         return renamed((actor is None, shown, durable), names)
 
     def _externals(self, parts: Anatomy, names: dict[str, str]) -> list[int]:
-        """Externals that say the same are the same, whatever their number."""
+        """Return the sorted numbers of the pending external events, ignoring their sequence numbers."""
         return sorted([
             self._numbers.of_text(
                 renamed((one.kind, one.nodes, one.label, one.args, one.one_way), names)
@@ -232,14 +234,14 @@ class ActorKey:
         ])  # fmt: skip
 
     def _memory(self, invariant: int, where: Where) -> str:
-        """What an invariant remembers: node names in it are renamed, indices by the invariant itself."""
+        """Return the canonical text of an invariant's memory, with the nodes renamed."""
         watcher = self._space.setup.subject.invariants[invariant]
         assert isinstance(watcher, Symmetric)
         moved = watcher.permuted(self._space.memory[invariant], where)
         return renamed(moved, self._names(where))
 
     def _order(self, order: Any, where: Where) -> tuple[Any, ...]:
-        """For mailboxes: per receiver, the senders in order."""
+        """Return the order of senders in each node's mailbox, with the nodes renamed."""
         if not order:
             return ()
         moved: list[Any] = [()] * len(where)
@@ -250,6 +252,7 @@ class ActorKey:
     # ---- renamings
 
     def _names(self, where: Where) -> dict[str, str]:
+        """Return the map from old to new node names for a renaming."""
         known = self._maps.get(where)
         if known is None:
             names = self._world.names
@@ -257,16 +260,17 @@ class ActorKey:
         return known
 
     def _renamings(self, parts: Anatomy, nodes: list[int]) -> list[Where]:
-        """All renamings that sort the nodes by what they are without the others' names."""
+        """Return the (cached) renamings that sort the nodes by their name-independent state."""
         key = tuple(nodes)
         found = self._sorted.get(key)
         if found is None:
             if len(self._sorted) >= KEPT_MAX:
                 self._sorted.clear()
-            found = self._sorted[key] = self._sorting(parts, nodes)
+            found = self._sorted[key] = self._sorting_renamings(parts, nodes)
         return found
 
-    def _sorting(self, parts: Anatomy, nodes: list[int]) -> list[Where]:
+    def _sorting_renamings(self, parts: Anatomy, nodes: list[int]) -> list[Where]:
+        """Group the nodes that look alike, and return every renaming that permutes only within groups."""
         alike: dict[int, list[int]] = {}
         for node, mask in enumerate(self._masks):
             looks = self._numbers.of_text(self._text(node, mask, parts))
@@ -281,15 +285,16 @@ class ActorKey:
             for size in range(2, len(group) + 1):
                 count *= size
         if count > RENAMINGS_MAX:
-            return [tuple(self._placed(groups, places))]
+            return [tuple(self._build_renaming(groups, places))]
         return [
-            tuple(self._placed(groups, list(choice)))
+            tuple(self._build_renaming(groups, list(choice)))
             for choice in product(*[list(permutations(place)) for place in places])
         ]
 
-    def _placed(
+    def _build_renaming(
         self, groups: Sequence[Sequence[int]], places: Sequence[Sequence[int]]
     ) -> list[int]:
+        """Return the renaming that sends the nodes of each group to the given positions."""
         where = [0] * len(self._same)
         for group, place in zip(groups, places, strict=True):
             for node, at in zip(group, place, strict=True):
@@ -298,5 +303,6 @@ class ActorKey:
 
 
 def _packet_text(packet: Any, names: Mapping[str, str] | None = None) -> str:
+    """Return the canonical text of a message, optionally with node names replaced."""
     value = packet.open() if type(packet) is Serialized else packet
     return canonical(value) if names is None else renamed(value, names)

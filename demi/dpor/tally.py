@@ -1,19 +1,11 @@
-"""The tally: what a search has counted, when it must stop, how much is left, and its violating runs.
+"""Count the runs of a search, decide when it stops, estimate its size and keep its violations.
 
-While a tree is walked depth-first, the share of it that lies behind is the sum over the
-current path of (children done / children known) times the share of each node, so the size of the rest
-follows from the count so far; an estimate that grows only when new races are found.
+The explored fraction of the tree is estimated from the current path (Knuth, Mathematics of Computation
+1975; Kilby, Slaney, Thiebaux and Walsh, AAAI 2006). A violating run is kept as a schedule that any
+replay can follow.
 
-Estimating search trees: Knuth, Mathematics of Computation 1975; weighted backtrack estimator: Kilby,
-Slaney, Thiebaux, Walsh, AAAI 2006.
-
-A violating run is kept as a schedule that any replay follows.  In an exploration by turns
-(`demi/interpose/asyncio/timers.py`) the turns of one event become that event again, with an input `interrupt`
-before it where something came between.
-
-What a target claims by `commutes` is tried on the way, both orders from one checkpoint: a hook that lies
-makes exploration silently incomplete.  Every claim is tried the first times it comes up, then ever more
-rarely; that is no proof.
+A wrong `commutes` hook would make exploration silently incomplete, so its claims are spot-checked by
+running both orders: always at first, and then ever more rarely.
 """
 
 from __future__ import annotations
@@ -34,14 +26,15 @@ from demi.scheduler.record import Taken
 
 
 def as_schedule(space: Space) -> tuple[Taken, ...]:
-    """The current run of a search by turns, for a world that runs each event to rest.
+    """Convert the current run to a schedule for a world that runs each event to quiescence.
 
-    The world is run again, and left where it was.
+    Separate event loop turns become one event with an `interrupt` input. The world's state is
+    preserved.
     """
     if not space.setup.interruptions:
         return space.choices()
     here, violation, events = space.save(), space.violation, list(space.history.events)
-    stopped = _again(space, events)
+    stopped = _replay_stops(space, events)
     taken = [
         space.world.external(event) if event[0] >= FIRST_EXTERNAL else event for event in events
     ]
@@ -58,23 +51,23 @@ def as_schedule(space: Space) -> tuple[Taken, ...]:
         found = execute(subject, Scripted(choices), seed).violation
         if found is not None and violation and found.fingerprint == violation.fingerprint:
             break
-    _again(space, events)
+    _replay_stops(space, events)
     space.stay(here)
     return tuple(choices)
 
 
-def _again(space: Space, events: Sequence[Event]) -> list[bool]:
-    """Run the events once more; for each, whether it left its node between two turns."""
+def _replay_stops(space: Space, events: Sequence[Event]) -> list[bool]:
+    """Re-execute the events, and return for each whether it left its node between two turns."""
     space.start()
     return [space.repeat(at, event).stopped for at, event in enumerate(events)]
 
 
 Rows = Iterator[tuple[int, int]]
-"""(position of an event, after how many turns it is interrupted; 0: it is not)."""
+"""Pairs of an event's position and the number of turns after which it is interrupted (0: never)."""
 
 
 def _merged(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
-    """Each event with the turns that follow it at its node."""
+    """Merge each event with the later turns of its node, and yield where it was interrupted."""
     for at, event in enumerate(events):
         if kind_of(event) == GOES_ON:
             continue
@@ -89,25 +82,26 @@ def _merged(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
 
 
 def _one_by_one(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
-    """Every turn as it was, where other nodes did something meanwhile that matters (one clock for all)."""
+    """Yield every turn separately, for runs in which other nodes' steps between turns matter."""
     for at in range(len(events)):
         yield at, int(stopped[at])
 
 
 def _interrupt(node: str, turns: int, number: Counter[str]) -> External:
+    """Build the next numbered input that interrupts a node after `turns` turns."""
     one = External(Kind.INJECT, (node,), "interrupt", {"turns": turns})
     number[one.stem] += 1
     return External(one.kind, one.nodes, one.label, one.args, number[one.stem])
 
 
-OVER = 1e-9  # seconds that are left when the time is up: 0 is no limit
-CHECK_EVERY = 64  # leaves between two reports, or
-CHECK_SECONDS = 1.0  # where they take longer
-VERIFY_FIRST = 3  # executions that are run twice; after that those whose number is a power of two
+OVER = 1e-9  # The time left once the limit has passed. It cannot be 0, which means no limit.
+CHECK_EVERY = 64  # Progress is reported after this many runs,
+CHECK_SECONDS = 1.0  # or after this many seconds.
+VERIFY_FIRST = 3  # This many executions are repeated as a check, and after them ever fewer.
 
 
 class Stop(Exception):
-    """The search ends here.  The reason is in the tally."""
+    """Raised to end a search early. The tally's `ended` gives the reason."""
 
 
 class SearchEnd(Enum):
@@ -124,10 +118,14 @@ class SearchEnd(Enum):
 
 @dataclass(frozen=True, slots=True)
 class SearchProgress:
-    """estimate: executions in all as it looks now; 0 while unknown.  share: of the tree, 0 to 1.
+    """A progress report of a running search.
 
-    states: found so far by a stateful search, which has no executions; steps are its transitions.
-    violations: their fingerprints.  cut: runs that reached the bound on their length.
+    Attributes:
+        share: The estimated explored fraction, from 0 to 1.
+        estimate: The estimated total number of executions, or 0 if unknown.
+        states: The states found by a stateful search, whose `steps` are transitions.
+        violations: The fingerprints found so far.
+        cut: The runs that hit the step bound.
     """
 
     executions: int
@@ -146,10 +144,12 @@ Report = Callable[[SearchProgress], None]
 
 
 class ExecutionTally:
-    """Counts leaves.  keep: violations to collect before stopping, 0 to go on to the end.
+    """Counts the runs of a search, and stops it at its limits.
 
-    on_leaf sees every maximal execution while it is the current run.  quit_blocked: stop when the share
-    of blocked runs passes this after `BLOCKED_MIN` runs; 1.0 never does.
+    Attributes:
+        keep: How many violations to collect before stopping, or 0 for all.
+        on_leaf: Is called for every maximal execution, while it is the current run.
+        quit_blocked: The fraction of blocked runs at which to stop, after `BLOCKED_MIN` runs.
     """
 
     BLOCKED_MIN = 400
@@ -181,7 +181,7 @@ class ExecutionTally:
         self._leaves = 0
 
     def maximal(self, space: Space, shares: Callable[[], float]) -> None:
-        """A complete execution."""
+        """Count a complete execution, and occasionally repeat it to check determinism."""
         self.executions += 1
         if self._on_leaf is not None:
             self._on_leaf(space)
@@ -192,7 +192,7 @@ class ExecutionTally:
         self._leaf(space, shares)
 
     def sleeping(self, space: Space, shares: Callable[[], float]) -> None:
-        """A run that sleep sets blocked."""
+        """Count a run that was blocked by sleep sets, and stop if there are too many."""
         self.blocked += 1
         runs = self.executions + self.blocked
         if runs > self.BLOCKED_MIN and self.blocked > self._quit_blocked * runs:
@@ -200,13 +200,14 @@ class ExecutionTally:
         self._leaf(space, shares)
 
     def cut_off(self, space: Space, shares: Callable[[], float]) -> None:
-        """A run that reached the bound on its length."""
+        """Count a run that hit the step bound."""
         self.cut += 1
         if self._on_leaf is not None:
             self._on_leaf(space)
         self._leaf(space, shares)
 
     def _leaf(self, space: Space, shares: Callable[[], float]) -> None:
+        """Update the depth, report progress and enforce the limits, at the end of any run."""
         self._leaves += 1
         self.depth = max(self.depth, len(space.history))
         if self._max and self.executions + self.blocked + self.cut >= self._max:
@@ -227,13 +228,13 @@ class ExecutionTally:
             self.stop(SearchEnd.SECONDS)
 
     def start(self, space: Space) -> None:
-        """Go to the initial state, which may be broken already."""
+        """Go to the initial state, and record a violation if it already has one."""
         space.start()
         if space.violation is not None:
             self.violated(space)
 
     def violated(self, space: Space) -> None:
-        """The last step broke something, which ends the run; the first one per fingerprint is kept."""
+        """Record the current violation if its fingerprint is new, and stop if there are enough."""
         assert space.violation is not None
         self.depth = max(self.depth, len(space.history))
         name = space.violation.fingerprint
@@ -244,17 +245,17 @@ class ExecutionTally:
             self.stop(SearchEnd.VIOLATION)
 
     def stop(self, why: SearchEnd) -> None:
-        """End the search."""
+        """End the search for the given reason, by raising `Stop`."""
         self.ended = why
         raise Stop
 
     def seconds(self) -> float:
-        """Since the start."""
+        """Return the seconds since the search started."""
         return time.monotonic() - self._started
 
 
 def share_of(path: Sequence[tuple[int, int]]) -> float:
-    """The share of a tree that lies behind: per level (children done, children known)."""
+    """Estimate the explored fraction of a tree from (children done, children known) at each level."""
     behind, here = 0.0, 1.0
     for done, known in path:
         if known:
@@ -263,13 +264,13 @@ def share_of(path: Sequence[tuple[int, int]]) -> float:
     return behind + here
 
 
-LOOKS_FIRST = 200  # nodes of the search that are looked at; then one in `LOOK_EVERY`
+LOOKS_FIRST = 200  # This many search nodes are checked, and after them one in `LOOK_EVERY`.
 LOOK_EVERY = 64
-TRIES_PER_CLAIM = 3  # different states in which one pair of contents is tried
+TRIES_PER_CLAIM = 3  # How many different states each pair of contents is checked in.
 
 
 class HookCheck:
-    """Tries claims at nodes of a search."""
+    """Spot-checks a target's `commutes` hook by running both orders of two events."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
@@ -277,7 +278,10 @@ class HookCheck:
         self._tried: dict[tuple[int, int], int] = {}
 
     def look(self, saved: Mark, events: list[Event]) -> bool:
-        """Try claims about enabled events; True when the world has moved.  Raises ContractError."""
+        """Check the hook's claims about these enabled events, and return whether the world was moved.
+
+        Raises ContractError if a claim is wrong.
+        """
         self._looks += 1
         if self._looks > LOOKS_FIRST and self._looks % LOOK_EVERY:
             return False
@@ -297,15 +301,17 @@ class HookCheck:
                 pair = (content[a], content[b])
                 if self._tried.get(pair, 0) < TRIES_PER_CLAIM and relation.asked(*pair):
                     self._tried[pair] = self._tried.get(pair, 0) + 1
-                    self._try(saved, a, b)
+                    self._compare_orders(saved, a, b)
                     moved = True
         return moved
 
     def _back(self, saved: Mark) -> None:
+        """Return the world to a saved position."""
         space = self._space
         space.load(saved, len(space.history))
 
-    def _try(self, saved: Mark, a: Event, b: Event) -> None:
+    def _compare_orders(self, saved: Mark, a: Event, b: Event) -> None:
+        """Run two events in both orders, and raise ContractError if the states or sends differ."""
         world = self._space.world
         outcomes = []
         for order in ((a, b), (b, a)):
@@ -316,14 +322,14 @@ class HookCheck:
             steps = [world.take(one) for one in order if world.allowed(one)]
             if len(steps) < 2 or any(s.armed or s.cancelled or s.failure for s in steps):
                 self._back(saved)
-                return  # taken as dependent anyway
+                return  # Such steps count as dependent anyway.
             sent = {step.event: list(step.sent) for step in steps}
             outcomes.append((sent, world.digest()))
         self._back(saved)
         (sent, digest), (sent_too, digest_too) = outcomes
         channels = [{one[1:3] for one in sent[event]} for event in (a, b)]
         if channels[0] & channels[1]:
-            return  # both send on one channel: taken as dependent anyway
+            return  # Both send on one channel, so they count as dependent anyway.
         if digest != digest_too or sent != sent_too:
             raise ContractError(
                 f"commutes is wrong: {labels[1]} and {labels[0]} at {world.names[a[1]]} do not commute",

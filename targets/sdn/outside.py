@@ -121,7 +121,7 @@ class Inputs:
             ends = " or ".join(_ENDS[kind] for kind in kinds)
             raise TargetError(f"{word} is for {ends}", where=external.id)
         if word in ("crash", "restart") and world.kind(external.nodes[0]) not in "sc":
-            raise TargetError("only switches and controllers crash", where=external.id)
+            raise TargetError("only switches and controllers can crash", where=external.id)
         _check_args(world, external, word)
 
     # ---- may it happen?

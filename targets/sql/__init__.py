@@ -144,7 +144,7 @@ class SqlServer:
                 for node in view:
                     if why := getattr(node, "refused", None):
                         raise TargetError(
-                            f"the server refuses the query never={never!r}: {why}",
+                            f"the server rejects the query never={never!r}: {why}",
                             remedy="mend the query",
                         )
                 return next((node.never for node in view if getattr(node, "never", None)), None)

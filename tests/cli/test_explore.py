@@ -163,7 +163,7 @@ WAYWARD = f"{Path(__file__).parent / 'wayward.py'}:"
 def test_targets_that_cannot_be_explored_are_refused_by_name(tmp_path: Path) -> None:
     fickle = demi(tmp_path, "explore", WAYWARD + "FICKLE")
     assert fickle.returncode == 4
-    assert "does not repeat" in fickle.stderr
+    assert "not deterministic" in fickle.stderr
     lying = demi(tmp_path, "explore", WAYWARD + "LYING")
     assert lying.returncode == 2
     assert "commutes is wrong: n2 and n3 at n1 do not commute" in lying.stderr
@@ -287,7 +287,7 @@ def test_raft_with_three_nodes_is_refuted_and_proved_within_one_bound(tmp_path: 
     words = ("explore", "raft", "--set", "nodes=3", "--bound", "timers=3", "--bound", "steps=9")
     proved = summary(demi(tmp_path, *words, "--bug", "none", "--algorithm", "stateful", "--json"))
     assert (proved["verdict"], proved["limit"]) == ("exhausted", "steps, timers")
-    assert "which is which" in str(proved["notes"])
+    assert "interchangeable" in str(proved["notes"])
 
 
 def test_without_a_budget_it_stops_and_says_how_to_go_on(

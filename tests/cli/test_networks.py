@@ -13,7 +13,7 @@ from .conftest import Demi
     [
         (("--command", "python -c exit(3) {port}"), "ended with code 3"),
         (("--command", "no-such-controller {port}"), "cannot be started"),
-        (("--command", "python -c exit(3)"), "does not say where it listens"),
+        (("--command", "python -c exit(3)"), "no placeholder for its port"),
         (("--app", "lerning"), "did you mean 'learning'?"),
         (("--topology", "net.json"), "no links lead from s1 to s2, s3"),
         (("--topology", "line:2", "--policy", "policy.json"), "unknown host 'h9'"),

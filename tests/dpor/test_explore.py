@@ -88,7 +88,7 @@ def test_auto_moves_to_optimal() -> None:
     target, program = subject(lastzero(7))
     result = explore(target, program)
     assert (result.algorithm, result.executions, result.blocked) == ("optimal", 320, 0)
-    assert "runs of source were blocked" in result.why
+    assert "runs of source-DPOR were blocked" in result.why
 
 
 def test_budgets_of_the_search() -> None:
@@ -271,7 +271,7 @@ def test_the_hook_can_be_left_out_and_is_ignored_over_causal() -> None:
     assert len(run(readers(2), "source", use_commutes=False)[1].ids) == 6
     result, seen = run(readers(2), "source", network="causal")
     assert len(seen.ids) == 6
-    assert any("commutes is ignored" in note for note in result.notes)
+    assert any("commutes hook is ignored" in note for note in result.notes)
 
 
 def test_a_nondeterministic_target_is_refused() -> None:
@@ -282,7 +282,7 @@ def test_a_nondeterministic_target_is_refused() -> None:
             self.got = next(flips)
 
     target, program = subject(({"A": Fickle}, inject(("A", "a")), None))
-    with pytest.raises(DivergenceError, match="does not repeat"):
+    with pytest.raises(DivergenceError, match="not deterministic"):
         explore(target, program)
 
 

@@ -69,7 +69,7 @@ def test_only_actors_can_be_put_into_a_state() -> None:
         """Nothing."""
 
     target = demi.services("one", {"a": main})
-    with pytest.raises(TargetError, match="not made of actors"):
+    with pytest.raises(TargetError, match="not an actor system"):
         induct(Subject(target.target, {}), [], [])
 
 
@@ -143,9 +143,9 @@ def test_each_argument_of_an_input_is_tried_up_to_a_limit() -> None:
 @pytest.mark.parametrize(
     ("state", "says"),
     [
-        (({"c": {"seen": 1}}, []), "a state names 'c', which is no node"),
-        (({}, [("a", "c", 1)]), "a state names 'c', which is no node"),
-        (({"a": {"sen": 1}}, []), "a state gives a the field 'sen'"),
+        (({"c": {"seen": 1}}, []), "a state refers to the unknown node 'c'"),
+        (({}, [("a", "c", 1)]), "a state refers to the unknown node 'c'"),
+        (({"a": {"sen": 1}}, []), "a state sets the field 'sen' of a"),
         (({}, [("a", "b")]), "which is no state"),
         ({"a": {"seen": 1}}, "which is no state"),
     ],

@@ -394,7 +394,7 @@ def test_auto_takes_states_where_runs_are_cut_and_histories_merge() -> None:
     target, boots = raft_subject("none")
     result = explore(target, Program(), prefix=boots, bounds=Bounds(steps=9, timers=3))
     assert result.algorithm == "stateful"
-    assert result.why == "source had not ended after 3,000 runs"
+    assert result.why == "source-DPOR had not finished after 3,000 runs"
     assert (result.verdict, result.limit) == (Verdict.EXHAUSTED, "steps, timers")
     target, program = subject(raft(3, 2))
     assert explore(target, program).algorithm == "source"

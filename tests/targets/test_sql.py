@@ -75,7 +75,7 @@ def test_a_typo_in_never_is_an_error_in_the_target() -> None:
     with pytest.raises(TargetError) as error:
         _hunt(never="select nam from doctor")
     assert error.value.what == (
-        "the server refuses the query never='select nam from doctor': 42703 column \"nam\" does not exist"
+        "the server rejects the query never='select nam from doctor': 42703 column \"nam\" does not exist"
     )
 
 

@@ -38,7 +38,7 @@ def decide(config: Config, world: World) -> Decision:
     network = cast(BoxWorld, world)
     if not network.plan.rules:
         raise TargetError(
-            "there is no policy, so nothing can be decided",
+            "the network has no policy, so there is nothing to decide",
             where=network.plan.topology.name,
             remedy='add "policy": {"isolate": [["guests", "db"]]}',
         )
@@ -110,7 +110,7 @@ def _fail_links(world: BoxWorld, cut: Iterable[Link]) -> None:
         if not world.events:
             return
         world.take(world.events[0])
-    raise TargetError("the network does not come to rest", where=world.topology.name)
+    raise TargetError("the network never becomes quiescent", where=world.topology.name)
 
 
 # ---- which hosts stand for all

@@ -231,7 +231,7 @@ class _Reader:
         own = self._attached_host(given) if kind in ON_HOSTS else ""
         if own in self.hosts(f"'servers' of {name}", given.get("servers", [])):
             raise self._error(
-                f"{name} hands questions for {own} on to {own}", "name other 'servers'"
+                f"{name} forwards requests for {own} back to {own}", "name other 'servers'"
             )
         return build(
             kind,

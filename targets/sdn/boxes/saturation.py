@@ -188,7 +188,7 @@ class Saturation:
                 self.plan.boxes
             ):  # spoken for more often than there are boxes
                 raise TargetError(
-                    f"boxes hand packets round in a circle: {', '.join(one.via)}",
+                    f"middleboxes forward packets in a loop: {', '.join(one.via)}",
                     where=self.plan.topology.name,
                     remedy=(
                         "a balancer's servers must be hosts without a balancer or scrubber on "

@@ -263,7 +263,8 @@ class EveryPacket:
                 continue
             found = network.follow(src.at, network.everything(src))
             for role, at, those in self._wrong(src, found):
-                text = f"packets of {src.name} {_WORDS[role]} {at}, such as {_describe_example(network, those)}"
+                example = _describe_example(network, those)
+                text = f"packets of {src.name} {_WORDS[role]} {at}, such as {example}"
                 return stamp, Detail((at.split(":")[0],), text, role)
         return stamp, None
 

@@ -108,7 +108,9 @@ def _row(where: str, topology: Topology, word: str, row: object, size: int) -> l
     if not isinstance(row, list) or len(row) != size:
         raise TargetError(f"each rule of {word} must have {size} names, not {row!r}", where=where)
     if row[0] == row[1]:
-        raise TargetError(f"a rule of {word} is about two hosts, not {row[0]!r} twice", where=where)
+        raise TargetError(
+            f"a rule of {word} must name two different hosts, not {row[0]!r} twice", where=where
+        )
     for name, known in zip(row, (topology.hosts, topology.hosts, topology.switches), strict=False):
         if name not in known:
             kind = "switch" if known is topology.switches else "host"

@@ -42,7 +42,9 @@ def chosen(config: Config, store: Store) -> list[Controller]:
         raise TargetError(f"there is no controller {way!r}", remedy="known: " + ", ".join(WAYS))
     names = [f"c{number + 1}" for number in range(config["controllers"])]
     if not names:
-        raise TargetError("a network without a controller", remedy="controllers is 1 or more")
+        raise TargetError(
+            "a network needs at least one controller", remedy="controllers is 1 or more"
+        )
     shared = store.path if "{store}" in config["options"] + command else ""
 
     def expand(words: list[str], name: str) -> list[str]:
@@ -98,7 +100,7 @@ def _command_controllers(
 
     if "{port}" not in command:
         raise TargetError(
-            "the command does not say where it listens",
+            "the controller's command has no placeholder for its port",
             where=command,
             remedy="write {port} where its OpenFlow port goes",
         )

@@ -104,7 +104,7 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
     for at, link in enumerate(links):
         if not isinstance(link, list) or len(link) != 2 or link[0] == link[1]:
             raise TargetError(
-                f"link {at + 1} is not two different switches: {link!r}",
+                f"link {at + 1} must join two different switches, not {link!r}",
                 where=str(path),
                 remedy=_SHAPE,
             )
@@ -112,7 +112,7 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
             _check_name(path, f"link {at + 1}", end)
             if end in hosts:
                 raise TargetError(
-                    f"link {at + 1} joins switches, and {end!r} is a host",
+                    f"link {at + 1} must join switches, but {end!r} is a host",
                     where=str(path),
                     remedy=(
                         "attach hosts under 'hosts', and give switches names that differ from "

@@ -256,7 +256,7 @@ def changed(change: dict[str, Any]) -> dict[str, Any]:
         ({"boxes": {"x": {"kind": "cache", "on": [], "size": -1}}}, "the size of x"),
         (
             {"boxes": {"x": {"kind": "balancer", "on": ["h2", "core"], "servers": ["h2", "h3"]}}},
-            "x hands questions for h2 on to h2",
+            "x forwards requests for h2 back to h2",
         ),
         ({"groups": {"h1": []}}, "has the name of a host"),
         ({"policy": {"isolated": []}}, "did you mean 'isolate'"),
@@ -317,7 +317,9 @@ def test_a_name_that_is_there_twice_is_refused(tmp_path: Path) -> None:
 
 def test_a_network_without_a_policy_is_not_called_safe(tmp_path: Path) -> None:
     text = '{"hosts": {"h1": "s1", "h2": "s2"}, "links": [["s1", "s2"]]}'
-    assert decision_error(tmp_path, text) == "there is no policy, so nothing can be decided"
+    assert (
+        decision_error(tmp_path, text) == "the network has no policy, so there is nothing to decide"
+    )
 
 
 def test_balancers_that_hand_questions_to_each_other_are_named(tmp_path: Path) -> None:
@@ -331,7 +333,7 @@ def test_balancers_that_hand_questions_to_each_other_are_named(tmp_path: Path) -
         "policy": {"isolate": [["a", "w1"]]},
     }
     said = decision_error(tmp_path, json.dumps(file))
-    assert said == "boxes hand packets round in a circle: b1, b2"
+    assert said == "middleboxes forward packets in a loop: b1, b2"
 
 
 def test_the_target_sdn_does_not_pass_over_boxes(tmp_path: Path) -> None:

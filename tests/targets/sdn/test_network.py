@@ -271,7 +271,7 @@ def test_topologies(name: str, switches: int, hosts: int, links: int) -> None:
         ('{"switches": {"a": 1, "b": 2}, "links": [["a", "b"], ["b", "a"]]}', "a second link"),
         (
             '{"hosts": {"h1": "s1"}, "links": [["s1", "h1"]]}',
-            "link 1 joins switches, and 'h1' is a host",
+            "link 1 must join switches, but 'h1' is a host",
         ),
         ('{"hosts": {"h1": "s1"}, "links": [["s2", "s3"]]}', "no links lead from s1 to s2, s3"),
         ("{", "the topology is not JSON"),
@@ -435,7 +435,7 @@ def test_isolation_and_waypoints() -> None:
         (External(Kind.INJECT, ("s1",), "send", {"to": "h2"}), "send is for a host"),
         (External(Kind.INJECT, ("h1",), "send", {"to": "h9"}), "send cannot be done"),
         (External(Kind.INJECT, ("c1",), "wait", {"seconds": -1}), "wait cannot be done"),
-        (External(Kind.CRASH, ("h1",)), "only switches and controllers crash"),
+        (External(Kind.CRASH, ("h1",)), "only switches and controllers can crash"),
         (External(Kind.CUT, ("s1", "h1")), "cut is for two switches"),
         (External(Kind.CRASH, ("s9",)), "no node 's9'"),
         (External(Kind.DUPLICATE, ("s1", "s2")), "a network has no duplicate"),
