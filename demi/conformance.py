@@ -50,9 +50,11 @@ MakeStrategy = Callable[[Profile, int], Strategy]
 
 
 def check_target(target: Target | TargetBuilder, *, bug: str = "", runs: int = RUNS) -> None:
-    """A target builds, runs, repeats byte for byte, and its traces replay strictly.
+    """Check that a target builds and runs deterministically, and that its traces replay strictly.
 
-    bug: one of its named bugs, "" for its defaults.  runs: seeds tried.
+    Args:
+        bug: One of its named bugs, or "" for its defaults.
+        runs: How many seeds to try.
     """
     one = as_target(target)
     assert one is not None, f"{target!r} is no target"
@@ -66,7 +68,9 @@ def check_target(target: Target | TargetBuilder, *, bug: str = "", runs: int = R
             assert trace == record_run(again, plan, number), (
                 f"{one.name}: two runs of seed {plan.seed + number} differ; see: demi check"
             )
-            assert loads(encode(trace)) == trace, f"{one.name}: a trace changes when it is written"
+            assert loads(encode(trace)) == trace, (
+                f"{one.name}: its trace differs after being saved and loaded"
+            )
             difference = replay(again, trace, exact=True).divergence
             assert difference is None, f"{one.name}: its trace does not replay: {difference}"
     finally:
@@ -75,7 +79,7 @@ def check_target(target: Target | TargetBuilder, *, bug: str = "", runs: int = R
 
 
 def check_strategy(make: MakeStrategy) -> None:
-    """A strategy chooses only what is enabled, leaves its arguments alone, and repeats for a seed."""
+    """Check that a strategy chooses only enabled events, modifies no arguments and is deterministic."""
     subject = _small_system()
     profile = subject.target.profile(subject.config)
     runs = []
@@ -85,12 +89,12 @@ def check_strategy(make: MakeStrategy) -> None:
         choices = Choices(subject.world)
         execute(subject, checked, seed, program=program, steps=profile.steps, observer=choices)
         runs.append(list(choices.taken))
-    assert runs[0] == runs[1], "a strategy makes the same choices for the same seed"
-    assert runs[0] or runs[2], "a strategy takes an enabled event where there is one"
+    assert runs[0] == runs[1], "a strategy must make the same choices for the same seed"
+    assert runs[0] or runs[2], "a strategy must choose an event when one is enabled"
 
 
 class _Checked:
-    """A strategy between the run and another strategy, which it checks."""
+    """A wrapper that asserts that another strategy's choices are valid."""
 
     offers = False
 
@@ -100,10 +104,12 @@ class _Checked:
         self.offers = inner.offers
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
+        """Start a run of the wrapped strategy."""
         self._world = world
         return self._inner.begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        """Ask the wrapped strategy for an event, and assert that it is enabled."""
         before = list(enabled)
         chosen = self._inner.choose(enabled, last)
         assert list(enabled) == before, "choosing changes nothing"
@@ -111,14 +117,15 @@ class _Checked:
         return chosen
 
     def draw(self, kind: str, bound: int) -> int:
+        """Ask the wrapped strategy for a random number, and assert that it is in range."""
         drawn = self._inner.draw(kind, bound)
         assert 0 <= drawn < bound, f"{drawn} is no number below {bound}"
         return drawn
 
 
 def check_pass(work: Pass) -> None:
-    """A pass of the minimizer keeps the violation, never makes a run larger, and repeats."""
-    subject, trace = _violating()
+    """Check that a minimizer pass keeps the violation, never enlarges a run and is deterministic."""
+    subject, trace = _violating_run()
     pipeline = Pipeline("one pass", once={"pass": work})
     small = minimize(subject, trace, pipeline=pipeline).trace
     assert small.violation is not None and trace.violation is not None
@@ -128,26 +135,27 @@ def check_pass(work: Pass) -> None:
 
 
 def check_exporter(written: Format) -> None:
-    """An exporter writes the same text twice, and ends its last line."""
-    _, trace = _violating()
+    """Check that an exporter is deterministic, and that its output ends with a newline."""
+    _, trace = _violating_run()
     for one in (trace, replace(trace, entries=(), footer=None)):
         text = written.write(Source(one, "a.jsonl"))
         assert text == written.write(Source(one, "a.jsonl")), (
-            "an exporter writes the same text twice"
+            "an exporter must write the same text each time"
         )
-        assert text.endswith("\n"), "the last line of an export ends"
+        assert text.endswith("\n"), "an export must end with a newline"
 
 
 def check_importer(read: Importer, samples: Sequence[str]) -> None:
-    """An importer reads the same trace twice, in an order in which nothing precedes its cause, and of half a
-    file either what is there or a TraceError.
+    """Check that an importer is deterministic and causally ordered, and handles truncated files.
 
-    samples: the texts of whole recordings.
+    `samples` are the texts of complete recordings.
     """
     for text in samples:
         trace = as_trace(read.read(text), "a", "sample")
         assert trace == as_trace(read.read(text), "a", "sample"), "an importer repeats"
-        assert loads(encode(trace)) == trace, "what is imported is a trace like any other"
+        assert loads(encode(trace)) == trace, (
+            "an imported trace must be unchanged after being saved and loaded"
+        )
         seen: set[str] = set()
         for entry in trace:
             assert entry.cause in ("", *seen), f"{entry.id} stands before its cause {entry.cause}"
@@ -158,20 +166,21 @@ def check_importer(read: Importer, samples: Sequence[str]) -> None:
 
 
 def check_framing(make: MakeDecoder, samples: Sequence[bytes]) -> None:
-    """A framing finds the same messages wherever the sends were cut, and loses no byte.
+    """Check that a framing finds the same messages however the bytes are split, and loses none.
 
-    samples: streams of whole messages, as one side of a connection would send them.
+    `samples` are streams of complete messages, as one side of a connection would send them.
     """
     for data in samples:
         whole = _frames(make, [data])
-        assert b"".join(frame.data for frame in whole) == data, "a framing keeps every byte"
-        assert all(frame.label for frame in whole), "every message has a label"
+        assert b"".join(frame.data for frame in whole) == data, "a framing must keep every byte"
+        assert all(frame.label for frame in whole), "every message must have a label"
         for cut in range(1, len(data)):
             parts = _frames(make, [data[:cut], data[cut:]])
             assert parts == whole, f"a send that ends after {cut} bytes changes the messages"
 
 
 def _frames(make: MakeDecoder, sends: Sequence[bytes]) -> list[Frame]:
+    """Feed the chunks to a new decoder, and return its frames. Asserts that no bytes remain."""
     decoder = make()
     found = [frame for data in sends for frame in decoder.feed(data)]
     rest = decoder.rest()
@@ -183,12 +192,13 @@ def _frames(make: MakeDecoder, sends: Sequence[bytes]) -> list[Frame]:
 
 
 class _Stock(Node):
-    """Sells what it has looked up earlier, so a second order in between sells the same unit."""
+    """A sample stock service with a check-then-act race, which can sell its one unit twice."""
 
     def __init__(self) -> None:
         self.left, self.sold = 1, 0
 
     def on_message(self, ctx: Context, sender: str, msg: str) -> None:
+        """Answer an availability query, or sell a unit."""
         if msg == "ask":
             ctx.send(sender, "yes" if self.left else "no")
         elif msg == "buy":
@@ -197,16 +207,21 @@ class _Stock(Node):
 
 
 class _Buyer(Node):
+    """A sample buyer, which asks whether a unit is available and then buys it."""
+
     def on_message(self, ctx: Context, sender: str, msg: str) -> None:
+        """Ask the stock service when started, and buy if it says yes."""
         if msg != "no":
             ctx.send("stock", "ask" if msg == "go" else "buy")
 
 
 def _small_system() -> Subject:
+    """Build the small racy system on which strategies, passes and exporters are checked."""
     built = actors("stock", {"stock": _Stock, "a": _Buyer, "b": _Buyer}, items=(2, 6), steps=60)
 
     @built.input("a", "b")
     def go() -> str:
+        """Start a purchase."""
         return "go"
 
     @built.invariant
@@ -219,7 +234,8 @@ def _small_system() -> Subject:
     return Subject(target, configure(target))
 
 
-def _violating() -> tuple[Subject, Trace]:
+def _violating_run() -> tuple[Subject, Trace]:
+    """Return the sample system and a trace of it that ends in a violation."""
     subject = _small_system()
     profile = subject.target.profile(subject.config)
     plan = FuzzPlan(profile, profile.strategy, seed=1, steps=profile.steps)

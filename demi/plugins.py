@@ -1,4 +1,4 @@
-"""What packages need that add something to demi by an entry point; promised as `demi.__all__` is.
+"""The public API for packages that extend demi through entry points. It is as stable as `demi.__all__`.
 
 | group | what it names |
 |---|---|

@@ -124,6 +124,7 @@ def hunt_for(
     events: list[HuntEvent] = []
 
     def listen(event: HuntEvent) -> None:
+        """Collect the warnings and findings that the search reports."""
         is_warning = isinstance(event, Notice) and event.is_warning
         if is_warning or isinstance(event, FindingReported | OldFailuresRetried):
             events.append(event)
@@ -143,6 +144,7 @@ def hunt_for(
 def _prepare(
     request: HuntRequest, options: PytestOptions, invariants: object, spec: str
 ) -> PreparedHunt:
+    """Load a test's target and combine its settings into a search that is ready to run."""
     project = Project(options.profile)
     loaded = project.load(request.target, spec)
     if invariants is not None:
@@ -301,6 +303,7 @@ class _DrivenInWorker(HandDriven):
 
     def __init__(self, start: Callable[[], HandDriven]) -> None:
         def begin() -> Callable[[Callable[[HandDriven], Any]], Any]:
+            """Start the run in the worker process, and return the function that executes calls on it."""
             own_process()
             driven = start()
             return lambda question: question(driven)
@@ -313,6 +316,7 @@ class _DrivenInWorker(HandDriven):
             raise
 
     def _ask(self, question: Callable[[HandDriven], Any]) -> Any:
+        """Call a function on the run in the worker process, and return its result."""
         self._worker.submit(question)
         while not (answers := self._worker.answers(1.0)):
             pass
@@ -322,29 +326,36 @@ class _DrivenInWorker(HandDriven):
 
     @property
     def enabled(self) -> tuple[str, ...]:
+        """The ids of the deliveries and timers that can happen now."""
         return tuple(self._ask(attrgetter("enabled")))
 
     @property
     def violation(self) -> str | None:
+        """The fingerprint of the violation, or None if there has been none."""
         return cast(str | None, self._ask(attrgetter("violation")))
 
     @property
     def trace(self) -> Trace:
+        """The run so far."""
         return cast(Trace, self._ask(attrgetter("trace")))
 
     def take(self, *event_ids: str, args: object = None) -> None:
+        """Execute events by id in the worker process."""
         self._ask(methodcaller("take", *event_ids, args=args))
 
     def state(self, node: str) -> Any:
+        """Return the observed state of a node, or None while it is down."""
         return self._ask(methodcaller("state", node))
 
     def close(self) -> None:
+        """Stop the worker process."""
         self._worker.__exit__()
 
 
 def _drive_here(
     target: str | Target, options: PytestOptions, seed: int, bug: str, settings: Mapping[str, Any]
 ) -> HandDriven:
+    """Load a target, and start a hand-driven run of it in this process."""
     with contextlib.chdir(options.root):
         loaded = Project().load(target)
         subject = make_subject(loaded.target, configure(loaded.target, bug, settings))

@@ -105,7 +105,7 @@ def test_a_strategy_that_chooses_what_is_not_enabled() -> None:
 
 def test_an_exporter_that_does_not_end_its_last_line() -> None:
     written = replace(FORMATS["text"], write=lambda source: "a")
-    with pytest.raises(AssertionError, match="last line"):
+    with pytest.raises(AssertionError, match="end with a newline"):
         check_exporter(written)
 
 

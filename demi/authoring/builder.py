@@ -1,11 +1,4 @@
-"""A target that is written like a test: functions with decorators, collected into a `Target`.
-
-What a target says of itself is a list of small things (a node, an input, a fault, an
-invariant), each of which is a function with a name; so each is declared where it is defined, and the frozen
-`Target` that the engines know is made of them when it is asked for.
-
-Not here: the worlds (`nodes.py`, `programs.py`), each with what its inputs may do.
-"""
+"""Collect decorated functions into a `Target`, much as pytest collects tests."""
 
 from __future__ import annotations
 
@@ -40,10 +33,14 @@ Premise = Callable[[View], bool]
 
 
 class Adapter(Protocol):
-    """One kind of world.  what: the kind, as errors call it.  names: its nodes.
+    """The interface between `TargetBuilder` and one kind of world.
 
-    pipeline: that of the minimizer which suits it.  faults: those that it has.
-    extras: what its inputs may take besides drawn values and settings.
+    Attributes:
+        what: The name of the kind, for error messages.
+        names: The names of the nodes.
+        pipeline: The minimization pipeline that suits it.
+        faults: The faults that it supports.
+        extras: The parameters that its inputs may take besides drawn values and settings.
     """
 
     what: str
@@ -55,20 +52,20 @@ class Adapter(Protocol):
     """The settings that its worlds understand although the target does not declare them."""
 
     def prepare(self, settings: Iterable[str]) -> None:
-        """Find out which settings the nodes take.  Raises TargetError."""
+        """Determine which settings each node takes. Raises TargetError."""
 
     def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
-        """What invariants see of these nodes is what `function` returns.  Raises TargetError."""
+        """Register `function` as what produces the observed state of these nodes. Raises TargetError."""
 
     def world(self, config: Config, inputs: Mapping[str, Input]) -> World:
-        """A world under a configuration."""
+        """Build the world for a configuration, with these inputs."""
 
 
 class TargetBuilder:
-    """A target in the making; `demi fuzz FILE` finds it under any name.
+    """A target under construction, to which decorators add inputs, faults and properties.
 
-    Functions are given to it with decorators.  Each takes what it needs by the names of its parameters:
-    settings of the target, drawn values, and what its kind of world offers.
+    `demi fuzz FILE` finds it under any variable name. Each decorated function receives what its
+    parameters name: settings of the target, drawn values, and what its kind of world provides.
     """
 
     def __init__(
@@ -82,7 +79,7 @@ class TargetBuilder:
     ) -> None:
         if not isinstance(name, str) or not name.isprintable() or not name:
             raise TargetError(
-                f"the name of a target is a text, not {name!r}"[:200],
+                f"the name of a target must be a non-empty string, not {name!r}"[:200],
                 where=user_line(),
                 remedy=f'as in demi.{adapter.what}("bank", ...)',
             )
@@ -114,18 +111,26 @@ class TargetBuilder:
     # ---- what the outside does
 
     @overload
-    def input(self, function: F, /) -> F: ...
-    @overload
-    def input(self, *nodes: str, weight: float = 1.0, **arguments: Any) -> Callable[[F], F]: ...
-    def input(self, *nodes: Any, weight: float = 1.0, **arguments: Any) -> Any:
-        """The decorated function is an input from outside, called by its name.
+    def input(self, function: F, /) -> F:
+        """Declare an input for any node, when used as a bare decorator."""
+        ...
 
-        nodes: where it may go, one of which is drawn; all nodes if none is named.
-        weight: how often it is drawn, compared with the other inputs and faults.
-        arguments: for each argument what it is drawn from: a range, a list of values, or a function of
-        `Draw`.  The function takes them by name.
-        Raises TargetError for an unknown node, an argument that the function does not take, or nothing
-        to draw.
+    @overload
+    def input(self, *nodes: str, weight: float = 1.0, **arguments: Any) -> Callable[[F], F]:
+        """Return a decorator that declares an input for the given nodes."""
+        ...
+
+    def input(self, *nodes: Any, weight: float = 1.0, **arguments: Any) -> Any:
+        """Declare the decorated function as an external input, labelled with the function's name.
+
+        Raises TargetError for an unknown node, an argument that the function does not take, or an empty
+        range.
+
+        Args:
+            nodes: The nodes that it may go to; by default, all. One is drawn each time.
+            weight: How often it is drawn, relative to the other inputs and faults.
+            arguments: What each argument is drawn from: a range, a list of values, or a function of a
+                `Draw`.
         """
         if len(nodes) == 1 and callable(nodes[0]):
             return self.input()(nodes[0])
@@ -133,48 +138,57 @@ class TargetBuilder:
         domains = {name: domain_of(name, given) for name, given in arguments.items()}
 
         def declare(function: F) -> F:
+            """Register the function as an input, and return it unchanged."""
             offered = [*self._settings, *self._adapter.extras]
             made = declared(function, to, domains, offered, {*self._inputs, *self._adapter.faults})
             self._inputs[made.label] = made
-            self._choose(made.label, share, lambda draw: [made.external(draw)])
+            self._add_choice(made.label, share, lambda draw: [made.external(draw)])
             return function
 
         return declare
 
     @overload
-    def external(self, function: F, /) -> F: ...
-    @overload
-    def external(self, /, *, weight: float = 1.0) -> Callable[[F], F]: ...
-    def external(self, function: Any = None, /, *, weight: float = 1.0) -> Any:
-        """The decorated function of a `Draw` returns an external event, or several as an atomic group.
+    def external(self, function: F, /) -> F:
+        """Declare a generator of external events, when used as a bare decorator."""
+        ...
 
-        For what no input and no fault by one word says.
+    @overload
+    def external(self, /, *, weight: float = 1.0) -> Callable[[F], F]:
+        """Return a decorator that declares a generator of external events with this weight."""
+        ...
+
+    def external(self, function: Any = None, /, *, weight: float = 1.0) -> Any:
+        """Declare a function of a `Draw` that returns an external event, or several as an atomic group.
+
+        Use it for anything that a plain input or a named fault cannot express.
         """
         share = weight_of(weight)
 
         def declare(function: F) -> F:
+            """Register the function as a generator of external events, and return it unchanged."""
             bind(function, (), "the function of external events", 1)
             label, place = name_of(function), place_of(function)
-            self._choose(
+            self._add_choice(
                 label,
                 share,
-                lambda draw: self._possible(_externals(function(draw), label, place), place),
+                lambda draw: self._validate_events(_externals(function(draw), label, place), place),
             )
             return function
 
         return declare if function is None else declare(function)
 
     def fault(self, word: str, *nodes: str, weight: float = 1.0) -> None:
-        """A fault that the fuzzer draws, together with what ends it.
+        """Let the fuzzer inject a kind of fault, together with its repair.
 
-        word: `crash` (and restart), `crash_stop`, `cut` (and heal), `cut_one_way`, `duplicate`, `drop`,
-        `delay`; for all but actors `refuse`, `pieces`, `fail_before`, `fail_after`, `wrong_status`,
-        `slow_body`, `reset_midway`, `stale_dns`, `power_loss`, `torn_write` (and restart) and `pause` (and
-        resume); for services and processes also `skew` and `interrupt`; for processes
-        `disk_full` and `disk_error`.
-        nodes: where it may happen; all nodes if none is named.  A fault of a link goes to one on which an
-        ordinary run sends something, in both directions, and one of messages to where messages are; of
-        exactly two nodes that are named it takes the first as the sender or client.
+        Args:
+            word: `crash` (and restart), `crash_stop`, `cut` (and heal), `cut_one_way`, `duplicate`,
+                `drop` or `delay`. Except for actors, also `refuse`, `pieces`, `fail_before`,
+                `fail_after`, `wrong_status`, `slow_body`, `reset_midway`, `stale_dns`, `power_loss`,
+                `torn_write` (and restart) and `pause` (and resume). For services and processes, also
+                `skew` and `interrupt`. For processes, also `disk_full` and `disk_error`.
+            nodes: Where it may happen; by default, anywhere. A link fault picks a link that carries
+                traffic, in either direction. If exactly two nodes are named, the first is the sender or
+                client.
         """
         known = self._adapter.faults
         if word not in known:
@@ -187,14 +201,15 @@ class TargetBuilder:
         among = self._known(nodes)
         if word in ON_LINKS and len(among) < 2:
             raise TargetError(
-                f"the fault {word!r} needs two nodes, and there is {', '.join(among) or 'none'}",
+                f"the fault {word!r} needs two nodes, but got: "
+                f"{', '.join(among) or 'none'}",
                 where=user_line(),
             )
         directed = len(nodes) == 2
-        self._choose(word, weight_of(weight), fitting(word, known[word], among, directed))
+        self._add_choice(word, weight_of(weight), fitting(word, known[word], among, directed))
 
-    def _possible(self, events: Sequence[External], place: str) -> Sequence[External]:
-        """These events, which were written there.  Raises TargetError for one that can never happen."""
+    def _validate_events(self, events: Sequence[External], place: str) -> Sequence[External]:
+        """Return the events, or raise TargetError at `place` if one can never happen in this world."""
         adapter = self._adapter
         for event in events:
             why = impossible(event, adapter.what, adapter.names, adapter.faults, self._inputs)
@@ -202,8 +217,11 @@ class TargetBuilder:
                 raise TargetError(why[0], where=place, remedy=why[1])
         return events
 
-    def _choose(self, name: str, weight: float, drawn: Drawn) -> None:
+    def _add_choice(self, name: str, weight: float, drawn: Drawn) -> None:
+        """Add a weighted generator of external events to the fuzzing profile."""
+
         def make(below: Callable[[int], int], names: Sequence[str], i: int) -> Sequence[External]:
+            """Generate the events of this choice from the run's random numbers."""
             return drawn(Draw(below, names, i))
 
         self._choices.append(Choice(name, weight, make))
@@ -211,11 +229,17 @@ class TargetBuilder:
     # ---- what must hold
 
     @overload
-    def invariant(self, function: F, /) -> F: ...
+    def invariant(self, function: F, /) -> F:
+        """Declare an invariant, when used as a bare decorator."""
+        ...
+
     @overload
     def invariant(
         self, /, *, name: str = "", local: bool = False, premise: Premise | None = None
-    ) -> Callable[[F], F]: ...
+    ) -> Callable[[F], F]:
+        """Return a decorator that declares an invariant with these options."""
+        ...
+
     def invariant(
         self,
         function: Any = None,
@@ -225,48 +249,70 @@ class TargetBuilder:
         local: bool = False,
         premise: Premise | None = None,
     ) -> Any:
-        """The decorated function of the view holds in every state; its docstring says so in a sentence.
+        """Declare a function of the view as an invariant, which must hold in every state.
 
-        It returns None while the property holds, and otherwise a text, or a `Detail`, that says what is
-        wrong.
-        The nodes that the text names are those of the violation.
-        name: the name of the violation, by default the function's.
-        local: it looks at one node at a time, never at what several nodes are at one moment.
-        premise: a function of the view: is there something to judge?  The invariant is checked only then, and
-        `demi fuzz` says so if that was never the case.
+        The function returns None while the property holds, and otherwise a message or a `Detail`. Nodes
+        named in the message become the violation's nodes. Its docstring should state the property.
+
+        Args:
+            name: The name of the violation; by default, the function's.
+            local: Whether it looks at one node at a time, and never compares nodes at one moment.
+            premise: A function of the view that says when to check. `demi fuzz` reports if it was never
+                true.
         """
         if premise is not None:
             _check_premise(premise)
-        return self._judge(function, name, 1, lambda judge: state_invariant(judge, local, premise))
+        return self._declare_property(
+            function, name, 1, lambda judge: state_invariant(judge, local, premise)
+        )
 
     @overload
-    def transition(self, function: F, /) -> F: ...
+    def transition(self, function: F, /) -> F:
+        """Declare a transition property, when used as a bare decorator."""
+        ...
+
     @overload
-    def transition(self, /, *, name: str = "", restarts: bool = False) -> Callable[[F], F]: ...
+    def transition(self, /, *, name: str = "", restarts: bool = False) -> Callable[[F], F]:
+        """Return a decorator that declares a transition property with these options."""
+        ...
+
     def transition(self, function: Any = None, /, *, name: str = "", restarts: bool = False) -> Any:
-        """The decorated function of (before, now) holds of any two consecutive states of a node.
+        """Declare a function of (before, now) that must hold for any two consecutive states of a node.
 
-        restarts: a node that comes back after a crash is compared with what it was before the crash.
+        With `restarts`, a restarted node is also compared with its state before the crash.
         """
-        return self._judge(function, name, 2, lambda judge: Transition(judge, restarts))
+        return self._declare_property(function, name, 2, lambda judge: Transition(judge, restarts))
 
     @overload
-    def quiescence(self, function: F, /) -> F: ...
+    def quiescence(self, function: F, /) -> F:
+        """Declare a quiescence property, when used as a bare decorator."""
+        ...
+
     @overload
-    def quiescence(self, /, *, name: str = "") -> Callable[[F], F]: ...
+    def quiescence(self, /, *, name: str = "") -> Callable[[F], F]:
+        """Return a decorator that declares a quiescence property with this name."""
+        ...
+
     def quiescence(self, function: Any = None, /, *, name: str = "") -> Any:
-        """The decorated function of the view holds whenever no message can arrive and no timer can fire.
+        """Declare a function of the view that must hold whenever no message can arrive and no timer can
+        fire.
 
-        Where a timer is always armed, that moment never comes and the property is never checked.
+        If some timer is always armed, the property is never checked.
         """
-        return self._judge(function, name, 1, Quiescence)
+        return self._declare_property(function, name, 1, Quiescence)
 
     @overload
-    def eventually(self, function: F, /) -> F: ...
+    def eventually(self, function: F, /) -> F:
+        """Declare a liveness property, when used as a bare decorator."""
+        ...
+
     @overload
     def eventually(
         self, /, *, name: str = "", within: float = 0, events: int = 0
-    ) -> Callable[[F], F]: ...
+    ) -> Callable[[F], F]:
+        """Return a decorator that declares a liveness property with these limits."""
+        ...
+
     def eventually(
         self, function: Any = None, /, *, name: str = "", within: float = 0, events: int = 0
     ) -> Any:
@@ -282,20 +328,22 @@ class TargetBuilder:
         for so many events, counted from the end of the last fault.  Returning a new text is progress.
         Without either, a search reports 30 seconds without progress as a possible hang.
         """
-        return self._judge(function, name, 1, _obligation(None, within, events))
+        return self._declare_property(function, name, 1, _obligation(None, within, events))
 
     def leads_to(
         self, premise: Premise, *, name: str = "", within: float = 0, events: int = 0
     ) -> Callable[[F], F]:
-        """Whenever `premise` of the view is true, the decorated function comes to return None, then or later.
+        """Declare that whenever `premise` is true of the view, the decorated function eventually returns
+        None.
 
-        For the rest see `eventually`.
+        See `eventually` for the other arguments.
         """
         _check_premise(premise)
-        declare = self._judge(None, name, 1, _obligation(premise, within, events))
+        declare = self._declare_property(None, name, 1, _obligation(premise, within, events))
         self._undecorated.append(premise)
 
         def decorate(function: F) -> F:
+            """Register the function as the obligation that follows the premise, and return it unchanged."""
             self._undecorated.remove(premise)
             made: F = declare(function)
             return made
@@ -303,80 +351,105 @@ class TargetBuilder:
         return decorate
 
     @overload
-    def history(self, function: F, /) -> F: ...
+    def history(self, function: F, /) -> F:
+        """Declare a history property, when used as a bare decorator."""
+        ...
+
     @overload
-    def history(self, /, *, name: str = "") -> Callable[[F], F]: ...
+    def history(self, /, *, name: str = "") -> Callable[[F], F]:
+        """Return a decorator that declares a history property with this name."""
+        ...
+
     def history(self, function: Any = None, /, *, name: str = "") -> Any:
-        """The decorated function of the clients' operations holds whenever an operation ends.
+        """Declare a function of the clients' operations that must hold whenever an operation ends.
 
-        The clients note their operations in a `Journal` that they keep as `self.history`.
+        Clients record their operations in a `Journal` stored as `self.history`.
         """
-        return self._judge(function, name, 1, ObservedHistory)
+        return self._declare_property(function, name, 1, ObservedHistory)
 
     @overload
-    def calls(self, function: F, /) -> F: ...
+    def calls(self, function: F, /) -> F:
+        """Declare a property of calls, when used as a bare decorator."""
+        ...
+
     @overload
-    def calls(self, /, *, name: str = "") -> Callable[[F], F]: ...
+    def calls(self, /, *, name: str = "") -> Callable[[F], F]:
+        """Return a decorator that declares a property of calls with this name."""
+        ...
+
     def calls(self, function: Any = None, /, *, name: str = "") -> Any:
-        """The decorated function of the calls between services holds whenever something happens to a call.
+        """Declare a function of the calls between services that must hold whenever a call progresses.
 
-        As in `return calls("shop POST /buy").answered(200).each(...)`; see `demi.Calls`.  The same calls are
-        `view.calls` for the other decorators, such as `quiescence`.
+        An example is `return calls("shop POST /buy").answered(200).each(...)`; see `demi.Calls`. Other
+        properties can read the same calls as `view.calls`.
         """
         self._require_calls()
-        return self._judge(function, name, 1, CallProperty)
+        return self._declare_property(function, name, 1, CallProperty)
 
     def _require_calls(self) -> None:
+        """Raise TargetError if this kind of world does not track calls between services."""
         if "fail_before" not in self._adapter.faults:  # which happens to a request
             raise TargetError(
-                f"{self._adapter.what} do not say which request causes which",
+                f"demi does not track calls between {self._adapter.what}",
                 where=user_line(),
-                remedy="calls are known between nodes that speak HTTP: demi.services, programs, processes",
+                remedy=(
+                    "use demi.services, demi.programs or demi.processes, with nodes that "
+                    "communicate over HTTP"
+                ),
             )
 
-    def _judge(
+    def _declare_property(
         self, function: Any, name: str, positions: int, kind: Callable[[Property], Invariant]
     ) -> Any:
+        """Register `function` as a property of the given kind, or return a decorator that does so."""
+
         def declare(function: F) -> F:
+            """Register the function as a property, and return it unchanged."""
             call = bind(function, self._settings, "the invariant", positions)
             title = name or name_of(function)
             lines = str(getattr(function, "__doc__", None) or "").strip().splitlines()
             doc, place = lines[0] if lines else title.replace("_", " "), place_of(function)
 
-            def under(config: Config) -> Invariant:
+            def make_invariant(config: Config) -> Invariant:
+                """Build the invariant for one configuration."""
                 made = kind(Property(title, doc, partial(call, given=config), place))
                 if HANG_LIMIT in config and isinstance(made, Obligation):
                     return made.with_assumed_limit(_hang_limit(config[HANG_LIMIT]))
                 return made
 
-            self._invariants.append(under)
+            self._invariants.append(make_invariant)
             return function
 
         return declare if function is None else declare(function)
 
     def check(self, *invariants: Invariant) -> None:
-        """Add invariants that are objects, such as `demi.Linearizable(demi.Register())`.
+        """Add invariant objects, such as `demi.Linearizable(demi.Register())`.
 
-        `demi.Serial()` needs no model: what clients note in their journals must be what some order of the
-        inputs, one after the other, gives.
-        Raises TargetError for what is no invariant.
+        Raises TargetError for others.
+
+        `demi.Serial()` needs no model: the clients' journals must match some sequential order of the
+        inputs.
         """
         for one in invariants:
             if isinstance(one, type) or not callable(getattr(one, "check", None)):
                 raise TargetError(
-                    f"{one!r} is no invariant"[:200],
+                    f"{one!r} is not an invariant"[:200],
                     where=user_line(),
-                    remedy="as in check(demi.Linearizable(demi.Register())); functions are decorated",
+                    remedy=(
+                        "pass an object, as in check(demi.Linearizable(demi.Register())); "
+                        "declare functions with a decorator"
+                    ),
                 )
             if getattr(one, "of_calls", False):
                 self._require_calls()
             self._invariants.append(_always(one))
 
     def abstract(self, function: Callable[[View], object]) -> Callable[[View], object]:
-        """The decorated function of the view returns what tells one kind of state from another.
+        """Declare a function of the view that maps each state to an abstract state, for measuring coverage.
 
-        `demi fuzz` says how many kinds it saw, and whether there were new ones to the end.  By default states
-        are alike if numbers and lengths are in the same order among the nodes and all other values are equal.
+        `demi fuzz` reports how many abstract states it saw, and whether new ones still appeared. By
+        default, states are alike if their numbers and lengths rank the nodes in the same order and all
+        else is equal.
         """
         bind(function, (), "the function under abstract,", 1)
         self._abstract = function
@@ -385,20 +458,27 @@ class TargetBuilder:
     # ---- what invariants see
 
     @overload
-    def observe(self, function: F, /) -> F: ...
-    @overload
-    def observe(self, *nodes: str) -> Callable[[F], F]: ...
-    def observe(self, *nodes: Any) -> Any:
-        """What invariants and pictures see of these nodes is what the decorated function returns.
+    def observe(self, function: F, /) -> F:
+        """Declare the observer of all nodes, when used as a bare decorator."""
+        ...
 
-        nodes: all nodes if none is named.  Best is a new immutable value, such as a NamedTuple; a dict that
-        the function makes is fine.
+    @overload
+    def observe(self, *nodes: str) -> Callable[[F], F]:
+        """Return a decorator that declares the observer of these nodes."""
+        ...
+
+    def observe(self, *nodes: Any) -> Any:
+        """Declare the function that returns what invariants and traces see of these nodes (by default,
+        all).
+
+        It should return a new value each time, such as a NamedTuple or a fresh dictionary.
         """
         if len(nodes) == 1 and callable(nodes[0]):
             return self.observe()(nodes[0])
         among = self._known(nodes)
 
         def declare(function: F) -> F:
+            """Register the function as the nodes' observer, and return it unchanged."""
             self._adapter.observe(among, function)
             return function
 
@@ -407,20 +487,20 @@ class TargetBuilder:
     # ---- induction
 
     def states(self, function: F) -> F:
-        """The decorated function yields every state that `demi induct` begins from.
+        """Declare a generator of the states from which `demi induct` starts.
 
-        Each is a pair: name of a node -> its fields, and a list of messages in flight as (sender, receiver,
-        message).
+        Each state is a pair: the fields of each node by name, and a list of (sender, receiver, message)
+        in flight.
         """
         bound = bind(function, self._settings, "the function of states")
         self._states = lambda config: _states(function, bound(given=config))
         return function
 
     def conjecture(self, function: F) -> F:
-        """The decorated function of (view, messages) may hold in every state; only `demi induct` asks it.
+        """Declare a function of (view, messages) as an extra invariant for `demi induct` only.
 
-        messages: those in flight, as (sender, receiver, message).  It returns None while the property holds,
-        and otherwise a text that says what is wrong.
+        `messages` are those in flight, as (sender, receiver, message). The function returns None or a
+        message.
         """
         bind(function, (), "the conjecture", 2)
         self._conjectures.append(Conjecture(name_of(function), function))
@@ -430,15 +510,18 @@ class TargetBuilder:
 
     @cached_property
     def target(self) -> Target:
-        """The frozen form that every engine works on; `dataclasses.replace` adds what is not said here."""
+        """The immutable `Target` that the engines use. Set its other fields with `dataclasses.replace`."""
         for premise in self._undecorated:
             raise TargetError(
-                f"leads_to({name_of(premise)}) says from when on something is owed, and not what",
+                f"leads_to({name_of(premise)}) was called, but does not decorate a function",
                 where=place_of(premise),
-                remedy="write @target.leads_to(premise) above a function that returns what is owed",
+                remedy=(
+                    "write @target.leads_to(premise) above a function that returns None once the "
+                    "goal is reached"
+                ),
             )
         for items in (self._options.get("prefix", ()), self._options.get("postfix", ())):
-            self._possible([one for one in items if isinstance(one, External)], self._place)
+            self._validate_events([one for one in items if isinstance(one, External)], self._place)
         return Target(
             name=self.name,
             doc=self._doc,
@@ -459,13 +542,16 @@ class TargetBuilder:
         )
 
     def __demi_target__(self) -> Target:
+        """Return the finished target; this is how demi recognizes a builder."""
         return self.target
 
     def _make(self, config: Config) -> World:
+        """Build the world for a configuration."""
         inputs = {label: one.under(config) for label, one in self._inputs.items()}
         return self._adapter.world(config, inputs)
 
     def _profile(self, config: Config) -> Profile:
+        """Build the fuzzing profile from the options and the declared inputs and faults."""
         options = self._options
         return Profile(
             prefix=tuple(options.get("prefix", ())),
@@ -480,6 +566,7 @@ class TargetBuilder:
         )
 
     def _known(self, nodes: Sequence[Any]) -> tuple[str, ...]:
+        """Return the given node names, or all if there are none. Raises TargetError for an unknown one."""
         for name in nodes:
             if name not in self._adapter.names:
                 raise TargetError(
@@ -509,17 +596,18 @@ def _hang_limit(setting: object) -> float:
         if 0 <= (seconds := float(str(setting))) < inf:
             return seconds
     raise TargetError(
-        f"{HANG_LIMIT}={setting!r} is no number of seconds"[:200],
+        f"{HANG_LIMIT}={setting!r} is not a number of seconds"[:200],
         remedy=f"as in --set {HANG_LIMIT}=120; 0 switches the limit off",
     )
 
 
 def _always(invariant: Invariant) -> Callable[[Config], Invariant]:
+    """Return a function that gives the same invariant for every configuration."""
     return lambda config: invariant
 
 
 def _externals(made: Any, label: str, place: str) -> Sequence[External]:
-    """What a function of external events returned.  Raises TargetError for anything else."""
+    """Return a user function's result as a list of external events. Raises TargetError if it is not one."""
     events = [made] if isinstance(made, External) else made
     if not isinstance(events, list | tuple) or not all(isinstance(e, External) for e in events):
         raise TargetError(
@@ -531,12 +619,12 @@ def _externals(made: Any, label: str, place: str) -> Sequence[External]:
 
 
 def _check_premise(premise: Premise) -> None:
-    """Raises TargetError for what is no function of the view."""
+    """Raise TargetError unless `premise` is a function of one argument, the view."""
     bind(premise, (), "the premise", 1)
 
 
 def _states(function: Callable[..., Any], found: object) -> Iterator[State]:
-    """What a function of states yields.  Raises TargetError where that is no state."""
+    """Convert what the user's generator yields to `State` objects. Raises TargetError for anything else."""
     for one in found if isinstance(found, Iterable) else (found,):
         match one:
             case (Mapping() as nodes, list() | tuple() as messages) if all(
@@ -545,7 +633,7 @@ def _states(function: Callable[..., Any], found: object) -> Iterator[State]:
                 yield State(nodes, messages)
             case _:
                 raise TargetError(
-                    f"{name_of(function)} gave {one!r}, which is no state"[:200],
+                    f"{name_of(function)} yielded {one!r}, which is not a state"[:200],
                     where=place_of(function),
                     remedy='yield fields of nodes and messages: {"a": {"leads": True}}, [("a", "b", 3)]',
                 )

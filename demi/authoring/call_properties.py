@@ -27,9 +27,11 @@ KEY_HEADER = "Idempotency-Key"
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A property of the calls so far: look(calls) -> the calls that break it and what is wrong, or None.
+    """An invariant on the calls between services.
 
-    at_rest: it is judged only when nothing can happen any more; see `Conditional` for the premise.
+    Attributes:
+        look: Returns an offending call with a message, or None.
+        at_rest: Whether it is checked only when the system is quiescent.
     """
 
     name: str
@@ -40,13 +42,14 @@ class Rule:
     of_calls: ClassVar[bool] = True
 
     def premise(self, view: View) -> bool:
-        """Is there something to judge?"""
+        """Return whether there are calls to check, and the system is quiescent if the rule requires it."""
         return len(view.calls) > 0 and (not self.at_rest or view.quiescent())
 
     def start(self) -> Memory:
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Apply the rule at quiescence or whenever the calls have changed, depending on `at_rest`."""
         if self.at_rest:
             view.ask_every_step()
             return memory, self.judged(view.calls) if view.quiescent() else None
@@ -54,19 +57,21 @@ class Rule:
         return calls.moment, self.judged(calls) if calls.moment != memory else None
 
     def judged(self, calls: Calls) -> Detail | None:
-        """What is wrong with these calls; also of a recorded run, which has no view."""
+        """Apply the rule to these calls, which may come from a recorded run, and return any violation."""
         found = self.look(calls)
         return None if found is None else _detail(*found)
 
 
 def _detail(call: Call, what: str) -> Detail:
+    """Build a violation that names a call's two nodes and the chain of calls that led to it."""
     return Detail((call.caller, call.server), f"{what}: {call.way}")
 
 
 def no_answer_lost() -> Rule:
-    """At rest, whoever asked has an answer, or knows that the connection is gone."""
+    """Return the rule that, at quiescence, every served request has a response or a broken connection."""
 
     def look(calls: Calls) -> tuple[Call, str] | None:
+        """Find a served request whose caller still waits for the response."""
         for call in calls:
             if call.served and not call.status and not call.broken:
                 return call, f"{call.caller} waits for an answer that never comes"
@@ -76,23 +81,28 @@ def no_answer_lost() -> Rule:
 
 
 def compensated(reserve: str, by: Sequence[str], key: str = "") -> Rule:
-    """At rest, each call `reserve` that was carried out was followed by one of `by` that was, too.
+    """Return the rule that, at quiescence, each successful `reserve` call is followed by a successful `by`
+    call.
 
-    reserve, by: calls as in `calls("stock POST /reserve")`.  key: the name of a value that both say; without
-    it they belong together if one request at the edge caused them.
+    Args:
+        reserve, by: Call patterns, as in `calls("stock POST /reserve")`.
+        key: The name of a value that both calls must share. By default, they must have the same root
+            request.
     """
     if isinstance(by, str) or not by:
         raise TargetError(
             f"by={by!r}", where=user_line(), remedy='name calls, as in by=["stock POST /release"]'
         )
 
-    def same(one: Call, other: Call) -> bool:
+    def belong_together(one: Call, other: Call) -> bool:
+        """Return whether two calls share the key or, without a key, their root request."""
         return one[key] == other[key] if key else root(one) == root(other)
 
     def look(calls: Calls) -> tuple[Call, str] | None:
+        """Find a reservation without a later compensating call of its own."""
         free = [one for which in by for one in calls(which).done()]
         for made in calls(reserve).done():
-            later = [one for one in free if one.sent > made.sent and same(one, made)]
+            later = [one for one in free if one.sent > made.sent and belong_together(one, made)]
             if not later:
                 return made, f"not followed by {' or '.join(by)}"
             free.remove(min(later, key=lambda one: one.sent))
@@ -102,9 +112,10 @@ def compensated(reserve: str, by: Sequence[str], key: str = "") -> Rule:
 
 
 def no_call_cycle() -> Rule:
-    """No service is called again by what it has itself caused."""
+    """Return the rule that no service is called again by a call that it caused."""
 
     def look(calls: Calls) -> tuple[Call, str] | None:
+        """Find a call whose server also serves one of its ancestors."""
         for call in calls:
             above = call.parent
             while above is not None:
@@ -113,15 +124,23 @@ def no_call_cycle() -> Rule:
                 above = above.parent
         return None
 
-    return Rule("no_call_cycle", "calls never go round in a circle", look, local=True)
+    return Rule(
+        "no_call_cycle",
+        "no chain of calls returns to a service that it has already passed",
+        look,
+        local=True,
+    )
 
 
 def tried_at_most(most: int) -> Rule:
-    """One request at the edge causes the same request at most so many times, retries of retries included."""
+    """Return the rule that one root request causes the same call at most `most` times, retries included."""
     if type(most) is not int or most < 1:
-        raise TargetError(f"most={most!r}", where=user_line(), remedy="a number from 1 on, as in 3")
+        raise TargetError(
+            f"most={most!r}", where=user_line(), remedy="give a positive integer, such as 3"
+        )
 
     def look(calls: Calls) -> tuple[Call, str] | None:
+        """Find a call that was repeated too often for one root request."""
         alike: dict[tuple[str, ...], list[Call]] = {}
         for call in calls:
             tries = alike.setdefault((root(call), call.server, call.label), [])
@@ -132,13 +151,14 @@ def tried_at_most(most: int) -> Rule:
                     return call, f"{call.label} was tried {count} times for one request"
         return None
 
-    return Rule("tried_at_most", f"nothing is tried more than {most} times", look, local=True)
+    return Rule("tried_at_most", f"no call is tried more than {most} times", look, local=True)
 
 
 def errors_have_causes() -> Rule:
-    """No request at the edge is answered 5xx unless a call that it caused has failed."""
+    """Return the rule that a root request gets a 5xx response only if a call that it caused has failed."""
 
     def look(calls: Calls) -> tuple[Call, str] | None:
+        """Find a root request with a 5xx response that no failed call explains."""
         for call in calls.at_the_edge():
             if call.status >= SERVER_ERROR and not call.faults and not call.refused:
                 below = calls.within(call)
@@ -146,23 +166,29 @@ def errors_have_causes() -> Rule:
                     return call, f"answered {call.status} though nothing that it needs has failed"
         return None
 
-    return Rule("errors_have_causes", "errors come from services that failed", look)
+    return Rule(
+        "errors_have_causes",
+        "a request fails only if a service that it depends on has failed",
+        look,
+    )
 
 
 Key = str | Callable[[Call], Any]
 Served = tuple[str, int]
-"""The id of a request, and which time it arrived, from 1."""
+"""The id of a request, and the number of its arrival, counted from 1."""
 
 
 @dataclass(frozen=True, slots=True)
 class OneEffect:
-    """Calls `which` with the same key change what their server shows at most once.
+    """The invariant that calls with the same key change their server's observed state at most once.
 
-    What a server changes while it works for a request is its effect, until it has answered: also after it
-    has waited for a database or for another service.
-    key: the name of a value that they say, or a function of the call.  A call whose key is None is left out.
-    The memory: how much of the calls was seen, what each node showed, and for each key the requests that may
-    have had its effects.
+    A change counts as a request's effect if the server makes it before responding, even after waiting
+    for another service.
+
+    Attributes:
+        which: The pattern of the calls.
+        key: The name of a value in the call, or a function of the call. Calls with the key None are
+            ignored.
     """
 
     which: str
@@ -173,16 +199,18 @@ class OneEffect:
 
     @property
     def doc(self) -> str:
+        """The one-line description of this invariant."""
         return f"{self.which} has one effect for each key"
 
     def premise(self, view: View) -> bool:
-        """Was there such a call?"""
+        """Return whether a matching call has been made."""
         return len(view.calls(self.which)) > 0
 
     def start(self) -> Memory:
         return 0, (), ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Attribute each change of a server's state to its current requests, and report a second effect."""
         view.ask_every_step()
         moment, seen, effects = memory
         calls = view.calls
@@ -192,7 +220,8 @@ class OneEffect:
             before, now = shown[node], view.state(node)
             if before is now and now is not None and not Freezer().immutable(now):
                 raise TargetError(
-                    f"{self.name} sees one object of {view.names[node]} before and after a step",
+                    f"{self.name} sees the same mutable object of {view.names[node]} before "
+                    "and after a step",
                     remedy="let observe return a new value, for example a NamedTuple",
                 )
             shown[node] = now
@@ -201,15 +230,15 @@ class OneEffect:
                 continue
             served = self._served(calls, working, view.names[node], moment)
             if served:
-                effects, detail = self._noted(effects, served)
+                effects, detail = self._record_effect(effects, served)
         return (calls.moment, tuple(shown), effects), detail
 
     def _served(
         self, calls: CallTree, working: Sequence[tuple[str, int]] | None, name: str, moment: int
     ) -> dict[Served, tuple[Call, Any]]:
-        """The requests that may have changed a server since a moment, each with its key.
+        """Return the requests, with their keys, that may have changed a server since `moment`.
 
-        A request counts until it is answered.  Empty where one of another kind may have done it.
+        The result is empty if a request of another kind may have made the change.
         """
         found: dict[Served, Call] = {}
         at, arrived = calls.serving.get(name, (0, None))
@@ -230,13 +259,13 @@ class OneEffect:
             for one, call in found.items()
         }
 
-    def _noted(
+    def _record_effect(
         self, effects: tuple[Any, ...], served: Mapping[Served, tuple[Call, Any]]
     ) -> tuple[tuple[Any, ...], Detail | None]:
-        """The effects with one more, and what is wrong with that.
+        """Record one more effect, and return the new memory with any violation.
 
-        Where several requests were served at once, each of them may have had it; so what is kept of a key are
-        the requests that may have had all its effects.
+        With concurrent requests, each key keeps the set of requests that could have caused all of its
+        effects.
         """
         (call, key), *others = served.values()
         if key is None or any(other != key for _, other in others):
@@ -254,17 +283,18 @@ class OneEffect:
 
 
 def one_effect(which: str, key: Key = KEY_HEADER) -> OneEffect:
-    """Calls with the same idempotency key change what their server shows at most once.
+    """Return the invariant that calls with the same idempotency key change their server at most once.
 
-    which: calls as in `calls("payment POST /charge")`.  key: the name of a value in the body, the query or
-    the headers, or a function of the call.
+    Args:
+        which: A call pattern, as in `calls("payment POST /charge")`.
+        key: The name of a value in the body, query or headers, or a function of the call.
     """
     return OneEffect(which, key)
 
 
 @dataclass(frozen=True, slots=True)
 class Conserved:
-    """law(view) is at rest what it was at the start, whatever the services have done to one another."""
+    """The invariant that `law(view)` has its initial value whenever the system is quiescent."""
 
     law: Callable[[View], Any]
     name: str
@@ -273,7 +303,7 @@ class Conserved:
     at_rest: ClassVar[bool] = True
 
     def premise(self, view: View) -> bool:
-        """Is everything up and at rest?"""
+        """Return whether all nodes are up and the system is quiescent."""
         return view.quiescent() and all(
             view.state(node) is not None for node in range(len(view.names))
         )
@@ -282,6 +312,7 @@ class Conserved:
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Remember the initial value of the law, and compare with it at quiescence."""
         view.ask_every_step()
         if memory is None:
             return (self.law(view),), None
@@ -295,8 +326,9 @@ class Conserved:
 
 
 def conserved(law: Callable[[View], Any], name: str = "conserved") -> Conserved:
-    """What `law` says of the view of several services is at rest the same as at the start.
+    """Return the invariant that `law(view)` has its initial value whenever the system is quiescent.
 
-    As in `conserved(lambda view: len(view["payment"].charged) - view["stock"].sold, "sold_is_paid")`.
+    An example is `conserved(lambda view: len(view["payment"].charged) - view["stock"].sold,
+    "sold_is_paid")`.
     """
     return Conserved(law, name, name.replace("_", " "))

@@ -1,12 +1,7 @@
-"""External events by constructor (`crash("n1")`, `cut("a", "b")`), and the faults of a target by one word.
+"""Constructors of external events, such as `crash("n1")`, and the named faults that targets can draw.
 
-What the outside may do has a word each, and a word is easier to find, to complete and to
-check than a Kind with a tuple of nodes, of which only some go together.  A fault is drawn together with what
-ends it, as one atomic group, so that the minimizer removes both or none.
-
-Each event says which worlds know it: actors (plain classes), services (asyncio), programs (threads).  A
-world refuses an event that it does not know when it is offered, and a target a fault at its definition.
-Not here: when an event happens, which the strategy chooses; what it does (the world).
+A fault is drawn together with its repair as an atomic group, so the minimizer removes both or neither.
+Each constructor says which kinds of target support it; the others reject it with an error.
 """
 
 from __future__ import annotations
@@ -24,214 +19,234 @@ SECONDS_MAX = 1e9  # 30 years: more is a mistake in the unit
 
 
 def input(node: str, label: str, args: Any = None) -> External:
-    """The outside gives `node` an input called `label`.  All worlds.
+    """Return an event that gives `node` the input `label`, with plain JSON `args`. For all targets.
 
-    args: plain JSON.  Enabled while the node is up.  Raises UsageError for arguments of a wrong type.
+    It is enabled while the node is up. Raises UsageError for arguments of the wrong type.
     """
     if not isinstance(label, str):
-        raise _wrong("input", "label", "a text", label, 'as in demi.input("n1", "add", {"n": 1})')
+        raise _argument_error(
+            "input", "label", "a string", label, 'as in demi.input("n1", "add", {"n": 1})'
+        )
     if to_json(args) != args:
-        raise _wrong(
-            "input", "args", "plain JSON", args, "use lists instead of tuples, texts as keys"
+        raise _argument_error(
+            "input", "args", "plain JSON", args, "use lists instead of tuples, and strings as keys"
         )
     return External(Kind.INJECT, _nodes("input", node), label, args)
 
 
 def start(node: str) -> External:
-    """A node starts that was never up.  Actors made with autostart=False."""
+    """Return an event that starts a node for the first time. For actors with `autostart=False`."""
     return External(Kind.START, _nodes("start", node))
 
 
 def crash(node: str) -> External:
-    """A node stops at once and loses all that is not durable.  All worlds.
-
-    Enabled while the node is up.  Raises UsageError for a name that no node can have.
-    """
+    """Return an event that crashes a running node, which loses all but its durable state. For all targets."""
     return External(Kind.CRASH, _nodes("crash", node))
 
 
 def restart(node: str) -> External:
-    """A crashed node comes back with what is durable.  All worlds; enabled while the node is down."""
+    """Return an event that restarts a crashed node with its durable state. For all targets."""
     return External(Kind.RESTART, _nodes("restart", node))
 
 
 def cut(a: str, b: str, *, one_way: bool = False) -> External:
-    """The link between two nodes is cut, or with one_way only what a sends to b.  All worlds.
+    """Return an event that cuts the link between two nodes, or with `one_way` only from a to b.
 
-    Actors lose what crosses the cut.  Services and programs lose their connections; what crosses a cut of
-    one way waits until it is healed.
+    Actors lose the messages that cross the cut. Services and programs lose their connections, except
+    that a one-way cut only delays data until it is healed.
     """
-    return External(Kind.CUT, _pair("cut", a, b), one_way=_flag("cut", "one_way", one_way))
+    return External(
+        Kind.CUT, _check_pair("cut", a, b), one_way=_check_flag("cut", "one_way", one_way)
+    )
 
 
 def heal(a: str, b: str, *, one_way: bool = False) -> External:
-    """A cut link works again, or with one_way only from a to b.  All worlds; enabled while it is cut."""
-    return External(Kind.HEAL, _pair("heal", a, b), one_way=_flag("heal", "one_way", one_way))
+    """Return an event that restores a cut link, or with `one_way` only from a to b. For all targets."""
+    return External(
+        Kind.HEAL, _check_pair("heal", a, b), one_way=_check_flag("heal", "one_way", one_way)
+    )
 
 
 def drop(sender: str, receiver: str) -> External:
-    """The oldest message in flight from sender to receiver is lost.  Actors; others: a datagram."""
+    """Return an event that drops the oldest message in flight: any message of actors, or else a datagram."""
     return External(Kind.DROP, _nodes("drop", sender, receiver))
 
 
 def duplicate(sender: str, receiver: str) -> External:
-    """The oldest message in flight arrives twice.  Actors; others: a request or datagram."""
+    """Return an event that duplicates the oldest actor message, request or datagram in flight."""
     return External(Kind.DUPLICATE, _nodes("duplicate", sender, receiver))
 
 
 def refuse(client: str, server: str) -> External:
-    """The connection of the oldest request in flight is refused or reset.  All but actors."""
-    return External(Kind.INJECT, _pair("refuse", client, server), "refuse")
+    """Return an event that refuses or resets the connection of the oldest request in flight.
+
+    Not for actors.
+    """
+    return External(Kind.INJECT, _check_pair("refuse", client, server), "refuse")
 
 
 def delay(client: str, server: str, seconds: float = 1.0) -> External:
-    """The oldest message in flight from client to server waits, and what follows it on its connection.
+    """Return an event that delays the oldest message in flight, and those behind it on its connection.
 
-    seconds: of virtual time.  All worlds.  Actors, programs and processes have one connection from one
-    node to another.
+    `seconds` is virtual time. For all targets; except for services, it affects the whole link.
     """
-    args = {"seconds": _seconds("delay", seconds, 0.0)}
-    return External(Kind.INJECT, _pair("delay", client, server), "delay", args)
+    args = {"seconds": _check_seconds("delay", seconds, 0.0)}
+    return External(Kind.INJECT, _check_pair("delay", client, server), "delay", args)
 
 
 def pieces(sender: str, receiver: str) -> External:
-    """The oldest message in flight on a connection arrives in two pieces, as a stream may bring it.
-
-    All but actors.
-    """
-    return External(Kind.INJECT, _pair("pieces", sender, receiver), "pieces")
+    """Return an event that splits the oldest message on a connection into two reads. Not for actors."""
+    return External(Kind.INJECT, _check_pair("pieces", sender, receiver), "pieces")
 
 
 def fail_before(client: str, server: str) -> External:
-    """The oldest request in flight is answered 503 and not executed.  All that speak HTTP/1.1."""
-    return External(Kind.INJECT, _pair("fail_before", client, server), "fail_before")
+    """Return an event that answers the oldest HTTP/1.1 request in flight with 503, without executing it."""
+    return External(Kind.INJECT, _check_pair("fail_before", client, server), "fail_before")
 
 
 def fail_after(client: str, server: str) -> External:
-    """A request was executed, and its answer in flight becomes 504.  All that speak HTTP/1.1."""
-    return External(Kind.INJECT, _pair("fail_after", client, server), "fail_after")
+    """Return an event that replaces the response to an executed HTTP/1.1 request with a 504."""
+    return External(Kind.INJECT, _check_pair("fail_after", client, server), "fail_after")
 
 
 def wrong_status(client: str, server: str, status: int = 500) -> External:
-    """A request was executed, and its answer in flight gets another status.  All that speak HTTP/1.1."""
+    """Return an event that changes the status of the response to an executed HTTP/1.1 request."""
     if type(status) is not int or not 200 <= status <= 599:
         wanted = "a number from 200 to 599"
-        raise _wrong("wrong_status", "status", wanted, status, "as in status=429")
+        raise _argument_error("wrong_status", "status", wanted, status, "as in status=429")
     args = {"status": status}
-    return External(Kind.INJECT, _pair("wrong_status", client, server), "wrong_status", args)
+    return External(Kind.INJECT, _check_pair("wrong_status", client, server), "wrong_status", args)
 
 
 def slow_body(client: str, server: str, seconds: float = 10.0) -> External:
-    """The first half of an answer arrives, and the second half later.  All that speak HTTP/1.1."""
-    args = {"seconds": _seconds("slow_body", seconds, 0.001)}
-    return External(Kind.INJECT, _pair("slow_body", client, server), "slow_body", args)
+    """Return an event that delays the second half of an HTTP/1.1 response by `seconds`."""
+    args = {"seconds": _check_seconds("slow_body", seconds, 0.001)}
+    return External(Kind.INJECT, _check_pair("slow_body", client, server), "slow_body", args)
 
 
 def reset_midway(client: str, server: str) -> External:
-    """The first half of an answer arrives, then its connection is reset.  All that speak HTTP/1.1."""
-    return External(Kind.INJECT, _pair("reset_midway", client, server), "reset_midway")
+    """Return an event that resets the connection after the first half of an HTTP/1.1 response."""
+    return External(Kind.INJECT, _check_pair("reset_midway", client, server), "reset_midway")
 
 
 def stale_dns(client: str, server: str, seconds: float = 60.0) -> External:
-    """For so long, new connections of the client find nobody in the place of the server.  All but actors."""
-    args = {"seconds": _seconds("stale_dns", seconds, 0.001)}
-    return External(Kind.INJECT, _pair("stale_dns", client, server), "stale_dns", args)
+    """Return an event that makes a client's new connections to a server fail for `seconds`.
+
+    Not for actors.
+    """
+    args = {"seconds": _check_seconds("stale_dns", seconds, 0.001)}
+    return External(Kind.INJECT, _check_pair("stale_dns", client, server), "stale_dns", args)
 
 
 def power_loss(node: str) -> External:
-    """A crash after which the files hold what was synced with `fsync`, and nothing else.  All but actors."""
+    """Return a crash after which files contain only what was synced with `fsync`. Not for actors."""
     return External(Kind.INJECT, _nodes("power_loss", node), "power_loss")
 
 
 def torn_write(node: str) -> External:
-    """A power loss that leaves a part of what was written since the last `fsync`.  All but actors."""
+    """Return a power loss that keeps part of what was written since the last `fsync`. Not for actors."""
     return External(Kind.INJECT, _nodes("torn_write", node), "torn_write")
 
 
 def time_passes(node: str, seconds: float) -> External:
-    """The timers due within so many seconds fire in one event, in their order.  Services.
+    """Return an event that fires, in order, all timers due within `seconds`. For services.
 
-    Under `free` timers those of the node, otherwise those of all.  It ends early where a message must arrive
-    first.  Raises UsageError for no number of seconds.
+    Under `free` timers, these are the node's timers; otherwise those of all nodes. It stops early if a
+    message must arrive first.
     """
-    args = {"seconds": _seconds("time_passes", seconds, 0.0)}
+    args = {"seconds": _check_seconds("time_passes", seconds, 0.0)}
     return External(Kind.INJECT, _nodes("time_passes", node), TIME_PASSES, args)
 
 
 def skew(node: str, seconds: float = 3600.0, *, monotonic: bool = False) -> External:
-    """The wall clock of a node jumps by `seconds`, back if they are negative.  Services, processes.
+    """Return an event that shifts a node's wall clock by `seconds`. For services and processes.
 
-    monotonic: the clock of timers and of `time.monotonic` jumps instead; one that would run back stands still
-    for so long, as after a suspended machine.  Services.
+    With `monotonic` (services only), the clock of timers and `time.monotonic` jumps instead. That clock
+    never runs backwards, so a negative shift stops it for that long.
     """
-    args: dict[str, Any] = {"seconds": _seconds("skew", seconds, -SECONDS_MAX)}
-    if _flag("skew", "monotonic", monotonic):
+    args: dict[str, Any] = {"seconds": _check_seconds("skew", seconds, -SECONDS_MAX)}
+    if _check_flag("skew", "monotonic", monotonic):
         args["clock"] = "monotonic"
     return External(Kind.INJECT, _nodes("skew", node), "skew", args)
 
 
 def pause(node: str, seconds: float = 0.0) -> External:
-    """A node takes no steps while time passes, as if it were suspended, until `resume`.
+    """Return an event that suspends a node until `resume`, while time passes. Not for actors.
 
-    seconds: where timers are `free`, the whole pause in one event, without a `resume`: the clock of the node
-    has moved on, and what arrives next is late.  Services, programs, processes.
+    Under `free` timers, `seconds` makes the whole pause one event, which advances the node's clock.
     """
-    given = _seconds("pause", seconds, 0.0)
+    given = _check_seconds("pause", seconds, 0.0)
     args = {"seconds": given} if given else None
     return External(Kind.INJECT, _nodes("pause", node), "pause", args)
 
 
 def resume(node: str) -> External:
-    """A paused node goes on.  Services, programs, processes; enabled while it is paused."""
+    """Return an event that resumes a paused node. Not for actors."""
     return External(Kind.INJECT, _nodes("resume", node), "resume")
 
 
 def interrupt(node: str, turns: int = 1, *, workers: int = 0) -> External:
-    """The next event of a node stops after so many turns of its event loop, so that another comes between.
+    """Return an event that preempts a node's next event, so that another event can come in between.
 
-    Services.  In processes the next request stops before its n-th call that others notice, such as `write`,
-    and what is returned together with this, such as a crash, happens there.  With `workers`, the next
-    connection passes over so many workers of the server instead.
+    A service stops after `turns` turns of its event loop. A process stops its next request before its
+    `turns`-th externally visible system call, such as `write`; a fault returned together with this
+    event happens there. With `workers`, the next connection skips that many of the server's workers
+    instead.
     """
     if type(workers) is not int or workers < 0:
-        raise _wrong("interrupt", "workers", "a number from 0 on", workers, "as in workers=1")
+        raise _argument_error(
+            "interrupt", "workers", "a number from 0 on", workers, "as in workers=1"
+        )
     if workers:
         return External(Kind.INJECT, _nodes("interrupt", node), "interrupt", {"workers": workers})
     if type(turns) is not int or turns < 1:
-        raise _wrong("interrupt", "turns", "a number from 1 on", turns, "as in turns=2")
+        raise _argument_error("interrupt", "turns", "a number from 1 on", turns, "as in turns=2")
     return External(Kind.INJECT, _nodes("interrupt", node), "interrupt", {"turns": turns})
 
 
 def _nodes(word: str, *names: object) -> tuple[str, ...]:
+    """Return the node names as a tuple. Raises UsageError for an invalid one."""
     for name in names:
         if not isinstance(name, str) or not valid_node_name(name):
             example = f'demi.{word}("n1", "n2")' if len(names) > 1 else f'demi.{word}("n1")'
-            raise _wrong(word, "node", "the name of a node", name, f"as in {example}")
+            raise _argument_error(word, "node", "the name of a node", name, f"as in {example}")
     return tuple(str(name) for name in names)
 
 
-def _pair(word: str, a: object, b: object) -> tuple[str, ...]:
+def _check_pair(word: str, a: object, b: object) -> tuple[str, ...]:
+    """Return the two ends of a link. Raises UsageError if they are invalid or equal."""
     if a == b:
-        raise _wrong(word, "the second node", "another one", b, "a link has two different ends")
+        raise _argument_error(
+            word,
+            "the second node",
+            "another one",
+            b,
+            "name two different nodes as the ends of the link",
+        )
     return _nodes(word, a, b)
 
 
-def _flag(word: str, name: str, given: object) -> bool:
+def _check_flag(word: str, name: str, given: object) -> bool:
+    """Return a boolean argument. Raises UsageError for any other type."""
     if not isinstance(given, bool):
-        raise _wrong(word, name, "True or False", given, f"as in {name}=True")
+        raise _argument_error(word, name, "True or False", given, f"as in {name}=True")
     return given
 
 
-def _seconds(word: str, given: object, least: float) -> float:
+def _check_seconds(word: str, given: object, least: float) -> float:
+    """Return a duration as a float. Raises UsageError if it is not a number or is out of range."""
     if isinstance(given, bool) or not isinstance(given, int | float):
-        raise _wrong(word, "seconds", "a number of seconds", given, "as in seconds=1.5")
+        raise _argument_error(word, "seconds", "a number of seconds", given, "as in seconds=1.5")
     if not least <= given <= SECONDS_MAX:  # false for a NaN
         wanted = f"from {least:g} to {SECONDS_MAX:g}"
-        raise _wrong(word, "seconds", wanted, given, "as in seconds=1.5")
+        raise _argument_error(word, "seconds", wanted, given, "as in seconds=1.5")
     return float(given)
 
 
-def _wrong(word: str, argument: str, wanted: str, given: object, remedy: str) -> UsageError:
+def _argument_error(
+    word: str, argument: str, wanted: str, given: object, remedy: str
+) -> UsageError:
+    """Build the error for an invalid argument of the event constructor `word`."""
     return UsageError(
         f"{word}: {argument} must be {wanted}, not {given!r}"[:200],
         where=user_line(),
@@ -244,7 +259,7 @@ Make = Callable[[Draw, Nodes], list[External]]
 
 
 def _two(draw: Draw, nodes: Nodes) -> tuple[str, str]:
-    """The two nodes if there are two, in their order; else any two, in any order."""
+    """Return the two nodes in order if there are exactly two, or else two random different ones."""
     if len(nodes) == 2:
         return nodes[0], nodes[1]
     first = draw.choice(nodes)
@@ -252,9 +267,10 @@ def _two(draw: Draw, nodes: Nodes) -> tuple[str, str]:
 
 
 def _at_node(*made: Callable[[str], External]) -> Make:
-    """A fault of one node, and what ends it."""
+    """Return a generator that applies these constructors, a fault and its repair, to a random node."""
 
     def make(draw: Draw, nodes: Nodes) -> list[External]:
+        """Generate the fault and its repair for one random node."""
         node = draw.choice(nodes)
         return [one(node) for one in made]
 
@@ -262,7 +278,7 @@ def _at_node(*made: Callable[[str], External]) -> Make:
 
 
 def _disk(fault: str) -> Make:
-    """Writes fail for a while."""
+    """Return a generator of a disk fault and its repair."""
     return _at_node(lambda node: input(node, fault), lambda node: input(node, "disk_works"))
 
 
@@ -270,39 +286,47 @@ DELAYS = (1.0, 10.0, 60.0)  # shorter and longer than the timeouts of most progr
 
 
 def _delay(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate a delay of random length on a random link."""
     return [delay(*_two(draw, nodes), seconds=draw.choice(DELAYS))]
 
 
 SKEWS = (3600.0, -3600.0, 60.0, -60.0, 1.5, -1.5, 0.05, -0.05)
-"""Wrong time zones, clocks that are set, and what a clock is off between two corrections."""
+"""Typical clock errors in seconds: a wrong time zone, a manual change, and drift between corrections."""
 
 
 def _skew(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate a random clock jump on a random node."""
     return [skew(draw.choice(nodes), seconds=draw.choice(SKEWS))]
 
 
 def _interrupt(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate an interruption of a random node after one to four turns."""
     return [interrupt(draw.choice(nodes), draw.integer(1, 4))]
 
 
 def _interrupt_request(draw: Draw, nodes: Nodes) -> list[External]:
-    """One of the first calls as often as one of many.  A group, so that it waits for a request."""
+    """Generate an interruption of a process's next request, favouring its early system calls."""
     one = interrupt(draw.choice(nodes), draw.integer(1, 2 ** draw.integer(1, 5)))
     return [replace(one, group=f"interrupt#{draw.number + 1}")]
 
 
 def _cut(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate the cut of a random link, and its healing."""
     a, b = sorted(_two(draw, nodes), key=nodes.index)  # both directions: one name for one link
     return [cut(a, b), heal(a, b)]
 
 
 def _cut_one_way(draw: Draw, nodes: Nodes) -> list[External]:
+    """Generate the one-way cut of a random link, and its healing."""
     a, b = _two(draw, nodes)
     return [cut(a, b, one_way=True), heal(a, b, one_way=True)]
 
 
 def _on_link(make: Callable[..., External]) -> Make:
+    """Return a generator that applies a fault's constructor to a random link."""
+
     def made(draw: Draw, nodes: Nodes) -> list[External]:
+        """Generate the fault for one random link."""
         return [make(*_two(draw, nodes))]
 
     return made
@@ -335,7 +359,7 @@ REQUESTS: dict[str, Make] = {
         for made in (fail_before, fail_after, wrong_status, slow_body, reset_midway, stale_dns)
     },
 }  # fmt: skip
-"""What happens to a message of programs on its way."""
+"""The faults that affect a message of real programs while it is in flight."""
 PROGRAMS: dict[str, Make] = {**NODES, **REQUESTS, "interrupt": _interrupt}
 SERVICES: dict[str, Make] = {**PROGRAMS, "skew": _skew}
 PROCESSES: dict[str, Make] = {
@@ -348,7 +372,7 @@ PROCESSES: dict[str, Make] = {
 ON_LINKS = frozenset({"cut", "cut_one_way", *MESSAGES, *REQUESTS})
 """The faults that need two nodes."""
 AT_MESSAGES = ON_LINKS - {"cut", "cut_one_way", "stale_dns"}
-"""Those that happen to a message on its way."""
+"""The faults that need a message in flight."""
 
 
 OTHER_NAMES = {
@@ -357,21 +381,23 @@ OTHER_NAMES = {
     "lose": "drop", "loss": "drop", "latency": "delay", "slow": "delay", "timeout": "delay",
     "repeat": "duplicate", "clock": "skew", "error": "fail_before", "dns": "stale_dns",
 }  # fmt: skip
-"""What others call these faults."""
+"""Common synonyms of fault names, for suggestions in error messages."""
 
 
 def fitting(
     word: str, make: Make, nodes: Nodes, directed: bool
 ) -> Callable[[Draw], list[External]]:
-    """What draws one fault among these nodes.  directed: of two, the first is the sender or client.
+    """Return the generator of the fault `word` among these nodes.
 
-    Else it goes in both directions, and where there is traffic: see `External.among`.
+    If `directed`, the first of two nodes is the sender. Otherwise a link fault may go in either
+    direction, to a link with traffic; see `External.among`.
     """
     if directed or word not in ON_LINKS or (word == "cut" and len(nodes) == 2):
         return lambda draw: make(draw, nodes)
     among = tuple(nodes) if word in AT_MESSAGES or len(nodes) > 2 else ()
 
     def made(draw: Draw) -> list[External]:
+        """Generate the fault in a random direction, allowing it to move to a link with traffic."""
         ends = nodes[::-1] if len(nodes) == 2 and draw.boolean() else nodes
         return [replace(one, among=among) for one in make(draw, ends)]
 
@@ -379,19 +405,16 @@ def fitting(
 
 
 ENDS = {"resume": "pause", "disk_works": "disk_full", "time_passes": "interrupt"}
-"""Events that only worlds with that fault know."""
+"""Events that a world supports only if it supports the corresponding fault."""
 
 
 def impossible(
     event: External, what: str, names: Nodes, faults: Collection[str], inputs: Iterable[str]
 ) -> tuple[str, str] | None:
-    """Why an event can never happen, and what to do; None where it can.
-
-    what: the kind of system, with these nodes, faults and inputs.
-    """
+    """Return why an event can never happen in this kind of world, with a remedy, or None if it can."""
     for name in event.nodes:
         if name not in names:
-            return f"{event.stem} names no node: there is no {name!r}", nearest(name, names)
+            return f"{event.stem} refers to the unknown node {name!r}", nearest(name, names)
     word = event.label if event.kind == Kind.INJECT else event.kind.name.lower()
     if event.kind == Kind.INJECT and len(event.nodes) == 1 and word in (known := [*inputs]):
         return None

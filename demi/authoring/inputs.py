@@ -1,14 +1,8 @@
-"""Inputs: functions of the user's, which arguments they take, and what these are drawn from.
+"""Bind the user's input functions to their arguments, and draw random values for those.
 
-What a function may be given has a name each (a setting, a drawn value, `host`), so its
-parameters say what it needs, as the fixtures of a test do, and a name that nobody offers is an error at
-the definition instead of a TypeError in the middle of a run.
-
-Every drawn value comes from whole numbers below a bound, so a run can keep those numbers and the minimizer
-draws a simpler value from smaller ones, which is always a value that the fuzzer can draw.  So the first
-value of a list and the low end of a range count as the simplest.
-
-Not here: where the function runs (each world).
+As with pytest fixtures, a function's parameter names say what it needs, and an unknown name is an error
+at definition time. Every value is derived from bounded random integers, which the minimizer makes
+smaller. The first value of a list and the low end of a range therefore count as the simplest.
 """
 
 from __future__ import annotations
@@ -30,23 +24,24 @@ _BY_NAME = (inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_OR_KEYW
 
 @dataclass(frozen=True, slots=True)
 class InputCall:
-    """A function and the parameters that it is given by name, besides those given by position."""
+    """A user's function, with the names of the parameters that it receives by keyword."""
 
     function: Callable[..., Any]
     names: tuple[str, ...]
 
     def __call__(self, *positions: Any, given: Mapping[str, Any]) -> Any:
-        """Call it with what it takes of `given`."""
+        """Call the function with the positional arguments and those values of `given` that it takes."""
         return self.function(*positions, **{name: given[name] for name in self.names})
 
 
 def bind(
     function: Callable[..., Any], offered: Iterable[str], what: str, positions: int = 0
 ) -> InputCall:
-    """Find out what of `offered` a function takes.
+    """Determine which of the `offered` names a function takes. Raises TargetError if it needs others.
 
-    what: how an error calls the function.  positions: how many arguments it is given by position.
-    Raises TargetError for a function that needs something else.
+    Args:
+        what: How error messages refer to the function.
+        positions: How many positional arguments it will receive.
     """
     if not callable(function):
         raise TargetError(
@@ -58,8 +53,8 @@ def bind(
     takes_all = any(one.kind == one.VAR_POSITIONAL for one in parameters.values())
     if len(by_position) < positions and not takes_all:
         raise TargetError(
-            f"{what} {name_of(function)} takes {len(by_position)} arguments; "
-            f"it is given {positions} by position",
+            f"{what} {name_of(function)} takes {len(by_position)} positional arguments, but "
+            f"demi passes {positions}",
             where=place_of(function),
         )
     names = []
@@ -70,16 +65,17 @@ def bind(
             names.append(name)
         elif one.default is one.empty:
             raise TargetError(
-                f"{what} {name_of(function)} needs an argument {name!r}, which nothing offers",
+                f"{what} {name_of(function)} has a parameter {name!r} for which demi has no value",
                 where=place_of(function),
                 remedy=nearest(name, known)
                 if known
-                else f"settings={{{name!r}: ...}} offers it, or to an input @target.input({name}=[...])",
+                else f"declare it with settings={{{name!r}: ...}} or with @target.input({name}=[...])",
             )
     return InputCall(function, tuple(names))
 
 
 def _parameters(function: Callable[..., Any]) -> Mapping[str, inspect.Parameter]:
+    """Return a function's parameters, or none if its signature cannot be inspected."""
     try:
         return inspect.signature(function).parameters
     except (TypeError, ValueError):  # a class or function of an extension module that does not say
@@ -87,12 +83,12 @@ def _parameters(function: Callable[..., Any]) -> Mapping[str, inspect.Parameter]
 
 
 def name_of(function: Callable[..., Any]) -> str:
-    """The name of a function or class, for people."""
+    """Return the display name of a function or class."""
     return str(getattr(function, "__name__", "") or type(function).__name__)
 
 
 def place_of(function: Callable[..., Any]) -> str:
-    """`file.py:12`: where a function is defined, or the line that passed it."""
+    """Return `file.py:12` for where a function is defined, or else for the line that passed it."""
     code = getattr(inspect.unwrap(function), "__code__", None)
     return line_of(code.co_filename, code.co_firstlineno) if code is not None else user_line()
 
@@ -102,10 +98,12 @@ Below = Callable[[int], int]
 
 
 class Draw:
-    """Draws values for one input of a run, from the seed of the run.
+    """The source of random values for one input of a run, derived from the run's seed.
 
-    node: the node that the input goes to.  nodes: all nodes.  others: all nodes but `node`.
-    number: how many inputs and faults were drawn before in this run.
+    Attributes:
+        node: The node that the input goes to.
+        nodes: All nodes.
+        number: How many inputs and faults were drawn earlier in this run.
     """
 
     __slots__ = ("_below", "node", "nodes", "number")
@@ -122,38 +120,38 @@ class Draw:
         return tuple(name for name in self.nodes if name != self.node)
 
     def integer(self, low: int, high: int) -> int:
-        """A whole number from low to high, both included.  Raises TargetError for an empty range."""
+        """Draw an integer from `low` to `high`, inclusive. Raises TargetError for an empty range."""
         if not isinstance(low, int) or not isinstance(high, int) or low > high:
             raise TargetError(
                 f"draw.integer({low!r}, {high!r}) has nothing to draw",
                 where=user_line(),
-                remedy="as in draw.integer(1, 10); both ends can be drawn",
+                remedy="give two integers in order, as in draw.integer(1, 10); both ends are included",
             )
         return low + (self._below(high - low + 1) if low < high else 0)
 
     def choice(self, options: Sequence[T]) -> T:
-        """One of several.  Raises TargetError for none, or for a set, which has no order."""
+        """Draw one of the options. Raises TargetError if they are empty or unordered, like a set."""
         if not isinstance(options, Sequence) or not options:
             raise TargetError(
-                f"draw.choice({options!r}) has nothing to draw in a fixed order"[:200],
+                f"draw.choice({options!r}) needs a non-empty sequence"[:200],
                 where=user_line(),
                 remedy="give a list or tuple with at least one value",
             )
         return options[self.integer(0, len(options) - 1)]
 
     def boolean(self) -> bool:
-        """True or False."""
+        """Draw True or False."""
         return self._below(2) == 1
 
 
 @dataclass(frozen=True, slots=True)
 class Domain:
-    """What one argument is drawn from: a range, a tuple of values, or a function of a `Draw`."""
+    """The values that one argument is drawn from: a range, a tuple, or a function of a `Draw`."""
 
     source: range | tuple[Any, ...] | Callable[[Draw], Any]
 
     def drawn(self, draw: Draw) -> Any:
-        """A value.  Raises TargetError when a function gives something that a trace cannot hold."""
+        """Draw a value. Raises TargetError if a function returns something that is not plain JSON."""
         if callable(self.source):
             value = self.source(draw)
             _check_json(value, "a drawn value")
@@ -162,7 +160,7 @@ class Domain:
 
 
 def domain_of(argument: str, given: Any) -> Domain:
-    """The domain that the user wrote for an argument.  Raises TargetError for anything else."""
+    """Convert what the user gave for an argument to a `Domain`. Raises TargetError if it is invalid."""
     if isinstance(given, range) or callable(given):
         if isinstance(given, range) and not given:
             raise TargetError(f"{argument}={given} is empty", where=user_line())
@@ -177,16 +175,20 @@ def domain_of(argument: str, given: Any) -> Domain:
     elif isinstance(given, str | int | float | None):
         advice = f"write {argument}=[{given!r}] for a constant"
     raise TargetError(
-        f"{argument}={given!r} is nothing to draw from"[:200], where=user_line(), remedy=advice
+        f"demi cannot draw values from {argument}={given!r}"[:200], where=user_line(), remedy=advice
     )
 
 
 def _check_json(value: Any, what: str) -> None:
+    """Raise TargetError unless a value is plain JSON, which a trace can store."""
     if to_json(value) != value or (isinstance(value, Mapping) and not isinstance(value, dict)):
         raise TargetError(
             f"{what} must be plain JSON, not {value!r}"[:200],
             where=user_line(),
-            remedy="numbers, texts, lists and dicts with texts as keys; the input may build the rest",
+            remedy=(
+                "use numbers, strings, lists and dictionaries with string keys, and build other "
+                "objects in the input function"
+            ),
         )
 
 
@@ -197,8 +199,12 @@ NOTHING: Mapping[str, Any] = MappingProxyType({})
 class Input:
     """A declared input.
 
-    call: the user's function, called by the name `label`.  domains: argument -> what it is drawn from.
-    nodes: where it may go.  settings: of the target, once they are known.
+    Attributes:
+        label: Its name in events.
+        call: The user's function.
+        domains: What each argument is drawn from.
+        nodes: The nodes that it may go to.
+        settings: The target's settings, once they are known.
     """
 
     label: str
@@ -208,19 +214,19 @@ class Input:
     settings: Config = field(default_factory=lambda: NOTHING)
 
     def under(self, config: Config) -> Input:
-        """The input of a target with these settings."""
+        """Return a copy of this input that is bound to a configuration."""
         return replace(self, settings=config)
 
     def external(self, draw: Draw) -> External:
-        """Draw where it goes and its arguments, in the order of their declaration."""
+        """Draw the input's node and arguments, and return its event."""
         draw.node = draw.choice(self.nodes)
         args = {name: domain.drawn(draw) for name, domain in self.domains.items()}
         return External(Kind.INJECT, (draw.node,), self.label, args or None)
 
     def run(self, args: Any, extras: Mapping[str, Any] = NOTHING) -> Any:
-        """Call the function.  extras: what its world offers by name.
+        """Call the user's function with the drawn `args`, the settings and the world's `extras`.
 
-        Raises TargetError for other arguments than those it was declared with.
+        Raises TargetError if the arguments are not the declared ones.
         """
         given = {} if args is None else args
         if not self._fits(given):
@@ -233,6 +239,7 @@ class Input:
         return self.call(given={**self.settings, **given, **extras})
 
     def _fits(self, args: Any) -> bool:
+        """Return whether `args` has exactly the declared argument names."""
         return isinstance(args, dict) and set(args) == set(self.domains)
 
 
@@ -243,21 +250,21 @@ def declared(
     offered: Sequence[str],
     taken: Collection[str],
 ) -> Input:
-    """An input from a function.
+    """Create an input from a function. Raises TargetError if names clash or an argument is unused.
 
-    offered: settings and what the world offers, which no drawn argument may be called.
-    taken: names of other inputs and of faults.
-    Raises TargetError for names that clash, and for a function that does not take what is drawn.
+    Args:
+        offered: The names of settings and of values that the world provides.
+        taken: The names of the other inputs and faults.
     """
     label, place = name_of(function), place_of(function)
     if label == "<lambda>":
         raise TargetError(
-            "an input has the name of its function, and a lambda has none", where=place,
+            "an input cannot be a lambda, because it is named after its function", where=place,
             remedy="write it with def",
         )  # fmt: skip
     if label in taken:
         raise TargetError(
-            f"there is an input or fault {label!r} already", where=place, remedy="rename it"
+            f"an input or fault named {label!r} already exists", where=place, remedy="rename it"
         )
     try:
         External(Kind.INJECT, nodes[:1], label)
@@ -266,7 +273,8 @@ def declared(
     for name in domains:
         if name in offered:
             raise TargetError(
-                f"the argument {name!r} of {label} is called as a setting, or as what the world offers",
+                f"the argument {name!r} of {label} has the same name as a setting or a value "
+                "that demi provides",
                 where=place,
                 remedy="rename it",
             )

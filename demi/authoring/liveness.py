@@ -22,15 +22,16 @@ DEADLOCK, LIVELOCK = "deadlock", "livelock"
 
 
 def starved(states: Sequence[Iterable[Duty]], taken: Iterable[Duty]) -> set[Duty]:
-    """What is due in all states of a loop and is never taken in it."""
+    """Return the actions that are due in every state of a loop but never taken in it."""
     return set(states[0]).intersection(*states[1:]).difference(taken)
 
 
 class Past:
-    """The states of one run since something is owed.
+    """The states of a run since an obligation became open.
 
-    since: duty -> the position from which on it is due without a break.  taken: duty -> where it happened
-    last.
+    Attributes:
+        since: For each due action, the position since which it has been due continuously.
+        taken: For each action, the position at which it last happened.
     """
 
     __slots__ = ("first", "moments", "since", "taken")
@@ -44,6 +45,7 @@ class Past:
             self.add(moment)
 
     def add(self, now: Moment) -> None:
+        """Append the state after one more step."""
         here = len(self.moments)
         self.moments.append(now)
         self.first.setdefault(now.state, here)
@@ -51,7 +53,7 @@ class Past:
         self.taken[now.taken] = here
 
     def loop(self) -> int:
-        """How many of the last steps can be repeated for ever in a fair run; 0 for none."""
+        """Return how many of the last steps form a fair loop that can repeat forever, or 0."""
         first, last = self.first[self.moments[-1].state], len(self.moments) - 1
         hungry = any(
             since <= first and self.taken.get(duty, 0) <= first
@@ -61,10 +63,9 @@ class Past:
 
 
 class Owed:
-    """The first `length` states of a `Past`: the memory of an obligation.
+    """An obligation's immutable memory: a prefix of a shared `Past`.
 
-    Steps are added to the `Past` in place, so a step costs no more the longer the run is; who goes on from an
-    earlier point, as a search does, gets a `Past` of its own.
+    Appending is done in place, in constant time. Continuing from an earlier prefix makes a copy.
     """
 
     __slots__ = ("_length", "_past")
@@ -73,7 +74,7 @@ class Owed:
         self._past, self._length = past, length
 
     def then(self, now: Moment) -> tuple[Owed, int]:
-        """With one state more, and the loop that it closes; see `Past.loop`."""
+        """Return the memory with one more state, and the length of the fair loop that it closes, or 0."""
         past = self._past
         if len(past.moments) > self._length:
             past = Past(past.moments[: self._length])
@@ -81,7 +82,7 @@ class Owed:
         return Owed(past, self._length + 1), past.loop()
 
     def snapshot(self) -> tuple[Moment, ...]:
-        """What tells two memories apart."""
+        """Return the recorded states as a tuple, by which memories are compared."""
         return tuple(self._past.moments[: self._length])
 
     def __repr__(self) -> str:
@@ -97,9 +98,9 @@ class _Open(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Obligation(Judged):
-    """Whenever `premise` is true (always, if it is None), `judge` returns None then or later.
+    """A liveness property: whenever `premise` is true (or None), `judge` eventually returns None.
 
-    The memory is None exactly while nothing is owed.
+    Its memory is None exactly while the obligation is not open.
     """
 
     premise: Callable[[View], bool] | None = None
@@ -130,6 +131,7 @@ class Obligation(Judged):
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Track an open obligation, and report a deadlock, a fair livelock or a hang."""
         view.ask_every_step()
         if memory is None and self.premise is not None and not self.premise(view):
             return None, None
@@ -167,6 +169,7 @@ class Obligation(Judged):
         return states.then(now)
 
     def _hang(self, view: View, stall: Stall) -> Detail | None:
+        """Return a violation if the obligation has made no progress for longer than its limit."""
         if 0 < self.limit_seconds <= stall.seconds:
             span = f"{self.limit_seconds:g} virtual seconds"
         elif 0 < self.limit_events <= stall.events:
@@ -183,5 +186,6 @@ class Obligation(Judged):
         return replace(hang, condition=condition)
 
     def _verdict(self, view: View, owed: Detail, how: str, why: str) -> Detail:
+        """Build the violation of an open obligation, with the kind `how` and the explanation `why`."""
         owed = self.judge.located(owed, view) or owed
         return replace(owed, text=f"{owed.text}; {why}", key=f"{owed.key}/{how}".strip("/"))

@@ -1,13 +1,7 @@
-"""Targets whose nodes are Python that demi runs: plain classes (`actors`) and asyncio services (`services`).
+"""Build targets from Python nodes: plain classes (`actors`) or asyncio services (`services`).
 
-A node's constructor, or a service's main function, asks for the settings that it needs by
-the names of its parameters, so the class or function itself is all that has to be said of a node.
-
-What invariants may see of a service is the object that it returns or puts into `host.state`; the plain data
-among the fields of that object is what can be copied, compared and shown, and locks, tasks and connections
-are not.
-
-Not here: nodes and their worlds (`demi/interpose/actors`, `demi/interpose/asyncio`).
+A constructor or main function receives the settings that its parameters name. Invariants see the plain
+data in the object that a service returns or stores in `host.state`.
 """
 
 from __future__ import annotations
@@ -47,21 +41,25 @@ def actors(
     lossy: bool = False,
     **options: Unpack[TargetOptions],
 ) -> TargetBuilder:
-    """A target whose nodes are `Node` objects.
+    """Begin a target whose nodes are `Node` objects.
 
-    nodes: name -> the class of the node, or a function that makes one; it takes settings by name.  None: a
-    node that ignores what it is sent.
-    network: fifo, bag, causal or mailbox.  timers: free, ordered or bounded(SECONDS).  lossy: a fifo link may
-    lose messages.
-    An input is a function of its drawn arguments and settings that returns the message, which the node
-    gets as `on_message(ctx, "ext", message)`.
-    Raises TargetError for arguments of a wrong type and for a constructor that needs something else.
+    An input function returns a message, which the node receives as `on_message(ctx, "ext", message)`.
+    Raises TargetError for invalid arguments, or a constructor parameter that is not a setting.
+
+    Args:
+        nodes: The class or factory of each node, which takes settings by name. None ignores all
+            messages.
+        network: "fifo", "bag", "causal" or "mailbox".
+        timers: "free", "ordered" or "bounded(SECONDS)".
+        lossy: Whether a FIFO link may lose messages.
     """
     world = {"network": network, "timers": timers, "lossy": lossy}
     return TargetBuilder(name, _Actors(nodes, world), options)
 
 
 class _Actors:
+    """The `Adapter` for targets made of actors."""
+
     what = "actors"
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | MESSAGES
@@ -76,6 +74,7 @@ class _Actors:
         self._observe: Callable[[Any], Any] | None = None
 
     def prepare(self, settings: Iterable[str]) -> None:
+        """Validate each node's class, and determine which settings its constructor takes."""
         known = list(settings)
         for name, made in self._nodes.items():
             _check_class(name, made)
@@ -85,9 +84,10 @@ class _Actors:
         }
 
     def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+        """Register the function that observes the actors, which must cover all of them."""
         if len(nodes) < len(self.names):
             raise TargetError(
-                "actors are observed by one function",
+                "all actors must be observed by the same function",
                 where=place_of(function),
                 remedy="observe all of them, and tell them apart by isinstance(node, ...)",
             )
@@ -95,6 +95,7 @@ class _Actors:
         self._observe = function
 
     def world(self, config: Config, inputs: Mapping[str, Input]) -> ActorWorld:
+        """Build the actor world for a configuration."""
         options = {name: config.get(name, value) for name, value in self._options.items()}
         return ActorWorld(
             {name: partial(call, given=config) for name, call in self._calls.items()},
@@ -107,11 +108,11 @@ class _Actors:
 HANDLERS = {
     "on_start": "ctx", "on_message": "ctx, sender, msg", "on_timer": "ctx, name", "on_restart": "ctx"
 }  # fmt: skip
-"""What demi calls, and what it gives besides `self`."""
+"""The handlers that demi calls, with their parameters after `self`."""
 
 
 def _check_class(name: str, made: object) -> None:
-    """Raises TargetError for a class that is no Node, or whose handlers cannot take what they are given."""
+    """Raise TargetError if a node's class is not a `Node`, or a handler has the wrong signature."""
     if isinstance(made, Node):
         raise TargetError(
             f"{name} is an object of {type(made).__name__}",
@@ -122,36 +123,38 @@ def _check_class(name: str, made: object) -> None:
         return
     if not issubclass(made, Node):
         remedy = f"class {made.__name__}(demi.Node):"
-        raise TargetError(f"the class of {name} is no demi.Node", where=user_line(), remedy=remedy)
+        raise TargetError(
+            f"the class of {name} is not a subclass of demi.Node", where=user_line(), remedy=remedy
+        )
     for handler, takes in HANDLERS.items():
         function = getattr(made, handler)
         try:
             inspect.signature(function).bind("self", *takes.split(", "))
         except TypeError:
             raise TargetError(
-                f"{made.__name__}.{handler} cannot take what demi gives it",
+                f"{made.__name__}.{handler} has the wrong parameters",
                 where=place_of(function),
                 remedy=f"def {handler}(self, {takes}):",
             ) from None
 
 
 def _message(one: Input, args: Any) -> Any:
-    """What the node receives.  Raises TargetError for None, which is a forgotten return."""
+    """Run an input function, and return its message. Raises TargetError if it returns None."""
     message = one.run(args)
     if message is None:
         raise TargetError(
             f"the input {one.label} returned None",
             where=place_of(one.call.function),
-            remedy="return the message that the node receives",
+            remedy="return the message that the node should receive",
         )
     return message
 
 
 def names_of(nodes: object, value: str) -> tuple[str, ...]:
-    """The names of nodes.  value: what stands behind each name, for the error that this raises."""
+    """Return the keys of the `nodes` mapping. Raises TargetError, describing `value`, if it is not one."""
     if not isinstance(nodes, Mapping) or not nodes:
         raise TargetError(
-            f"nodes are name -> {value}, not {nodes!r}"[:200],
+            f"nodes must map each name to {value}, not {nodes!r}"[:200],
             where=user_line(),
             remedy='as in {"n1": ..., "n2": ...}',
         )
@@ -164,9 +167,9 @@ _NO = object()
 
 
 def plain_fields(state: Any) -> dict[str, Any] | Any:
-    """The fields of an object whose values are plain data, and whose names begin with no underscore.
+    """Return a copy of an object's public fields that hold plain data.
 
-    A mapping shows its items, a tuple or other plain value itself; None shows no fields.
+    A mapping gives its items, a plain value gives itself, and None gives no fields.
     """
     if state is None:
         return {}
@@ -188,7 +191,7 @@ def plain_fields(state: Any) -> dict[str, Any] | Any:
 
 
 def _copy(value: Any, depth: int) -> Any:
-    """A copy of plain data; _NO for anything else."""
+    """Deep-copy plain data, or return `_NO` for anything else."""
     if isinstance(value, _ATOMS):
         return value
     if depth >= DEPTH_MAX:
@@ -234,19 +237,21 @@ def services(
     models: Mapping[str, ServiceModel] | None = None,
     **options: Unpack[TargetOptions],
 ) -> TargetBuilder:
-    """A target whose nodes are asyncio services, unmodified, each on a host of its own.
+    """Begin a target whose nodes are unmodified asyncio services, each on its own simulated host.
 
-    nodes: name -> an async function, which takes settings and its `host` by name; `module:function`, an
-    async function of the host in a module of which each host has its own copy; None: a client, which waits
-    for inputs.  What the function returns, or puts into `host.state`, is what invariants see: the plain data
-    among its fields, or what a function decorated with `observe` makes of it.
-    framing: port -> how its bytes are cut into messages, as in {9000: demi.Lines()}; HTTP/1.1 and WebSocket
-    are recognized.  The other options are those of `AsyncioWorld`.
-    An input is a function or an async function that runs on the node it goes to; it takes its drawn
-    arguments, settings and `host` by name.
-    models: name -> what stands in the place of the service when the setting `modeled` names it; without that
-    setting, demi checks that the model allows what the service does.
-    Raises TargetError for arguments of a wrong type and for a function that needs something else.
+    Invariants see the plain data in what a service's function returns or stores in `host.state`, unless
+    an `observe` function says otherwise. An input is a function, possibly async, that runs on its node
+    and takes drawn arguments, settings and `host` by name. The remaining options are those of
+    `AsyncioWorld`. Raises TargetError for invalid arguments.
+
+    Args:
+        nodes: For each name, an async function that takes settings and `host` by name; or
+            `module:function`, of which each host gets its own copy; or None for a client that only
+            waits for inputs.
+        framing: How each port's bytes are split into messages, as in {9000: demi.Lines()}. HTTP/1.1 and
+            WebSocket are detected automatically.
+        models: A model that replaces a service if the setting `modeled` names it. Otherwise, demi
+            checks that the model allows what the real service does.
     """
     world: dict[str, Any] = {
         "timers": timers, "codec": codec, "life": life, "packages": packages, "prepare": prepare,
@@ -260,17 +265,19 @@ def services(
             raise TargetError(
                 f"models={{{service!r}: {model!r}}}"[:200],
                 where=user_line(),
-                remedy="models are name of a service -> demi.ServiceModel",
+                remedy="models must map the names of services to demi.ServiceModel objects",
             )
     adapter = _Services(nodes, tuple(isolate), world, models or {})
     return TargetBuilder(name, adapter, options, models or {})
 
 
 async def _waits(host: Host) -> None:
-    """A client: it does nothing until an input comes."""
+    """Do nothing: this is the main function of a client that only runs inputs."""
 
 
 class _Services:
+    """The `Adapter` for targets made of asyncio services."""
+
     what = "services"
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | MESSAGES | SERVICES
@@ -292,27 +299,31 @@ class _Services:
         self._options = options
 
     def prepare(self, settings: Iterable[str]) -> None:
+        """Validate each service's main function, and determine which settings it takes."""
         offered = [*settings, *self.extras]
         for name, main in self._nodes.items():
             if isinstance(main, str):
                 if main.count(":") != 1:
                     raise TargetError(
                         f"the service {name} is {main!r}", where=user_line(),
-                        remedy="a text names module:function; or give the async function itself",
+                        remedy="give a string of the form module:function, or the async function itself",
                     )  # fmt: skip
                 self._calls[name] = main
             else:
                 self._calls[name] = bind(main or _waits, offered, f"the service {name},")
 
     def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+        """Register the function that observes these services."""
         bind(function, (), "the function that observes", 1)
 
         def observed(state: Any) -> Any:
+            """Apply the user's observer, or return no fields if the service has no state yet."""
             return {} if state is None else function(state)  # a client, say
 
         self._observers.update(dict.fromkeys(nodes, observed))
 
     def world(self, config: Config, inputs: Mapping[str, Input]) -> AsyncioWorld:
+        """Build the asyncio world for a configuration."""
         options = {name: config.get(name, value) for name, value in self._options.items()}
         models = chosen(self._models, config.get(MODELED, "")) if self._models else {}
         return AsyncioWorld(
@@ -331,15 +342,19 @@ class _Services:
 
 
 def _main(call: InputCall, config: Config) -> Callable[[Host], Any]:
-    """The coroutine of a service: the user's own, so that timers are named by the user's functions."""
+    """Return a service's main function with its settings bound.
+
+    It returns the user's own coroutine, so that timers are named after the user's functions.
+    """
 
     def main(host: Host) -> Any:
+        """Create the service's coroutine. Raises TargetError if its function is not async."""
         made = call(given={**config, "host": host})
         if not inspect.iscoroutine(made):
             raise TargetError(
-                f"{name_of(call.function)} is no async function: it returned {made!r}"[:200],
+                f"{name_of(call.function)} is not an async function: it returned {made!r}"[:200],
                 where=place_of(call.function),
-                remedy="a service is an async function; it may end once its server listens",
+                remedy="define the service with async def; it may return once its server listens",
             )
         return made
 
@@ -347,13 +362,16 @@ def _main(call: InputCall, config: Config) -> Callable[[Host], Any]:
 
 
 def _input(one: Input) -> Callable[[Host, Any], Any]:
+    """Adapt a declared input to the (host, args) signature that the world calls."""
+
     def run(host: Host, args: Any) -> Any:
+        """Run the input function on a host."""
         return one.run(args, {"host": host})
 
     return _of_module(run, one.call.function)
 
 
 def _of_module(function: Callable[..., Any], users: Callable[..., Any]) -> Callable[..., Any]:
-    """The function, said to be of the user's module: that is searched for clocks bound before demi."""
+    """Give a wrapper the module of the user's function, which demi searches for early-bound clocks."""
     function.__module__ = getattr(users, "__module__", None) or function.__module__
     return function

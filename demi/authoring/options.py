@@ -16,24 +16,27 @@ SETTING_TYPES = (bool, int, float, str, list, type(None))
 
 
 class TargetOptions(TypedDict, total=False):
-    """The keywords that `actors`, `services` and `programs` have in common.
+    """The keywords that `actors`, `services`, `programs` and `processes` have in common.
 
-    doc: one line; by default the first line of the module's docstring.
-    settings: name -> default value; `--set NAME=VALUE` changes one, and functions take them by name.  One
-    that is named as an option of the world (`network`, `timers`) stands for that option.
-    vary: settings that each run of a hunt draws from a list of values, unless they are given; real bugs often
-    need an odd one.
-    allowed: setting -> the values that it may have, as a list, or as a range for every number in it.
-    since: for a setting that is newer than recorded traces, the value that stands for how it was before; else
-    they are replayed with its default.
-    bugs: known defects.  faults: words, or word -> weight or list of nodes; see `TargetBuilder.fault`.
-    items: how many inputs and faults a run has (least, most) [1 to 5].
-    spacing: how many steps pass between two of them (least, most) [0 to 5]; (0, 0) offers all at once.
-    steps: the longest run [300].  strategy: the default one [mixed].
-    weights: relative chance of events to be picked; see `Profile`.
-    prefix, postfix: what each run begins and ends with: external events and waits.  Events of the prefix
-    that stand before a wait happen before all that is drawn, others at any time.
-    invariants: objects such as `demi.Serial()`, as for `TargetBuilder.check`.
+    Attributes:
+        doc: A one-line description; by default, the first line of the module's docstring.
+        settings: The default value of each setting. `--set NAME=VALUE` changes one, and functions take
+            them by name. A setting named like a world option (`network`, `timers`) overrides that
+            option.
+        vary: For each setting, the values from which each run draws one, unless the user has set it.
+        allowed: For each setting, its valid values, as a list or a range.
+        since: For a setting that is newer than existing traces, the value that means the old behaviour.
+        bugs: The known defects.
+        faults: Fault names, or a mapping from each to its weight or nodes; see `TargetBuilder.fault`.
+        items: The minimum and maximum number of inputs and faults in a run [1 to 5].
+        spacing: The minimum and maximum number of steps between them [0 to 5]; (0, 0) offers all at
+            once.
+        steps: The maximum length of a run [300].
+        strategy: The default strategy [mixed].
+        weights: The relative probability of events; see `Profile`.
+        prefix, postfix: The events and waits that begin and end every run. Prefix events before a wait
+            happen before everything that is drawn; others may happen at any time.
+        invariants: Objects such as `demi.Serial()`, as for `TargetBuilder.check`.
     """
 
     doc: str
@@ -54,13 +57,13 @@ class TargetOptions(TypedDict, total=False):
 
 
 def checked(options: TargetOptions) -> TargetOptions:
-    """The options, each of its type.  Raises TargetError that names the user's line."""
+    """Validate a target's options, and return them. Raises TargetError, naming the user's line."""
     for name, value in options.items():
         if name not in TargetOptions.__annotations__:
-            raise _wrong(f"no option {name!r}", nearest(name, TargetOptions.__annotations__))
+            raise _option_error(f"no option {name!r}", nearest(name, TargetOptions.__annotations__))
         problem = _problem(name, value)
         if problem:
-            raise _wrong(f"{name}={value!r}", problem)
+            raise _option_error(f"{name}={value!r}", problem)
     settings = options.get("settings", {})
     for option, given in (
         ("vary", options.get("vary", {})),
@@ -69,105 +72,112 @@ def checked(options: TargetOptions) -> TargetOptions:
     ):
         for name, value in given.items():
             if name not in settings:
-                raise _wrong(
-                    f"{option} names {name!r}, which is no setting", nearest(name, settings)
+                raise _option_error(
+                    f"{option} refers to the unknown setting {name!r}", nearest(name, settings)
                 )
             _check_values(option, name, [value] if option == "since" else value, settings[name])
     for bug in options.get("bugs", ()):
         for setting in bug.config:
             if setting not in settings:
-                raise _wrong(
-                    f"the bug {bug.name} switches on {setting!r}, which is no setting",
+                raise _option_error(
+                    f"the bug {bug.name} refers to the unknown setting {setting!r}",
                     nearest(setting, settings),
                 )
     return options
 
 
 def _check_values(option: str, name: str, values: Any, default: Any) -> None:
-    """Raises TargetError for what a setting with this default cannot be."""
+    """Raise TargetError unless `values` is a non-empty list of values with the type of the default."""
     if not isinstance(values, list | tuple | range) or not values:
-        raise _wrong(
+        raise _option_error(
             f"{option}={{{name!r}: {values!r}}}", "give a list of values, as in [1, 2, 100]"
         )
     for value in values:
         if not (type(value) is type(default) or {type(value), type(default)} == {int, float}):
-            raise _wrong(
+            raise _option_error(
                 f"{option} gives {name} the value {value!r}", f"its default is {default!r}"
             )
 
 
 def weight_of(given: object) -> float:
-    """A relative frequency.  Raises TargetError for what is no positive number."""
+    """Return a weight as a float. Raises TargetError if it is not a positive number."""
     if isinstance(given, bool) or not isinstance(given, int | float) or not 0 < given < 1e9:
-        raise _wrong(f"weight={given!r}", "a weight is a positive number, as in weight=0.5")
+        raise _option_error(f"weight={given!r}", "give a positive number, as in weight=0.5")
     return float(given)
 
 
 def places_of(how: object) -> tuple[tuple[str, ...], float]:
-    """The nodes and the weight of a fault in `faults=`, where either is given: `["db"]` or `0.5`."""
+    """Parse a value in `faults=`, such as `["db"]` or `0.5`, into its nodes and its weight."""
     return (tuple(map(str, how)), 1.0) if isinstance(how, list | tuple) else ((), weight_of(how))
 
 
 def faults_of(faults: object) -> dict[str, tuple[tuple[str, ...], float]]:
-    """Word -> the nodes where it may happen (all if none is named), and its weight; of `faults=`."""
+    """Parse the option `faults=` into each fault's nodes (empty for all) and weight."""
     if isinstance(faults, Mapping):
         return {str(word): places_of(how) for word, how in faults.items()}
     if isinstance(faults, str) or not isinstance(faults, Iterable):
-        raise _wrong(f"faults={faults!r}", 'write a list, as in faults=["crash", "cut"]')
+        raise _option_error(f"faults={faults!r}", 'write a list, as in faults=["crash", "cut"]')
     return {str(word): ((), 1.0) for word in faults}
 
 
 def _problem(name: str, value: Any) -> str:
-    """What is wrong with the value of an option; empty when nothing is."""
+    """Return a hint if an option's value is invalid, or "" if it is valid."""
     if name in ("doc", "strategy"):
-        return "" if isinstance(value, str) else "it is a text"
+        return "" if isinstance(value, str) else "give a string"
     if name == "steps":
-        return "" if _whole(value) and value > 0 else "it is a positive number of steps"
+        return "" if _is_integer(value) and value > 0 else "give a positive number of steps"
     if name in ("items", "spacing"):
-        pair = isinstance(value, tuple) and len(value) == 2 and all(map(_whole, value))
-        return "" if pair and 0 <= value[0] <= value[1] else "it is (least, most), as in (1, 5)"
+        pair = isinstance(value, tuple) and len(value) == 2 and all(map(_is_integer, value))
+        return "" if pair and 0 <= value[0] <= value[1] else "give (minimum, maximum), as in (1, 5)"
     if name == "since":
-        return "" if isinstance(value, Mapping) else 'it is name -> value, as in {"retries": 0}'
+        return (
+            ""
+            if isinstance(value, Mapping)
+            else 'give a dictionary of values by setting, as in {"retries": 0}'
+        )
     if name in ("vary", "allowed"):
         return (
-            "" if isinstance(value, Mapping) else 'it is name -> values, as in {"batch": [1, 100]}'
+            ""
+            if isinstance(value, Mapping)
+            else 'give a dictionary of lists by setting, as in {"batch": [1, 100]}'
         )
     if name == "settings":
         return _problem_of_settings(value)
     if name == "bugs":
         every = isinstance(value, list | tuple) and all(isinstance(one, Bug) for one in value)
-        return (
-            "" if every else 'it is a list, as in [demi.Bug("hasty", "...", {"hasty": True}, "")]'
-        )
+        return "" if every else 'give a list, as in [demi.Bug("hasty", "...", {"hasty": True}, "")]'
     if name == "weights":
         if not isinstance(value, Mapping):
-            return 'it is label -> weight, as in {"!retry": 0.3}'
+            return 'give a dictionary of weights by label, as in {"!retry": 0.3}'
         for weight in value.values():
             weight_of(weight)
     if name == "invariants" and not isinstance(value, list | tuple):
-        return "it is a list, as in [demi.Serial()]"
+        return "give a list of invariants, as in [demi.Serial()]"
     if name in ("prefix", "postfix"):
         known = isinstance(value, list | tuple) and all(
             isinstance(one, External | Wait | Nudge) for one in value
         )
-        return "" if known else 'it is a list of events, as in [demi.input("n1", "add")]'
+        return "" if known else 'give a list of events, as in [demi.input("n1", "add")]'
     return ""
 
 
 def _problem_of_settings(value: Any) -> str:
+    """Return a hint if the option `settings` is invalid, or "" if it is valid."""
     if not isinstance(value, Mapping):
-        return 'it is name -> default value, as in {"atomic": False}'
+        return 'give a dictionary of default values by name, as in {"atomic": False}'
     for name, default in value.items():
         if not isinstance(name, str) or not name.isidentifier():
-            return f"{name!r} is not the name of a parameter"
+            return f"{name!r} is not a valid parameter name"
         if not isinstance(default, SETTING_TYPES):
-            return f"the default of {name} must be a number, a text, True, False or a list"
+            return f"the default of {name} must be a number, a string, True, False or a list"
     return ""
 
 
-def _whole(value: object) -> bool:
+def _is_integer(value: object) -> bool:
+    """Return whether a value is an int and not a bool."""
     return isinstance(value, int) and not isinstance(value, bool)
 
 
-def _wrong(what: str, remedy: str) -> TargetError:
+def _option_error(what: str, remedy: str) -> TargetError:
+    """Build a TargetError that points to the user's line."""
     return TargetError(what[:200], where=user_line(), remedy=remedy)

@@ -1,19 +1,12 @@
-"""Does a consumer of messages end up in the same state in whichever order they come, and if one comes twice?
+"""Check whether a message consumer's result depends on the order of messages, or on duplicates.
 
-A consumer that is fed by several senders is right only if every order that the network
-allows gives the same result, and that can be tried after a single run: feed what it got to fresh copies, in
-other orders, and compare.  So the defect shows without the luck of the order that makes it harmful.
-
-From one order to another there is a way of single swaps of neighbours, none of which changes the order of one
-sender's messages.  Somewhere on it the result changes, and binary search finds the place; so what is reported
-are two orders that differ by one swap.
+The messages of a single run are fed to fresh consumers in other orders that keep each sender's own
+order. If the result differs, binary search finds two orders that differ by one adjacent swap.
 
     @target.quiescence
     def the_order_does_not_matter(view):
         found = demi.order_dependence(view["board"].got, make=Board, feed=Board.apply, observe=vars)
         return found and found.text
-
-Not here: which messages a consumer got, which the caller says.
 """
 
 from __future__ import annotations
@@ -32,12 +25,18 @@ M = TypeVar("M")
 ORDERS = 8  # other orders that are tried; the first is the farthest from that of the run
 REPEATS_MAX = 20  # messages that are fed twice, the last ones
 Order = tuple[int, ...]
-"""Positions of messages."""
+"""An order of messages, as their original positions."""
 
 
 @dataclass(frozen=True, slots=True)
 class Difference(Generic[M]):
-    """first, second: what was fed.  at: where they part.  shown: what the consumer showed after each."""
+    """Two message sequences that give different results.
+
+    Attributes:
+        first, second: The sequences.
+        at: The position at which they diverge.
+        shown: The consumer's observed state after each.
+    """
 
     first: tuple[M, ...]
     second: tuple[M, ...]
@@ -46,6 +45,7 @@ class Difference(Generic[M]):
 
     @property
     def text(self) -> str:
+        """A one-line description of the swap or duplicate, and of both results."""
         if len(self.first) < len(self.second):
             return f"{self.second[-1]!r} twice gives {self.shown[1]!r}, once {self.shown[0]!r}"
         a, b = self.first[self.at : self.at + 2]
@@ -58,7 +58,7 @@ def _after(
     feed: Callable[[C, M], Any],
     observe: Callable[[C], Any],
 ) -> Any:
-    """What a fresh consumer shows after these messages."""
+    """Feed the messages to a fresh consumer, and return its observed state as JSON."""
     consumer = make()
     for message in messages:
         made = feed(consumer, message)
@@ -68,7 +68,7 @@ def _after(
 
 
 def _finish(coroutine: Any) -> None:
-    """Run a coroutine that has nothing to wait for.  Raises TargetError for one that does."""
+    """Run a coroutine to completion without an event loop. Raises TargetError if it awaits anything."""
     try:
         coroutine.send(None)
     except StopIteration:
@@ -78,8 +78,8 @@ def _finish(coroutine: Any) -> None:
             raise
     coroutine.close()
     raise TargetError(
-        f"{coroutine.__qualname__} waits for something, which a consumer that is fed alone never gets",
-        remedy="feed the part of it that changes its state; or give it what it needs in make()",
+        f"{coroutine.__qualname__} awaits something, but a consumer is fed without an event loop",
+        remedy="pass only the part that changes its state as feed, or supply what it needs in make()",
     )
 
 
@@ -93,26 +93,30 @@ def order_dependence(
     orders: int = ORDERS,
     seed: int = 0,
 ) -> Difference[M] | None:
-    """Two orders of these messages that differ by one swap and in their result, or None.
+    """Find two orders of the messages that differ by one swap and give different results, or return None.
 
-    make() -> a fresh consumer.  feed(consumer, message), which may be an async function that waits for
-    nobody.  observe(consumer) -> what must be the same: a value that can be compared, or plain data.
-    sender(message): messages of one sender keep their order; without it, every order is allowed.
-    orders: how many others are tried.  None is no proof unless that is all of them.
+    Args:
+        make: Returns a fresh consumer.
+        feed: Gives a consumer one message. It may be async, but must not wait for anything.
+        observe: Returns the consumer's state, as comparable or plain data.
+        sender: Returns a message's sender, whose messages keep their order. By default, any order is
+            allowed.
+        orders: How many other orders to try. A result of None is no proof unless that covers all.
     """
     senders = [sender(message) if sender else at for at, message in enumerate(messages)]
 
-    def shown(order: Order) -> Any:
+    def result_of(order: Order) -> Any:
+        """Return the result of feeding the messages in this order."""
         return _after([messages[at] for at in order], make, feed, observe)
 
-    found = one_swap(senders, shown, orders, seed)
+    found = one_swap(senders, result_of, orders, seed)
     if found is None:
         return None
-    first, second = _shorter(*found, shown)
+    first, second = _minimize_orders(*found, result_of)
     at = next(i for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b)
     return Difference(
         tuple(messages[i] for i in first), tuple(messages[i] for i in second), at,
-        (shown(first), shown(second)),
+        (result_of(first), result_of(second)),
     )  # fmt: skip
 
 
@@ -123,7 +127,7 @@ def repeat_dependence(
     feed: Callable[[C, M], Any],
     observe: Callable[[C], Any],
 ) -> Difference[M] | None:
-    """The shortest beginning of these messages whose last one, fed twice, changes the result; or None."""
+    """Find a prefix of the messages whose result changes if its last one is fed twice, or return None."""
     for end in range(max(1, len(messages) - REPEATS_MAX + 1), len(messages) + 1):
         once = tuple(messages[:end])
         twice = (*once, once[-1])
@@ -136,20 +140,22 @@ def repeat_dependence(
 def one_swap(
     senders: Sequence[Hashable], shown: Callable[[Order], Any], orders: int, seed: int
 ) -> tuple[Order, Order] | None:
-    """Two allowed orders that differ by one swap and in their result, the first as usual; or None.
+    """Find two allowed orders that differ by one swap and in their result, or return None.
 
-    senders: of each message.  shown(order) -> the result of the messages at these positions.
+    Args:
+        senders: The sender of each message.
+        shown: Returns the result of an order. That of the first order returned equals the original's.
     """
     whole = tuple(range(len(senders)))
     usual = shown(whole)
-    for other in _others(senders, orders, Random(seed)):
+    for other in _other_orders(senders, orders, Random(seed)):
         if shown(other) != usual:
             return _swap(whole, other, usual, shown)
     return None
 
 
-def _others(senders: Sequence[Hashable], most: int, random: Random) -> list[Order]:
-    """Allowed orders: first the one with the senders turned round, then random ones, each once."""
+def _other_orders(senders: Sequence[Hashable], most: int, random: Random) -> list[Order]:
+    """Return up to `most` other allowed orders: first with the senders reversed, then random ones."""
     rows: dict[Hashable, list[int]] = {}
     for at, one in enumerate(senders):
         rows.setdefault(one, []).append(at)
@@ -169,7 +175,7 @@ def _others(senders: Sequence[Hashable], most: int, random: Random) -> list[Orde
 def _swap(
     start: Order, end: Order, usual: Any, shown: Callable[[Order], Any]
 ) -> tuple[Order, Order]:
-    """Two neighbours on the way from `start` to `end` of which only the first gives the usual result."""
+    """Binary-search the adjacent swaps from `start` to `end` for one that changes the result."""
     place = {at: number for number, at in enumerate(end)}
     way = [start]
     row = list(start)
@@ -188,8 +194,10 @@ def _swap(
     return way[same], way[other]
 
 
-def _shorter(first: Order, second: Order, shown: Callable[[Order], Any]) -> tuple[Order, Order]:
-    """Without the messages that the difference does not need."""
+def _minimize_orders(
+    first: Order, second: Order, shown: Callable[[Order], Any]
+) -> tuple[Order, Order]:
+    """Remove from both orders the messages that their difference does not depend on."""
     for at in reversed(first):
         a, b = (tuple(one for one in order if one != at) for order in (first, second))
         if a != b and shown(a) != shown(b):

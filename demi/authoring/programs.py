@@ -1,14 +1,10 @@
-"""Targets whose nodes are programs: with threads in Python, or processes in any language.
+"""Build targets from threaded Python programs (`programs`) or from processes in any language.
 
     programs("bank", {"n1": "bank.py:serve"})
     processes("kv", {"n1": "./server 700", "c1": None})
 
-A program is named and never imported by the target.  One with threads must be imported anew
-for each node under the substitutes, so an input gets the node's own copy of its main module as `program`; a
-process is a command as it is typed by hand, and what a client does is another command, or a line for a client
-that runs on.
-
-Not here: programs and their worlds (`demi/interpose/threads`, `demi/interpose/processes`).
+A target names its programs and never imports them. Each node of a threaded program imports its own
+copy, which inputs receive as `program`. A process is a command line.
 """
 
 from __future__ import annotations
@@ -60,16 +56,18 @@ def programs(
     wall: float = WALL_SECONDS,
     **options: Unpack[TargetOptions],
 ) -> TargetBuilder:
-    """A target whose nodes are programs with threads and blocking sockets, unmodified.
+    """Begin a target whose nodes are unmodified Python programs with threads and blocking sockets.
 
-    nodes: name -> `file.py:function`, relative to the file of the target, or `module:function`, which is the
-    first thread of the node; a `Program`; or a function of settings that returns one of these.
-    framing: port -> how its bytes are cut into messages, as in {700: demi.Lines()}; HTTP/1.1 is recognized.
-    The other options are those of `ThreadsWorld`.
-    An input is a function that runs in a thread of its own on the node it goes to; it takes by name its drawn
-    arguments, settings, `program` (the node's copy of its main module) and `modules` (all its modules).
-    A function decorated with `observe` takes these two and `threads` (thread -> what it waits for).
-    Raises TargetError for arguments of a wrong type and for a function that needs something else.
+    An input runs in its own thread on its node, and takes by name its drawn arguments, settings,
+    `program` (the node's copy of its main module) and `modules`. An `observe` function can take the
+    last two and `threads` (what each thread waits for). The remaining options are those of
+    `ThreadsWorld`. Raises TargetError for invalid arguments.
+
+    Args:
+        nodes: Each node's main function, as `file.py:function` (relative to the target's file) or
+            `module:function`; or a `Program`; or a function of settings that returns one of these.
+        framing: How each port's bytes are split into messages, as in {700: demi.Lines()}. HTTP/1.1 is
+            detected automatically.
     """
     frame = user_frame()
     folder = Path(frame.f_code.co_filename).parent if frame is not None else Path()
@@ -80,6 +78,8 @@ def programs(
 
 
 class _Programs:
+    """The `Adapter` for targets made of threaded Python programs."""
+
     what = "programs"
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | PROGRAMS
@@ -102,13 +102,14 @@ class _Programs:
         self._observers: dict[str, InputCall] = {}
 
     def prepare(self, settings: Iterable[str]) -> None:
+        """Validate each node's program, and determine which settings it takes."""
         known = self._declared = list(settings)
         for name, main in self._nodes.items():
             if main is None:
                 raise TargetError(
                     f"{name} has no program",
                     where=user_line(),
-                    remedy="a client is a function that returns at once; as in 'client.py:idle'",
+                    remedy="give a client a function that returns immediately, as in 'client.py:idle'",
                 )
             if isinstance(main, str | Program):
                 self._program(name, main)
@@ -116,10 +117,12 @@ class _Programs:
                 self._calls[name] = bind(main, known, f"the program of {name},")
 
     def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+        """Register the function that observes these nodes."""
         call = bind(function, [*self.extras, "threads"], "the function that observes")
         self._observers.update(dict.fromkeys(nodes, call))
 
     def world(self, config: Config, inputs: Mapping[str, Input]) -> ThreadsWorld:
+        """Build the threads world for a configuration."""
         copies = _Copies()
         made = {}
         for name, main in self._nodes.items():
@@ -145,12 +148,14 @@ class _Programs:
         modules = given.get(SWITCHES, "").replace(",", " ").split()
         is_free = given.get(FREE_THREADED, str(program.free_threaded)).lower()
         if is_free not in ("true", "false"):
-            raise TargetError(f"{FREE_THREADED}={is_free!r}"[:200], remedy="it is true or false")
+            raise TargetError(
+                f"{FREE_THREADED}={is_free!r}"[:200], remedy="set it to true or false"
+            )
         switches = tuple(dict.fromkeys((*program.switches, *modules)))
         return replace(program, switches=switches, free_threaded=is_free == "true")
 
     def _program(self, name: str, main: Any) -> Program:
-        """A program, its file found beside the target.  Raises TargetError for anything else."""
+        """Resolve a node's main function to a `Program`, with its file relative to the target's."""
         program = Program(main) if isinstance(main, str) else main
         if not isinstance(program, Program) or program.main.count(":") != 1:
             raise TargetError(
@@ -164,28 +169,25 @@ class _Programs:
             if not file.is_file():
                 raise TargetError(
                     f"no file {file}", where=user_line(),
-                    remedy="a program's file is named relative to the file of its target",
+                    remedy="give the program's path relative to the target's file",
                 )  # fmt: skip
             program = replace(program, main=f"{file}:{function}")
         return program
 
 
 class _Copies:
-    """Each node's own copy of its modules, noted when it is made.
-
-    A world gives an input or an observer the modules of a node and no more; which node that is, and which of
-    the modules is its program, follows from whose modules they are.
-    """
+    """Tracks each node's own copy of its modules, to find the node and main module that they belong to."""
 
     def __init__(self) -> None:
         self._known: list[tuple[Modules, str, str]] = []  # (modules, node, name of the main module)
 
     def noted(self, node: str, program: Program) -> Program:
-        """The same program, whose copies are noted."""
+        """Return the program with a hook that records each new copy of its modules."""
         place = program.main.partition(":")[0]
         main = Path(place).stem if place.endswith(".py") else place
 
         def prepare(modules: Modules) -> None:
+            """Record a node's new modules, and run the program's own `prepare` hook."""
             self._known.append((modules, node, main))
             if program.prepare is not None:
                 program.prepare(modules)
@@ -193,18 +195,20 @@ class _Copies:
         return replace(program, prepare=prepare)
 
     def running(self, one: Input) -> Callable[[Modules, Any], None]:
-        """An input for the world."""
+        """Adapt a declared input to the (modules, args) signature that the world calls."""
 
         def run(modules: Modules, args: Any) -> None:
-            one.run(args, {"program": self._of(modules)[1], "modules": modules})
+            """Run the input function with the node's own modules."""
+            one.run(args, {"program": self._find_node(modules)[1], "modules": modules})
 
         return run
 
     def observing(self, observers: Mapping[str, InputCall]) -> Callable[[Any, Modules], Any]:
-        """What the world shows of a node; its threads where no function says what."""
+        """Return the world's observer, which dispatches to each node's `observe` function."""
 
         def observe(threads: Any, modules: Modules) -> Any:
-            node, program = self._of(modules)
+            """Return a node's observed state: by its observer or, without one, what its threads wait for."""
+            node, program = self._find_node(modules)
             call = observers.get(node)
             if call is None:
                 return dict(threads)
@@ -212,11 +216,14 @@ class _Copies:
 
         return observe
 
-    def _of(self, modules: Modules) -> tuple[str, Any]:
+    def _find_node(self, modules: Modules) -> tuple[str, Any]:
+        """Return the name and main module of the node that owns these modules."""
         for mine, node, main in self._known:
             if mine is modules:
                 return node, mine[main]
-        raise TargetError("modules of no node of this world")  # prepare is called for each copy
+        raise TargetError(
+            "these modules belong to no node of this world"
+        )  # prepare is called for each copy
 
 
 Command = str | Sequence[str] | Server | Callable[..., Any] | None
@@ -269,17 +276,19 @@ def processes_in(
     black_box: bool = False,
     one_machine: bool = False,
 ) -> TargetBuilder:
-    """The same, with the files of commands in `folder`."""
+    """Begin a target like `processes`, with the commands' files in `folder`."""
     options.setdefault("strategy", "deviate")
     check_formats(framing)
     adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine)
     return TargetBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
 
 
-_BRACES = "braces that the program is to see are doubled"
+_BRACES = "to pass literal braces to the program, double them"
 
 
 class _Processes:
+    """The `Adapter` for targets made of operating system processes."""
+
     what = "processes"
     pipeline = "deviations"
     faults: Mapping[str, Make] = ALL_WORLDS | PROCESSES
@@ -302,6 +311,7 @@ class _Processes:
         self._observers: dict[str, InputCall] = {}
 
     def prepare(self, settings: Iterable[str]) -> None:
+        """Validate each node's command, or determine which settings its function takes."""
         known = list(settings)
         for name, main in self._nodes.items():
             if callable(main):
@@ -310,10 +320,12 @@ class _Processes:
                 self._server(name, main, user_line())
 
     def observe(self, nodes: Sequence[str], function: Callable[..., Any]) -> None:
+        """Register the function that observes these nodes."""
         call = bind(function, ["log", "fields", "history"], "the function that observes")
         self._observers.update(dict.fromkeys(nodes, call))
 
     def world(self, config: Config, inputs: Mapping[str, Input]) -> ProcessWorld:
+        """Build the process world, falling back to black-box mode if processes cannot be intercepted here."""
         servers = {}
         for name, main in self._nodes.items():
             call = self._calls.get(name)
@@ -332,9 +344,9 @@ class _Processes:
             make = BlackBoxWorld
         world = make(
             servers,
-            observe=self._look if self._observers else None,
+            observe=self._observe_node if self._observers else None,
             inputs={
-                label: partial(self._given, one, clients.issuperset(one.nodes))
+                label: partial(self._run_input, one, clients.issuperset(one.nodes))
                 for label, one in inputs.items()
             },
             decoder=self._framing.get,
@@ -346,7 +358,8 @@ class _Processes:
             world.notices.add(f"{why}; so programs run as black boxes, in real time")
         return world
 
-    def _look(self, node: str, speech: NodeOutput) -> Any:
+    def _observe_node(self, node: str, speech: NodeOutput) -> Any:
+        """Return a node's observed state, from its observer or else from its output."""
         call = self._observers.get(node)
         if call is None:
             return speech.shown()
@@ -355,7 +368,10 @@ class _Processes:
         )
 
     def _server(self, name: str, main: Any, place: str) -> Server:
-        """What a node runs.  Raises TargetError for anything else, and for a name that is no node."""
+        """Convert a node's command to a `Server`.
+
+        Raises TargetError if it is invalid or names an unknown node.
+        """
         server = main if isinstance(main, Server) else Server("" if main is None else main)
         if not (
             isinstance(server.command, str)
@@ -371,15 +387,15 @@ class _Processes:
             )
         for wrong in unknown_names(server.words, self.names):
             raise TargetError(
-                f"{{{wrong}}} in the command of {name} is no node", where=place,
+                f"{{{wrong}}} in the command of {name} is not a node", where=place,
                 remedy=f"{nearest(wrong, self.names)}; {_BRACES}",
             )  # fmt: skip
         return server
 
-    def _given(self, one: Input, command: bool, args: Any) -> Any:
-        """What the node is given.  Raises TargetError for None, which is a forgotten return.
+    def _run_input(self, one: Input, command: bool, args: Any) -> Any:
+        """Run an input function, and return the command, line or operation for its node.
 
-        command: it is one, in which names in braces are nodes, except in what was drawn.
+        Raises TargetError if it returns None, or a command with braces that name no node.
         """
         given, place = one.run(args), place_of(one.call.function)
         if given is None:
@@ -392,8 +408,8 @@ class _Processes:
             if f"{{{wrong}}}" not in drawn:
                 a_value = wrong in one.domains or wrong in one.settings
                 raise TargetError(
-                    f"{{{wrong}}} in the command of {one.label} is no node", where=place,
-                    remedy='a value needs an f in front of the text, as in f"put {value}"' if a_value
+                    f"{{{wrong}}} in the command of {one.label} is not a node", where=place,
+                    remedy="to insert a value, use an f-string, as in f\"put {value}\"" if a_value
                     else f"{nearest(wrong, self.names)}; {_BRACES}",
                 )  # fmt: skip
         return given

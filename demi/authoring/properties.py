@@ -27,19 +27,26 @@ _WORD = re.compile(r"[A-Za-z_][A-Za-z0-9_.\-]*")
 
 
 class Named(Protocol):
-    """What a judgement is about: a view, or the calls of a recorded run."""
+    """Anything with node names that a property is checked on: a view, or the calls of a recorded run."""
 
     @property
-    def names(self) -> Sequence[str]: ...
+    def names(self) -> Sequence[str]:
+        """The names of all nodes."""
+        ...
+
     @property
-    def touched(self) -> Sequence[int]: ...
+    def touched(self) -> Sequence[int]:
+        """The indexes of the nodes that the last step changed."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
 class Property:
-    """A function of the user's that judges something, with its name and sentence.
+    """A user's checking function with its name and description.
 
-    look(...) -> None, a text, or a Detail.  place: where it is defined.
+    Attributes:
+        look: Returns None, a message or a `Detail`.
+        place: Where it is defined.
     """
 
     name: str
@@ -48,16 +55,22 @@ class Property:
     place: str
 
     def judged(self, view: Named, *subject: Any) -> Detail | None:
-        """What the function says, as a Detail.  Raises TargetError for an answer of another type."""
+        """Call the function, and return its result as a `Detail` or None.
+
+        Raises TargetError for other types.
+        """
         answer = self._asked(*subject)
         if answer is None or isinstance(answer, Detail):
             return answer
         if isinstance(answer, str) and answer:
-            return Detail(_named_in(answer, view) or _last(view), answer)
+            return Detail(_named_in(answer, view) or _touched_nodes(view), answer)
         raise TargetError(
             f"the invariant {self.name} returned {answer!r}"[:200],
             where=self.place,
-            remedy="return None while it holds, or a text (or Detail) that says what is wrong",
+            remedy=(
+                "return None while the property holds, or else a string (or Detail) that says "
+                "what is wrong"
+            ),
         )
 
     def outstanding(self, view: View) -> Detail | None:
@@ -75,7 +88,7 @@ class Property:
             return found
 
     def _asked(self, *subject: Any) -> Any:
-        """What the function returns; an `assert` that fails in it says what is wrong."""
+        """Call the function, turning a failed `assert` into a violation message."""
         try:
             return self.look(*subject)
         except AssertionError as error:
@@ -83,7 +96,7 @@ class Property:
             return said or f"this does not hold: {raised_line(error)}"
 
     def located(self, found: Detail | None, view: View) -> Detail | None:
-        """With what the function has read: it is asked once more.  A node that the text names counts more."""
+        """Add to a violation the fields and nodes that the function read, by calling it once more."""
         if found is None:
             return None
         reader = ReadView(view)
@@ -109,22 +122,23 @@ READ_MAX = 20  # fields that are kept of what a property has read
 
 
 def _named_in(text: str, view: Named) -> tuple[str, ...]:
-    """The nodes that a text names."""
+    """Return the nodes whose names occur in a message."""
     words = {word.rstrip(".-") for word in _WORD.findall(text)}
     return tuple(name for name in view.names if name in words)
 
 
-def _last(view: Named) -> tuple[str, ...]:
-    """The nodes of the last step."""
+def _touched_nodes(view: Named) -> tuple[str, ...]:
+    """Return the names of the nodes that the last step changed."""
     return tuple(view.names[node] for node in view.touched if node >= 0)
 
 
 def state_invariant(
     judge: Property, local: bool, premise: Callable[[View], bool] | None = None
 ) -> StateInvariant:
-    """A property of every reachable state, or of those where `premise` is true: look(view)."""
+    """Build an invariant that checks a property in every state, or in those where `premise` is true."""
 
     def look(view: View) -> Detail | None:
+        """Check the property on a view, if its premise holds."""
         if premise is not None and not premise(view):
             return None
         return judge.located(judge.judged(view, view), view)
@@ -134,27 +148,27 @@ def state_invariant(
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """An invariant that a function of the user's decides."""
+    """The base of invariants that wrap a user's function."""
 
     judge: Property
 
     @property
     def name(self) -> str:
-        """The first part of the fingerprint."""
+        """The invariant's name, which starts the fingerprint of its violations."""
         return self.judge.name
 
     @property
     def doc(self) -> str:
+        """The invariant's one-line description."""
         return self.judge.doc
 
 
 @dataclass(frozen=True, slots=True)
 class Transition(Judged):
-    """A property of two consecutive states of one node: look(before, now).
+    """An invariant on two consecutive observed states of one node.
 
-    before: what the node showed after the last step that it was up.  restarts: compare a node that came back
-    after a crash with what it was before the crash; otherwise it begins anew.
-    Raises TargetError where `observe` gives an object that changes, since before and now are then one.
+    With `restarts`, a restarted node is compared with its state before the crash. Raises TargetError if
+    `observe` returns the same mutable object each time.
     """
 
     restarts: bool = False
@@ -164,6 +178,7 @@ class Transition(Judged):
         return ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Check each changed node's new state against its previous one, which `memory` holds."""
         seen = [*memory] if memory else [None] * len(view.names)
         for node in view.touched:
             if node < 0:
@@ -176,8 +191,8 @@ class Transition(Judged):
                 continue
             if before is now and not Freezer().immutable(now):
                 raise TargetError(
-                    f"the transition {self.name} sees one object of {view.names[node]} before and "
-                    "after a step",
+                    f"the transition {self.name} sees the same mutable object of "
+                    f"{view.names[node]} before and after a step",
                     where=self.judge.place,
                     remedy="let observe return a new value, for example a NamedTuple",
                 )
@@ -190,19 +205,20 @@ class Transition(Judged):
 
 @dataclass(frozen=True, slots=True)
 class Quiescence(Judged):
-    """A property of every state in which no message can arrive and no timer can fire: look(view)."""
+    """An invariant that is checked whenever no message can arrive and no timer can fire."""
 
     local: bool = False
     at_rest: ClassVar[bool] = True
 
     def premise(self, view: View) -> bool:
-        """See `Conditional`."""
+        """Return whether the system is quiescent, so that the invariant applies."""
         return view.quiescent()
 
     def start(self) -> Memory:
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Check the property if the system is quiescent."""
         view.ask_every_step()
         if not view.quiescent():
             return memory, None
@@ -211,22 +227,19 @@ class Quiescence(Judged):
 
 @dataclass(frozen=True, slots=True)
 class ObservedHistory(Judged):
-    """A property of the clients' operations so far: look(operations), whenever one has ended.
-
-    The operations come from the `Journal` that a node shows as `history`; those that have not ended are among
-    them.
-    """
+    """An invariant on all client operations so far, including open ones, checked whenever one ends."""
 
     local: bool = False
 
     def premise(self, view: View) -> bool:
-        """See `Conditional`."""
+        """Return whether an operation has completed, so that the invariant applies."""
         return has_completed_operation(view)
 
     def start(self) -> Memory:
         return (), ()
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Read the new journal events and, if an operation has ended, check the whole history."""
         progress, known = memory
         progress, new = read_new_events(view, progress, history_of)
         if not new:
@@ -240,23 +253,24 @@ class ObservedHistory(Judged):
 
 @dataclass(frozen=True, slots=True)
 class CallProperty(Judged):
-    """A property of the calls between services so far: look(calls), whenever something happened to one."""
+    """An invariant on the calls between services, checked whenever one of them progresses."""
 
     local: bool = False
 
     def premise(self, view: View) -> bool:
-        """See `Conditional`."""
+        """Return whether any call has been made, so that the invariant applies."""
         return len(view.calls) > 0
 
     def start(self) -> Memory:
         return 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Check the property if the calls have changed since the last check."""
         calls = view.calls
         if calls.moment == memory:
             return memory, None
         return calls.moment, self.judge.judged(view, calls)
 
     def judged(self, calls: CallTree) -> Detail | None:
-        """What is wrong with the calls of a recorded run, which has no view."""
+        """Check the property on the calls of a recorded run, and return any violation."""
         return self.judge.judged(calls, calls)

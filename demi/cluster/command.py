@@ -51,7 +51,7 @@ CHECK_SECONDS = 60.0  # for these, where runs are slow
 
 def cluster(
     context: typer.Context,
-    action: Annotated[str, typer.Argument(help="start, worker, status or check.")],
+    action: Annotated[str, typer.Argument(help="The action: start, worker, status or check.")],
     address: Annotated[
         str, typer.Argument(help="The address of the scheduler, such as tcp://127.0.0.1:8786.")
     ] = "",
@@ -264,11 +264,13 @@ class RemoteHunt:
     keep: int
 
     def begin(self, folder: Path) -> Callable[[], Callable[[RunSpan], Block]]:
+        """Load the target on a worker, and return a factory of functions that each execute a span of runs."""
         from demi.fuzzer.run import blocks
 
         make = self.subject.load(folder)
 
         def work() -> Callable[[RunSpan], Block]:
+            """Build a world, and return the function that executes a span of runs in it."""
             subject = make()
             profile = replace(subject.target.profile(subject.config), steps=self.plan.steps)
             return blocks(subject, replace(self.plan, profile=profile), self.keep)
@@ -284,6 +286,7 @@ class RemoteExploration:
     partition: Partition
 
     def begin(self, folder: Path) -> Callable[[], Callable[[SubtreeTask], Part]]:
+        """Load the target on a worker, and return a factory of functions that each explore a subtree."""
         make = self.subject.load(folder)
         return lambda: self.partition.begin(make())
 
@@ -321,6 +324,7 @@ def describe_target(address: str, loaded: LoadedTarget, config: dict[str, Any]) 
 
 
 def _is_file(code: str) -> bool:
+    """Return whether a target is named by a file rather than by a module."""
     return code.endswith((".py", ".toml", *COMPOSE_SUFFIXES))
 
 
@@ -376,12 +380,14 @@ def require_dask() -> None:
 
 
 def _versions(target: Any) -> dict[str, str]:
+    """Return the versions of demi and of the target's packages, which workers must match."""
     from demi.scheduler.sources import versions_of
 
     return {"demi": __version__, **versions_of(target)}
 
 
 def _cluster(address: str, begin: Begin, loaded: LoadedTarget) -> Cluster[Any, Any]:
+    """Connect to a cluster, and send it the target's files."""
     require_dask()
     from demi.cluster.engine import Cluster
 

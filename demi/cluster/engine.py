@@ -132,6 +132,7 @@ class Cluster(Generic[Task, Answer]):
 
     @property
     def slots(self) -> int:
+        """How many tasks the cluster should have in progress at once."""
         with self._dask_errors():
             return TASKS_PER_THREAD * int(sum(self._client.nthreads().values()))
 
@@ -143,9 +144,11 @@ class Cluster(Generic[Task, Answer]):
 
     @property
     def tasks(self) -> list[Task]:
+        """The tasks that have been submitted and not yet answered."""
         return [task for task, _ in self._pending.values()]
 
     def submit(self, task: Task, tries: int = 1) -> None:
+        """Send a task to the cluster. `tries` counts the attempts, including this one."""
         with self._dask_errors():
             future = self._client.submit(perform, self._name, task, pure=False)
         self._pending[future] = task, tries
@@ -162,6 +165,7 @@ class Cluster(Generic[Task, Answer]):
         return {worker: _unwrap_result(future) for worker, future in futures.items()}
 
     def answers(self, seconds: float) -> list[tuple[Task, Answer | Killed]]:
+        """Wait up to `seconds` for finished tasks, and return them with their results."""
         try:
             found = [self._done.get(timeout=seconds)]
         except queue.Empty:
@@ -173,6 +177,7 @@ class Cluster(Generic[Task, Answer]):
         return [answer for future in found for answer in self._received(future)]
 
     def _received(self, future: Any) -> list[tuple[Task, Answer | Killed]]:
+        """Return the result of a finished future, or resubmit its task if the worker was lost."""
         task, tries = self._pending.pop(future)
         if future.status == "finished":
             with self._dask_errors():
@@ -194,8 +199,9 @@ class Cluster(Generic[Task, Answer]):
             raise self._gone_error() from error
 
     def _gone_error(self) -> EngineGone:
+        """Build the error for a cluster that has stopped responding."""
         return EngineGone(
-            f"the cluster at {self._address} no longer answers, or loses its workers",
+            f"the cluster at {self._address} has stopped responding, or keeps losing its workers",
             where="--on",
             remedy=f"see demi cluster status {self._address}",
         )
@@ -212,6 +218,7 @@ class Processes(WorkerPlugin):
         self._is_finished = False
 
     def setup(self, worker: Worker) -> None:
+        """Write the target's files into a folder on this Dask worker."""
         folder = Path(worker.local_directory, f"demi-{id(self)}")
         for name, content in self._files.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -220,6 +227,7 @@ class Processes(WorkerPlugin):
         self._folder = folder
 
     def teardown(self, worker: Worker) -> None:
+        """Stop this search's idle child processes on the worker."""
         self._is_finished = True
         while self._idle:
             self._idle.pop().__exit__(None, None, None)
@@ -242,6 +250,7 @@ class Processes(WorkerPlugin):
                 pool.__exit__(None, None, None)
 
     def _start(self) -> Workers[Any, Any]:
+        """Start a child process for running tasks, with the target's hash seed."""
         may_have_children()
         os.environ[VARIABLE] = self._hash_seed  # for the processes that start from now on
         return Workers(1, partial(forking, partial(self._begin, self._folder)), "spawn")
@@ -263,6 +272,7 @@ def perform(name: str, task: Any) -> tuple[Exception | None, Any]:
 
 
 def _unwrap_result(future: Any) -> Any:
+    """Return a task's result, or raise the error that the task returned."""
     error, answer = future.result()
     if error is not None:
         raise error

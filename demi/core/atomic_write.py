@@ -106,5 +106,6 @@ def finish(part: Path, whole: Path) -> None:
 
 
 def _install(staged: Path, path: Path) -> None:
+    """Copy a staged file to its destination atomically."""
     with replacing(path) as part, staged.open("rb") as source, part.open("wb") as destination:
         shutil.copyfileobj(source, destination)

@@ -47,11 +47,19 @@ class CallMessage(Protocol):
     """A message of a call. `kind` is `REQUEST` or `RESPONSE`, and `call` is the call's id."""
 
     @property
-    def label(self) -> str: ...
+    def label(self) -> str:
+        """The message's label, such as `POST /buy` or `200 POST /buy`."""
+        ...
+
     @property
-    def call(self) -> str: ...
+    def call(self) -> str:
+        """The id of the call that the message belongs to."""
+        ...
+
     @property
-    def kind(self) -> str: ...
+    def kind(self) -> str:
+        """Whether it is a `REQUEST` or a `RESPONSE`."""
+        ...
 
 
 class Note(NamedTuple):
@@ -361,6 +369,7 @@ class CallTree(Calls):
         return status_of(str(said.get("status", ""))), said.get("body", said.get("message"))
 
     def _apply_connection_note(self, what: str, call: Call | None) -> None:
+        """Record that a connection of a call was refused or broken."""
         if call is not None and what == REFUSED:
             call.refused += 1
         elif call is not None and not call.status:
@@ -369,6 +378,7 @@ class CallTree(Calls):
     def _apply_request_note(
         self, what: str, sender: int, receiver: int, message: CallMessage
     ) -> None:
+        """Record that a call's request was sent, arrived or was hit by a fault."""
         call = self._by_id.get(message.call) or self._add_call(message, sender, receiver)
         if what == ARRIVED:
             call.served.append(self.moment)
@@ -377,6 +387,7 @@ class CallTree(Calls):
             call.faults.append(what)
 
     def _add_call(self, message: CallMessage, caller: int, server: int) -> Call:
+        """Create a call for a request, under the parent that its id implies."""
         parent = self._by_id.get(message.call.rpartition("/")[0])
         call = Call(message, self.names[caller], self.names[server], parent, self._read)
         call.sent = self.moment
@@ -387,6 +398,7 @@ class CallTree(Calls):
     def _apply_response_note(
         self, what: str, sender: int, receiver: int, message: CallMessage
     ) -> None:
+        """Record that a call's response was sent, arrived or was hit by a fault."""
         if not is_answer(message.label):
             return
         status = status_of(message.label)

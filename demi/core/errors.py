@@ -108,6 +108,7 @@ class DemiError(Exception):
 
 
 def _rebuild(kind: type[DemiError], what: str, where: str, remedy: str) -> DemiError:
+    """Recreate an error when it is unpickled."""
     return kind(what, where=where, remedy=remedy)
 
 

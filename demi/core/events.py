@@ -24,9 +24,12 @@ class _KindMeta(EnumMeta):
     """Gives a helpful error for `Kind.DELAY` and other faults that have no kind of their own."""
 
     def __getattr__(cls, name: str) -> Any:
+        """Raise an AttributeError that explains how to create faults."""
         if name.startswith("_"):
             raise AttributeError(name)
-        known = "faults are functions, as demi.crash(node) or demi.delay(client, server)"
+        known = (
+            "create faults with functions, such as demi.crash(node) or demi.delay(client, server)"
+        )
         raise AttributeError(f"{cls.__name__} has no {name}: {known}")
 
 
@@ -162,6 +165,7 @@ class External:
     among: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
     def __post_init__(self) -> None:
+        """Raise UsageError if the kind, nodes and label do not fit together."""
         if not isinstance(self.kind, Kind) or not _are_names(self.nodes):
             raise _wrong_type(self)
         if self.kind not in EXTERNAL_KINDS:
@@ -175,7 +179,8 @@ class External:
             )
         if (self.kind == Kind.INJECT) != (_INPUT_NAME.fullmatch(self.label) is not None):
             raise UsageError(
-                f"{self.kind.name.lower()} may not have the label {self.label[:40]!r}",
+                f"an event of the kind {self.kind.name.lower()} may not have the label "
+                f"{self.label[:40]!r}",
                 remedy="only inputs have a label: a letter or _, followed by letters, digits, _, . or -",
             )
 
@@ -193,6 +198,7 @@ class External:
 
 
 def _are_names(nodes: object) -> bool:
+    """Return whether a value is a tuple of strings."""
     return isinstance(nodes, tuple) and all(isinstance(node, str) for node in nodes)
 
 
@@ -328,6 +334,7 @@ class Program:
     items: tuple[Item, ...] = ()
 
     def externals(self) -> Iterator[External]:
+        """Yield the program's external events, without its waits and nudges."""
         return (item for item in self.items if isinstance(item, External))
 
 

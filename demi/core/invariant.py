@@ -137,6 +137,7 @@ WORD, LEFT = 10, 40  # the minimum widths of the label column and of the request
 
 
 def _cut(text: str, width: int) -> str:
+    """Truncate a text to `width` characters, ending it with an ellipsis."""
     return text if len(text) <= width else text[: width - 1] + "…"
 
 
@@ -248,6 +249,7 @@ class NodeView:
         return self._state is not None
 
     def __getattr__(self, field: str) -> Any:
+        """Read a field of the node's observed state. Raises NoField if it is missing or the node is down."""
         if field.startswith("__"):  # probed by Python itself, as in copy and pickle
             raise AttributeError(field)
         state = self._require_state(field)
@@ -259,6 +261,7 @@ class NodeView:
         raise self._unknown_field_error(field, state)
 
     def __getitem__(self, key: Any) -> Any:
+        """Read a field by name, or a tuple element by position. Raises NoField if it is missing."""
         state = self._require_state(key)
         if isinstance(state, Mapping):
             if key in state:
@@ -274,6 +277,7 @@ class NodeView:
         return f"<{self._name} {self._state!r}>" if self else f"<{self._name} down>"
 
     def _require_state(self, field: object) -> Any:
+        """Return the node's observed state, or raise NoField if the node is down."""
         if self._state is None:
             raise NoField(
                 f"{field!r} of {self._name} was read while {self._name} is not up",
@@ -284,6 +288,7 @@ class NodeView:
         return self._state
 
     def _unknown_field_error(self, field: object, state: Any) -> NoField:
+        """Build the error for a field that the node does not expose, with a suggestion."""
         known = _fields(state)
         remedy = (
             f"{nearest(str(field), known)}; use @target.observe to expose a property or method"
@@ -470,6 +475,7 @@ class _ReadNode(NodeView):
         self._read = read
 
     def _require_state(self, field: object) -> Any:
+        """Record that a field is read, and return the node's state."""
         key = self._name, str(field)
         self._read.pop(key, None)  # move it to the end
         self._read[key] = None
@@ -484,6 +490,7 @@ class ViewWrapper(View):
         self.names, self.touched = view.names, view.touched
 
     def state(self, node: int) -> Any:
+        """Return a node's observed state from the wrapped view."""
         return self._view.state(node)
 
     def run_facts(self) -> RunFacts:
@@ -497,9 +504,11 @@ class ViewWrapper(View):
 
     @property
     def calls(self) -> CallTree:
+        """The calls between services, from the wrapped view."""
         return self._view.calls
 
     def moment(self, whole: bool = True) -> Moment | None:
+        """Return the wrapped view's current `Moment`, for livelock detection."""
         return self._view.moment(whole)
 
 
@@ -511,6 +520,7 @@ class ReadView(ViewWrapper):
         self.read: dict[tuple[str, str], None] = {}
 
     def __getitem__(self, name: str) -> NodeView:
+        """Return a node by name, as a view that records which fields are read."""
         found = self._view[name]
         return _ReadNode(found._name, found._state, self.read)
 
@@ -523,6 +533,7 @@ class RunningOnlyView(ViewWrapper):
     """A view in which a node whose program has finished is down, like one that has crashed."""
 
     def state(self, node: int) -> Any:
+        """Return a node's observed state, or None if its program has finished."""
         return None if node in self._view.finished_nodes() else self._view.state(node)
 
 
@@ -532,6 +543,7 @@ def is_quiescent(enabled: Sequence[Event]) -> bool:
 
 
 def _fields(state: Any) -> list[str]:
+    """Return the public field names of an observed state."""
     if isinstance(state, Mapping):
         return [str(key) for key in state]
     named = getattr(state, "_fields", None) or [
@@ -551,10 +563,14 @@ class Invariant(Protocol):
     """
 
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The invariant's name, which starts the fingerprint of its violations."""
+        ...
 
     @property
-    def doc(self) -> str: ...
+    def doc(self) -> str:
+        """A one-line description of the invariant."""
+        ...
 
     def start(self) -> Memory:
         """Return the initial memory, which must be immutable."""
@@ -593,7 +609,9 @@ class Conditional(Protocol):
     """
 
     @property
-    def premise(self) -> Callable[[View], bool] | None: ...
+    def premise(self) -> Callable[[View], bool] | None:
+        """The function that says whether the invariant applies to a view, or None if it always does."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -619,6 +637,7 @@ class StateInvariant:
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Apply the invariant's function to the view, leaving the memory unchanged."""
         return memory, self.look(view)
 
     def permuted(self, memory: Memory, where: Sequence[int]) -> Memory:

@@ -827,6 +827,7 @@ def forwarder(module: str) -> Callable[[str], Any]:
     """Return a module-level `__getattr__` that finds the definitions that have left `module`."""
 
     def find(name: str) -> Any:
+        """Import and return a definition that has moved out of this module."""
         if name not in NAMES.get(module, ()):
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
         home, _, new_name = NAMES[module][name].partition(":")

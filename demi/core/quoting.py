@@ -25,6 +25,7 @@ _SCRIPTS = "\u0600"  # Arabic, the first script that needs joiners; those before
 
 @lru_cache(maxsize=4096)
 def _classify(character: str) -> int:
+    """Classify a character as a visible letter, a combining mark, a joiner or hidden."""
     if character in _JOINERS:
         return JOINER
     if not character.isprintable() or character in _FILLERS:

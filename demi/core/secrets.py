@@ -139,6 +139,7 @@ class Masker:
             self.learn_data(list(data.values()))
 
     def _learn_header(self, name: str, value: str) -> None:
+        """Remember the secret in a header's value: its cookie values, or its credentials."""
         if name.endswith("cookie"):
             cookies = _COOKIE.finditer(value)
             self._learn(match[3] for match in cookies if match[2].lower() not in _COOKIE_ATTRIBUTES)
@@ -146,6 +147,7 @@ class Masker:
             self._learn([_AUTH_SCHEME.sub("", value, count=1)])
 
     def _learn(self, values: Iterable[object]) -> None:
+        """Remember those values as secrets that are strings long enough to be distinctive."""
         for value in values:
             is_distinct = isinstance(value, str) and len(value) >= MIN_DISTINCT_LENGTH
             if is_distinct and value not in self._secrets:
@@ -167,6 +169,7 @@ class Masker:
         return masked
 
     def _mask(self, data: Any, key: str) -> Any:
+        """Mask the secrets in JSON data recursively. `key` is the key under which `data` is stored."""
         if isinstance(data, str):
             return MASK if key in self._fields or data in self._short_passwords else self.text(data)
         if type(data) in (list, tuple):
@@ -186,6 +189,7 @@ class Masker:
         """Build the replacements: first for known values, then for positions in raw text."""
 
         def any_of(texts: Iterable[str]) -> str:
+            """Return a regular expression that matches any of the texts, longest first."""
             return "|".join(map(re.escape, sorted(texts, key=lambda text: (-len(text), text))))
 
         rules = []

@@ -81,6 +81,7 @@ def offer(
     draws: list[int] = []
 
     def recording_draw(bound: int) -> int:
+        """Draw a random number below `bound`, and record it."""
         draws.append(below(bound))
         return draws[-1]
 
@@ -166,6 +167,7 @@ class Profile:
 
 
 def _is_range(given: object) -> bool:
+    """Return whether a value is a pair of non-negative integers in ascending order."""
     match given:
         case (int(low), int(high)):
             return 0 <= low <= high
@@ -511,6 +513,7 @@ def find(own: Mapping[str, object], group: str, name: str, kind: str, where: str
 
 
 def _entry_points(group: str) -> dict[str, str]:
+    """Return the `module:attribute` of each installed entry point in a group, by name."""
     from importlib.metadata import entry_points  # slow to import, and built-in names do not need it
 
     return {point.name: point.value.split(" ")[0] for point in entry_points(group=group)}

@@ -58,6 +58,7 @@ def _guess_encoding(data: bytes) -> str:
 
 
 def _decode_as_windows_1252(error: UnicodeError) -> tuple[str, int]:
+    """Decode invalid UTF-8 bytes as Windows-1252; this is a codec error handler."""
     if not isinstance(error, UnicodeDecodeError):
         raise error
     part = error.object[error.start : error.end]
@@ -100,6 +101,7 @@ def read_loosely(path: Path, kind: type[DemiError] = TraceError) -> tuple[str, s
 
 
 def _decompress(data: bytes) -> bytes:
+    """Decompress gzip data, up to the size limit. Raises ValueError if it is corrupt."""
     import gzip  # imported lazily to keep start-up fast
     import io
     import zlib

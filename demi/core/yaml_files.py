@@ -43,6 +43,7 @@ class Tagged(NamedTuple):
 
 @functools.cache
 def _loader(compose: bool) -> Any:
+    """Return the PyYAML loader class for YAML 1.2, or for Compose's dialect."""
     import yaml
 
     class Loader(yaml.SafeLoader):  # type: ignore[misc]
@@ -62,11 +63,13 @@ def _loader(compose: bool) -> Any:
 
 
 def _construct_int(loader: Any, node: Any) -> int:
+    """Parse a YAML 1.2 integer, in which a leading zero does not mean octal."""
     text = loader.construct_scalar(node)
     return int(text, 0) if text[:2] in ("0o", "0x") else int(text)
 
 
 def _construct_compose_int(loader: Any, node: Any) -> int:
+    """Parse an integer as Compose does, with underscores and with a leading zero for octal."""
     text = loader.construct_scalar(node).replace("_", "")
     octal = re.fullmatch(r"([-+]?)0([0-7]+)", text)
     if octal is not None:
@@ -75,6 +78,7 @@ def _construct_compose_int(loader: Any, node: Any) -> int:
 
 
 def _construct_tagged(tag: str, loader: Any, node: Any) -> Tagged:
+    """Construct a value that has Compose's `!reset` or `!override` tag."""
     plain = {"scalar": loader.construct_scalar, "sequence": loader.construct_sequence}
     if node.id == "mapping":
         return Tagged(tag, loader.construct_mapping(node, deep=True))

@@ -71,6 +71,7 @@ class Site:
     pages: Environment = field(init=False)
 
     def __post_init__(self) -> None:
+        """Set up the template environment, with automatic escaping."""
         loader = PackageLoader("demi.dashboard", "pages")
         self.pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
         self.pages.filters["day"] = lambda at: time.strftime("%Y-%m-%d %H:%M", time.gmtime(at))
@@ -114,16 +115,21 @@ def create(site: Site) -> Starlette:
     """Build the web application."""
 
     def as_get(handler: Page) -> Callable[[Request], Response]:
+        """Adapt a page function to a GET endpoint."""
         return lambda request: handler(site, request)
 
     def as_post(handler: Change) -> Callable[[Request], Awaitable[Response]]:
+        """Adapt a form handler to a POST endpoint."""
+
         async def handle(request: Request) -> Response:
+            """Parse the posted form, and run the handler in a thread."""
             fields = await form(request)
             return await run_in_threadpool(handler, site, request, fields)
 
         return handle
 
     async def stream_news(request: Request) -> Response:
+        """Respond with the stream of server-sent status updates."""
         return StreamingResponse(news(site, request), media_type="text/event-stream")
 
     routes = [
@@ -174,6 +180,7 @@ def findings(site: Site, request: Request) -> Response:
         names = table.targets(store)
 
     def address(**changed: object) -> str:
+        """Return the URL of the findings list with some filter parameters changed."""
         chosen = {"target": wanted.target, "state": wanted.state, "words": wanted.words, **changed}
         return "/?" + urlencode({name: value for name, value in chosen.items() if value})
 
@@ -315,6 +322,7 @@ def compare(site: Site, request: Request) -> Response:
 
 
 def _ending(trace: Trace) -> str:
+    """Describe in a few words whether and how a trace ends in a violation."""
     found = trace.violation
     return f"violates {found.fingerprint}" if found else "has no violation"
 

@@ -142,6 +142,7 @@ class Hunts:
         return self.started[-1]
 
     def _check(self, target: str) -> None:
+        """Raise UsageError unless the target is a known name or a file inside the project."""
         if target in self.names:
             return
         file = self.root / target.rpartition(":")[0] if ":" in target else self.root / target
@@ -227,7 +228,7 @@ class Asker:
         except subprocess.TimeoutExpired:
             return Answer(problem=f"no answer within {SECONDS:.0f} s")
         except msgspec.MsgspecError:
-            return Answer(problem=f"the target ended its process with {done.returncode}")
+            return Answer(problem=f"the target's process exited with code {done.returncode}")
         if answer.path:
             kept = Path(answer.path).with_name(f"instead-{len(self.runs) + 1}.jsonl")
             self.runs.append((Path(answer.path).replace(kept), f"{event} in place of step {step}"))

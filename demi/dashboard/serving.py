@@ -110,6 +110,7 @@ class Guard:
         self._token = token
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Reject a request that is not allowed, or pass it on and add the security headers."""
         if scope["type"] != "http":
             return
         refused = self._rejection(scope)
@@ -118,6 +119,7 @@ class Guard:
             return
 
         async def send_with_headers(message: MutableMapping[str, Any]) -> None:
+            """Send an ASGI message, adding the security headers to a response that lacks them."""
             if message["type"] == "http.response.start":
                 known = {name for name, _ in message["headers"]}
                 more = {name.encode(): value.encode() for name, value in HEADERS.items()}
@@ -156,8 +158,10 @@ class Guard:
         return _forbidden("open the address that demi serve printed; it ends with a token")
 
     def _is_token(self, given: str) -> bool:
+        """Compare a given token with the server's, in constant time."""
         return hmac.compare_digest(given.encode(), self._token.encode())
 
 
 def _forbidden(why: str) -> Response:
+    """Return a 403 response with the reason."""
     return PlainTextResponse(f"refused: {why}\n", 403, HEADERS)

@@ -200,6 +200,7 @@ def _shorten(statements: Sequence[Statement]) -> list[Statement]:
 
 
 def _describe_responses(label: str, results: Sequence[HttpResult | None]) -> Iterator[Row]:
+    """Yield a report row with the request and the response of each result."""
     for result in results:
         if result is not None:
             yield label, result.asked or result.operation, describe_response(result)

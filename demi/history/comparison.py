@@ -69,6 +69,8 @@ class _Name(NamedTuple):
 
 
 class _Time(NamedTuple):
+    """A timestamp found at `path`, which is compared within a tolerance."""
+
     path: str
     seconds: float
 
@@ -81,6 +83,8 @@ class _Items(NamedTuple):
 
 
 class _Text(NamedTuple):
+    """A string, parsed into literal words, tokens and timestamps."""
+
     parts: list[_Node]
 
 
@@ -161,6 +165,7 @@ class Comparison:
 
     @staticmethod
     def _rows(tree: Mapping[str, _Node], name: str) -> list[_Node]:
+        """Return the parsed elements of the named part, or [] if it is not a list."""
         node = tree.get(name)
         return node.nodes if isinstance(node, _Items) else []
 
@@ -177,6 +182,7 @@ class Comparison:
         return literal
 
     def _parse(self, value: Any, path: str) -> _Node:
+        """Parse a JSON value into a tree in which ids, tokens and times are marked for lenient comparison."""
         value, generated = decode_json(value), self._allowed.generated
         if isinstance(value, Mapping):
             if not generated.is_map(value, path):
@@ -200,11 +206,13 @@ class Comparison:
         return repr(value)
 
     def _parse_key(self, key: str, path: str) -> _Node:
+        """Parse a dictionary key, which may be the id of a new row."""
         if _is_number(key) and int(key) in self._any_new_id:
             return _Name(_kind_of_path(path), int(key))
         return self._parse_text(key, f"{path}{{}}")
 
     def _parse_number(self, number: float, path: str) -> _Node:
+        """Classify a number as a duration, a new id, a timestamp or a plain value."""
         name = _field_of(path)
         if _DURATION_FIELD.search(name):
             return _ANYTHING
@@ -242,6 +250,7 @@ class Comparison:
         return next((guess for guess in guesses if guess in self._documents[1]), "")
 
     def _parse_text(self, text: str, path: str) -> _Node:
+        """Split a string into timestamps and words, unless it is the id of a new row."""
         if _is_number(text) and (new_id := self._as_new_id(int(text), path)):
             return new_id
         parts: list[_Node] = []
@@ -255,6 +264,7 @@ class Comparison:
         return _Text([*parts, *self._parse_words(text[start:], path)])
 
     def _parse_words(self, text: str, path: str) -> list[_Node]:
+        """Parse text without timestamps, marking generated tokens and the new ids in links."""
         if path in self._literal_words:
             return [*self._mask_tokens(text, path)]
         if self._any_new_id and _LINK.fullmatch(text):
@@ -283,6 +293,7 @@ class Comparison:
             yield self._as_token(token, path)
 
     def _as_token(self, token: str, path: str) -> _Node:
+        """Return a generated word as a named token, or as a wildcard if it is short or a digest."""
         name = _field_of(path)
         # A digest of the time recurs, or does not, depending on whether the clock has moved.
         follows_clock = self._allowed.seeded and path in self._allowed.generated.uncontrolled
@@ -292,6 +303,7 @@ class Comparison:
         return _Name("token", token)
 
     def _note_time(self, path: str, seconds: float) -> _Time:
+        """Record a timestamp for grouping, and return its tree node."""
         self._times[path].append(seconds)
         return _Time(path, seconds)
 
@@ -308,6 +320,7 @@ class Comparison:
     # ---- from trees to canonical text
 
     def _render(self, node: _Node, labels: Mapping[_Name, str], ordered: bool = False) -> str:
+        """Render a parsed tree as a canonical string, with ids and tokens replaced by their labels."""
         if isinstance(node, str):
             return node
         if isinstance(node, _Name):
@@ -329,6 +342,7 @@ class Comparison:
         labels: dict[_Name, str] = {}
 
         def colour(description: str) -> str:
+            """Return the label for a description, creating a new one on first use."""
             return colours.setdefault(description, f"#{len(colours)}")
 
         for _ in range(REFINEMENT_ROUNDS):
@@ -395,6 +409,7 @@ def _is_number(text: str) -> bool:
 
 
 def _is_table_like(path: str) -> bool:
+    """Return whether a path names a table rather than something inside one of its rows."""
     return path.startswith(TABLE) and "[" not in path
 
 
@@ -409,6 +424,7 @@ def _kind_of_path(path: str) -> str:
 
 
 def _read_timestamp(text: str) -> float | None:
+    """Parse an ISO or HTTP date into Unix seconds, or return None."""
     try:
         time = datetime.fromisoformat(text) if text[0].isdecimal() else parsedate_to_datetime(text)
         return time.replace(tzinfo=time.tzinfo or UTC).timestamp()

@@ -268,11 +268,13 @@ class _CycleSearch:
                     yield 2 * other + 1, edge
 
     def _is_allowed(self, edge: Edge) -> bool:
+        """Return whether the kind of cycle being searched may use this edge."""
         if edge.real_time:
             return self._real_time and (edge.kind in self._kinds or edge.kind == RT)
         return edge.kind in self._kinds
 
     def _is_allowed_rw(self, edge: Edge) -> bool:
+        """Return whether this is an rw edge that the cycle may use."""
         return edge.kind == RW and (self._real_time or not edge.real_time)
 
     def _find_any_cycle(self, members: Sequence[int]) -> _Path:
@@ -327,6 +329,7 @@ class _CycleSearch:
     def _reconstruct_path(
         self, parents: Mapping[int, tuple[int, Edge]], start: int, end: int
     ) -> _Path:
+        """Follow the parent links back from `end`, and return the path from `start`."""
         path: _Path = []
         vertex = end
         while not path or vertex != start:
@@ -338,6 +341,7 @@ class _CycleSearch:
 def _describe_cycle(
     transactions: Sequence[Operation], name: str, cycle: _Path, edge_texts: Mapping[str, str]
 ) -> Anomaly:
+    """Build the anomaly for a cycle, with one line of explanation for each edge."""
     if cycle[0][1].kind == TO:
         cycle = [*cycle[1:], cycle[0]]
     found: _Path = []

@@ -39,6 +39,8 @@ def read_forms(text: str, limit: int = 0) -> list[tuple[int, Any]]:
 
 
 class _Reader:
+    """A parser for one EDN text, which tracks line numbers for error messages."""
+
     def __init__(self, text: str) -> None:
         self._text = text
         self._line, self._counted = 1, 0
@@ -103,6 +105,7 @@ class _Reader:
         return self._line
 
     def _build_collection(self, kind: str, parts: list[Any], position: int) -> Any:
+        """Build a set, tuple or dictionary from the parsed items of a collection."""
         parts = _without_skipped(parts)
         if kind == "#{":
             return frozenset(hashable(part) for part in parts)
@@ -118,6 +121,7 @@ class _Reader:
             }
 
     def _parse_atom(self, text: str) -> Any:
+        """Convert an atom to an integer, a float or a name, and cache the result."""
         if re.fullmatch(r"[+-]?\d{1,400}N?", text):
             value: Any = int(text.removesuffix("N"))
         elif re.fullmatch(r"[+-]?\d+(\.\d*)?([eE][+-]?\d+)?M?", text):

@@ -85,6 +85,7 @@ def learn_generated(pairs: Sequence[tuple[Document, Document, bool]]) -> Generat
 def _learn_path(
     learned: GeneratedValues, path: str, plain: Counter[Any], variant: Counter[Any], reseeded: bool
 ) -> None:
+    """Record how the values at one path differ between two equal runs: as words, times or numbers."""
     changed = [*(plain - variant), *(variant - plain)]
     if any(isinstance(value, str) for value in changed):
         before, after = _count_words(plain), _count_words(variant)
@@ -101,6 +102,7 @@ def _learn_path(
 
 
 def _count_words(values: Counter[Any]) -> Counter[str]:
+    """Count the words in all string values of a multiset."""
     words = Counter[str]()
     for value, count in values.items():
         if isinstance(value, str):
@@ -134,6 +136,7 @@ _KEYS = "{keys}"
 
 
 def _collect(document: Document, learned: GeneratedValues) -> dict[str, Counter[Any]]:
+    """Return the multiset of leaf values at each path of a document."""
     bags = defaultdict[str, Counter[Any]](Counter)
     for name, value in document.items():
         for path, leaf in walk_leaves(value, name, learned):

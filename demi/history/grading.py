@@ -130,6 +130,7 @@ class _RunGrader:
         self._has_state = all(result.status for result in self._results.values()) or bool(seen.then)
 
     def grade(self, variants: Sequence[int]) -> Anomaly | None:
+        """Return None if a sequential order explains the run, or else the anomaly for the nearest order."""
         if any(map(self._matches_exactly, possible_orders(self._seen, ()))):
             return None
         best: tuple[tuple[int, ...], Anomaly] | None = None
@@ -156,6 +157,9 @@ class _RunGrader:
         return best[1]
 
     def _candidates(self, variants: Sequence[int]) -> Iterator[tuple[Order, int]]:
+        """Yield the (order, variant) pairs to compare with: full orders, then those without refused
+        requests.
+        """
         for variant in variants:
             yield from ((order, variant) for order in possible_orders(self._seen, ()))
         idle = [*filter(self._may_have_done_nothing, self._results)]
@@ -164,6 +168,7 @@ class _RunGrader:
                 yield from ((order, PLAIN) for order in possible_orders(self._seen, omitted))
 
     def _matches_exactly(self, order: Order) -> bool:
+        """Return whether a sequential order gives the same outcome, without allowing for generated values."""
         expected = self._runs.get(order)
         if [*map(_status, self._seen.at_once)] != [*map(_status, expected.at_once)]:
             return False
@@ -201,6 +206,7 @@ class _RunGrader:
         return not any(self._takes_effect(position, order) for order in alike)
 
     def _executed_write(self, position: int) -> bool:
+        """Return whether the request at `position` ran an SQL statement that changed a table."""
         own = (entry for entry in self._seen.statements if entry.request == position)
         return any(entry.changed and written_tables(entry.sql) for entry in own)
 
@@ -217,6 +223,7 @@ class _RunGrader:
     # ---- the differences from one candidate
 
     def _find_differences(self, order: Order, expected: ServiceRun) -> list[Difference]:
+        """List how the run differs from one sequential order, in its state and in its responses."""
         comparison = self._runs.compare(self._seen, expected, order)
         stored = state_names(self._seen, expected) if self._has_state else []
         state = [
@@ -238,6 +245,7 @@ class _RunGrader:
     def _describe_state(
         self, name: str, comparison: Comparison, expected: ServiceRun
     ) -> list[Difference]:
+        """Describe how one table, variable or outgoing channel differs from the sequential run."""
         # The keys of a variable are often data, which would make its place too narrow to accept.
         fields = [] if name.startswith(MEMORY) else comparison.differing_fields(name)
         if name.startswith(MEMORY):
@@ -268,6 +276,7 @@ class _RunGrader:
     def _compare_reads(
         self, comparison: Comparison, expected: ServiceRun, stored: Sequence[str]
     ) -> Iterator[Difference]:
+        """Yield the differences in the responses to the final reads."""
         names = read_names(self._scenario) if self._has_state else []
         unlike = comparison.differing(names, stored)
         for name, seen, other in zip(names, self._seen.then, expected.then, strict=False):
@@ -291,10 +300,12 @@ class _RunGrader:
         comparison: Comparison,
         unlike: Sequence[str],
     ) -> Iterator[Difference]:
+        """Yield the differences in the status and body of one concurrent request's response."""
         seen, other = self._results[position], expected.at_once[position]
         operation, name = seen.operation, response_name(self._scenario, position)
 
         def about_status(grade: Grade, text: str) -> Difference:
+            """Build a difference in this request's status code."""
             return Difference(grade, f"status of {operation}", text, request=position)
 
         if seen.is_error and not self._fails_sequentially(position):
@@ -336,12 +347,14 @@ class _RunGrader:
         )
 
     def _responds_as_if_alone(self, position: int) -> bool:
+        """Return whether a request got the response that it gets alone, when it does take effect."""
         alone = (position,)
         comparison = self._runs.compare(self._seen, self._runs.get(alone), alone)
         is_alike = comparison.has_same_shape(response_name(self._scenario, position))
         return is_alike and self._takes_effect(position, alone)
 
     def _fails_sequentially(self, position: int) -> bool:
+        """Return whether a request ends in a server error in some sequential order."""
         results = (self._runs.get(order).at_once[position] for order in self._all_orders)
         return any(result is not None and result.is_error for result in results)
 
@@ -396,6 +409,7 @@ def _compare_identifiers(run: ServiceRun, first: int, second: int) -> dict[str, 
 
 
 def _identifiers(body: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the name and value of each identifying field in a response body, up to one level deep."""
     for name, value in body.items() if isinstance(body, Mapping) else ():
         if isinstance(value, Mapping) and not prefix:
             yield from _identifiers(value, f"{name}.")
@@ -426,8 +440,10 @@ def _status(result: HttpResult | None) -> int | None:
 
 
 def _read_statuses(run: ServiceRun) -> list[int]:
+    """Return the status codes of a run's final reads."""
     return [result.status for result in run.then if not result.is_state]
 
 
 def _content(run: ServiceRun, name: str) -> Any:
+    """Return the final content of the named piece of state, or None."""
     return next((result.body for result in run.then if result.operation == name), None)

@@ -171,6 +171,7 @@ def _group_by_shared_keys(operations: Sequence[Operation]) -> list[int]:
     parents = list(range(len(operations)))
 
     def find_root(index: int) -> int:
+        """Return the representative of a transaction's group, compressing the path."""
         while parents[index] != index:
             parents[index] = index = parents[parents[index]]
         return index
@@ -258,6 +259,7 @@ def has_completed_operation(view: View, read: Read = history_of) -> bool:
 def _with_progress(
     progress: tuple[_Progress, ...], node: int, now: _Progress
 ) -> tuple[_Progress, ...]:
+    """Return the per-node progress with one node's entry replaced."""
     return (*progress[:node], now, *progress[node + 1 :])
 
 
@@ -280,6 +282,7 @@ class _HistoryInvariant:
         return has_completed_operation(view, self.read)
 
     def start(self) -> Any:
+        """Return the initial memory: no events read, and no checker state."""
         return (), ()
 
 
@@ -301,6 +304,9 @@ class Linearizable(_HistoryInvariant):
     read: Read = history_of
 
     def check(self, view: View, memory: Any) -> tuple[Any, Detail | None]:
+        """Feed the new journal events to the checker of each key, and report the first inexplicable
+        result.
+        """
         progress, keys = memory
         progress, events = read_new_events(view, progress, self.read)
         if not events:
@@ -317,6 +323,7 @@ class Linearizable(_HistoryInvariant):
         return (progress, keys), None
 
     def _apply_event(self, key: _Key, node: str, event: ClientEvent) -> tuple[_Key, Detail | None]:
+        """Update one key's checker with a client event, and return it with any violation."""
         sweep = key.sweep
         if event.type == INVOKE:
             if event.f not in self.model.functions:
@@ -362,6 +369,7 @@ class Transactional(_HistoryInvariant):
     read: Read = history_of
 
     def check(self, view: View, memory: Any) -> tuple[Any, Detail | None]:
+        """Add the new journal events and, if a transaction has ended, check the history for anomalies."""
         progress, so_far = memory
         progress, events = read_new_events(view, progress, self.read)
         if not events:

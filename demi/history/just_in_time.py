@@ -121,6 +121,7 @@ class Sweep:
 
     @property
     def states(self) -> list[Any]:
+        """The distinct states that the object may currently be in."""
         return list(dict.fromkeys(configuration[0] for configuration in self.configurations))
 
     def free_slot(self) -> int:
@@ -225,6 +226,7 @@ class Sweep:
         return Sweep(self.model, tuple(found), self._pending_without(slot), self.unknown), steps
 
     def _pending_without(self, slot: int) -> tuple[PendingOperation, ...]:
+        """Return the pending operations except the one in `slot`."""
         return tuple([operation for operation in self.pending if operation.slot != slot])
 
     def _matches_prediction(
@@ -286,6 +288,7 @@ class Sweep:
 def _without_slot(
     predictions: tuple[tuple[int, Any], ...], slot: int
 ) -> tuple[tuple[int, Any], ...]:
+    """Return the predicted results except the one for `slot`."""
     return (
         tuple([prediction for prediction in predictions if prediction[0] != slot])
         if predictions

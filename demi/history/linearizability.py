@@ -100,6 +100,7 @@ class _Search:
         self._furthest = (0, 0)  # the position and entry of the latest return reached
 
     def run(self, steps: int) -> SearchedOrders:
+        """Search for a linearization, backtracking as needed, for at most `steps` steps."""
         left, size = steps, len(self._operations)
         visited = Visited(len(self._kinds))
         state, base, window, used = self._model.initial, 0, 0, 0
@@ -197,6 +198,7 @@ class _Search:
             following[left], before[right] = right, left
 
     def _relink(self, call: int) -> None:
+        """Put a call and its return back into the list, undoing `_unlink`."""
         following, before = self._next, self._previous
         for entry in (call + 1, call):
             following[before[entry]] = before[following[entry]] = entry

@@ -25,13 +25,24 @@ class Model(Protocol):
     """
 
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The name by which `--model` selects this model."""
+        ...
+
     @property
-    def functions(self) -> frozenset[str]: ...
+    def functions(self) -> frozenset[str]:
+        """The names of the model's operations."""
+        ...
+
     @property
-    def pure(self) -> frozenset[str]: ...
+    def pure(self) -> frozenset[str]:
+        """The operations that never change the state."""
+        ...
+
     @property
-    def initial(self) -> Any: ...
+    def initial(self) -> Any:
+        """The object's initial state."""
+        ...
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
         """Apply the operation `f`, and return the new state and the result. May raise `Refused`."""
@@ -77,6 +88,7 @@ class Register:
     initial: Any = None
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+        """Apply a read, write or compare-and-set, and return the new state and the result."""
         if f == "read":
             return state, state
         if f == "write":
@@ -87,9 +99,11 @@ class Register:
         return new, None
 
     def agrees(self, f: str, answer: Any, told: Any) -> bool:
+        """Return whether the client's result `told` matches the model's `answer`. Only reads have one."""
         return f != "read" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+        """Return the writes whose value no operation observed."""
         return _unobserved_writes("write", operations, self.pure)
 
 
@@ -103,6 +117,7 @@ class KeyValue:
     initial: Any = None
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+        """Apply a get, put, append or delete, and return the new state and the result."""
         if f == "get":
             return state, state
         if f == "append" and state not in (None, ""):
@@ -110,9 +125,13 @@ class KeyValue:
         return (None if f == "delete" else argument), None
 
     def agrees(self, f: str, answer: Any, told: Any) -> bool:
+        """Return whether the client's result `told` matches the model's `answer`, taking None and
+        "" as equal.
+        """
         return f != "get" or answer == told or (answer in (None, "") and told in (None, ""))
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+        """Return the puts whose value nobody read, unless the history contains appends."""
         known = list(operations)
         if any(one.f == "append" for one in known):
             return frozenset()  # a value could be observed as part of a longer one
@@ -129,14 +148,17 @@ class Queue:
     initial: Any = ()
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+        """Apply an enqueue or dequeue, and return the new state and the result."""
         if f == "enqueue":
             return (*state, argument), None
         return (state[1:], state[0]) if state else (state, None)
 
     def agrees(self, f: str, answer: Any, told: Any) -> bool:
+        """Return whether the client's result `told` matches the model's `answer`. Only dequeues have one."""
         return f != "dequeue" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+        """Return no operations: an unobserved enqueue may still matter."""
         return frozenset()  # an unread element still hides those behind it
 
 
@@ -150,16 +172,19 @@ class Set:
     initial: Any = frozenset()
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+        """Apply an add, remove or read, and return the new state and the result."""
         if f == "read":
             return state, state
         return (state | {argument} if f == "add" else state - {argument}), None
 
     def agrees(self, f: str, answer: Any, told: Any) -> bool:
+        """Return whether the elements that a client read, `told`, equal the model's `answer` as a set."""
         if f != "read" or told is None:
             return f != "read" or not answer
         return isinstance(told, (tuple, frozenset)) and answer == frozenset(told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+        """Return the adds whose element no read observed."""
         return _unobserved_writes("add", operations, self.pure)
 
 
@@ -173,12 +198,15 @@ class Counter:
     initial: Any = 0
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+        """Apply an add or read, and return the new state and the result."""
         return (state, state) if f == "read" else (state + argument, None)
 
     def agrees(self, f: str, answer: Any, told: Any) -> bool:
+        """Return whether the client's result `told` matches the model's `answer`. Only reads have one."""
         return f != "read" or bool(answer == told)
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+        """Return no operations: every add may affect a later read."""
         return frozenset()  # every addition affects the sum
 
 

@@ -172,6 +172,7 @@ class Journal:
         return bool(self._open)
 
     def _end(self, kind: str, value: Any, process: str) -> None:
+        """Record the completion of a client's open operation. Raises ContractError if it has none."""
         begun = next((pending for pending in self._open if pending.process == process), None)
         if begun is None:
             raise ContractError(

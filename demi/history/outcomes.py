@@ -99,6 +99,7 @@ class ScenarioRuns:
         return self._state_changes[before, after]
 
     def _learn(self, orders: tuple[Order, ...]) -> GeneratedValues:
+        """Find the generated values by repeating these orders, with caching. Raises UnsteadyScenario."""
         if orders not in self._generated:
             pairs = []
             for order in orders:
@@ -156,6 +157,7 @@ def _drop_common_rows(tables: Sequence[list[Any]]) -> list[list[Any]]:
 
 
 def _statuses(run: ServiceRun) -> list[int | None]:
+    """Return the status codes of all responses of a run."""
     responses = (result for result in run.then if not result.is_state)
     return [
         None if result is None else result.status

@@ -75,6 +75,7 @@ def recognize_race(statements: Sequence[tuple[str, str]]) -> Pattern | None:
 
 
 def _attempts(statements: Sequence[tuple[str, str]]) -> Iterator[_Attempt]:
+    """Yield each unlocked read together with a later write of the same request."""
     for write_at, (request, write) in enumerate(statements):
         for read_at, (reader, read) in enumerate(statements[:write_at]):
             is_plain_read = _SELECT.match(read) and not _LOCKING.search(read)
@@ -83,6 +84,7 @@ def _attempts(statements: Sequence[tuple[str, str]]) -> Iterator[_Attempt]:
 
 
 def _classify(first: _Attempt, second: _Attempt) -> Pattern | None:
+    """Return the race pattern that two interleaved read-then-write attempts form, or None."""
     tables = written_tables(first.write)
     if not (
         tables & read_tables(second.read) and written_tables(second.write) & read_tables(first.read)
@@ -104,6 +106,7 @@ def _is_check(read: str) -> bool:
 
 
 def _classify_updates(first: _Attempt, second: _Attempt) -> Pattern | None:
+    """Classify two read-then-UPDATE attempts on the same table, or return None if no pattern fits."""
     earlier, later = _UPDATE.match(first.write), _UPDATE.match(second.write)
     read = _SELECT.match(second.read)
     if earlier is None or later is None or read is None:
@@ -130,4 +133,5 @@ def _words(sql: str) -> set[str]:
 
 
 def _shape(condition: str) -> set[str]:
+    """Return the names in a WHERE condition, ignoring its numbers."""
     return {word for word in _words(condition) if not word.isdecimal()}

@@ -30,6 +30,7 @@ def read_tables(sql: str) -> set[str]:
 
 
 def _plain_name(name: str) -> str:
+    """Return a table name in lower case, without its schema and quotes."""
     return name.rpartition(".")[2].strip('"`[]').lower()
 
 

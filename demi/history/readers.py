@@ -87,6 +87,7 @@ def recorded_history(trace: Trace) -> list[ClientEvent]:
 
 
 def _event_from_trace(event: Mapping[str, Any], node: str, line: int) -> ClientEvent:
+    """Convert a journal entry of a trace to a client event, naming the client after its node."""
     process = str(event["process"] or "")
     return ClientEvent(
         node if process in ("", node) else f"{node}/{process}", str(event["type"]),
@@ -122,6 +123,7 @@ def detect_format(text: str) -> str:
 
 
 def _parse_log(text: str) -> Iterator[ClientEvent]:
+    """Yield the client events in a Jepsen text log, skipping its other lines."""
     in_log = _IN_LOG.search(text) is not None
     for line_number, line in lines_of(text):
         if not _SOME_TYPE.search(line):
@@ -146,6 +148,7 @@ def _parse_log(text: str) -> Iterator[ClientEvent]:
 
 
 def _parse_edn(text: str) -> Iterator[ClientEvent]:
+    """Yield the client events of an EDN history."""
     forms = read_forms(text)
     if len(forms) == 1 and isinstance(forms[0][1], tuple):
         forms = [(forms[0][0], one) for one in forms[0][1]]
@@ -194,6 +197,7 @@ FORMS: dict[str, Callable[[str], Iterable[ClientEvent]]] = {
 
 
 def _event_from_mapping(data: Mapping[Any, Any], line_number: int) -> ClientEvent:
+    """Convert a parsed map or object to a client event. Raises TraceError if a field is missing."""
     value = hashable(data.get("value"))
     f = data.get("f")
     if f is None and _is_transaction(value):
@@ -201,7 +205,9 @@ def _event_from_mapping(data: Mapping[Any, Any], line_number: int) -> ClientEven
     missing = [key for key, one in (("type", data.get("type")), ("f", f)) if one is None]
     if missing:
         known = ", ".join(map(str, data)) or "nothing"
-        raise _line_error(line_number, f"an operation has no {missing[0]!r}; it has {known}", "")
+        raise _line_error(
+            line_number, f"an operation lacks the key {missing[0]!r}; it has {known}", ""
+        )
     process = data.get("process")
     return ClientEvent(
         "" if process is None else _normalize_name(process), str(data["type"]), str(f), value,
@@ -238,6 +244,7 @@ def _with_invocations(events: list[ClientEvent]) -> Iterator[ClientEvent]:
 
 
 def _split_key(event: ClientEvent) -> ClientEvent:
+    """Split an event's [key value] pair into its `key` and `value` fields."""
     if event.value is None and event.type != INVOKE:
         return event
     if not isinstance(event.value, tuple) or len(event.value) != 2:
@@ -259,7 +266,10 @@ def _validate_sequence(events: Iterable[ClientEvent]) -> Iterator[ClientEvent]:
         begun = open_.get(event.process)
         if event.type == INVOKE:
             if begun is not None:
-                what = f"process {event.process} begins {event.f!r} within its operation of line {begun.at}"
+                what = (
+                    f"process {event.process} begins {event.f!r} before its operation of line "
+                    f"{begun.at} has ended"
+                )
                 raise _line_error(event.at, what, "")
             open_[event.process] = event
         else:
@@ -271,7 +281,10 @@ def _validate_sequence(events: Iterable[ClientEvent]) -> Iterator[ClientEvent]:
                     remedy=nearest(event.process, open_) or _FORMAT_HINT,
                 )
             if begun.f != event.f:
-                what = f"process {event.process} ends {event.f!r} within {begun.f!r} of line {begun.at}"
+                what = (
+                    f"process {event.process} ends {event.f!r}, but it began {begun.f!r} on line "
+                    f"{begun.at}"
+                )
                 raise _line_error(event.at, what, "")
             del open_[event.process]
             if event.type == "info":  # the operation stays pending, so this is a new client
@@ -283,5 +296,6 @@ def _validate_sequence(events: Iterable[ClientEvent]) -> Iterator[ClientEvent]:
 
 
 def _line_error(line_number: int, what: str, line: str) -> TraceError:
+    """Build the TraceError for a line of a history file, quoting its start."""
     shown = f": {line.strip()[:60]}" if line else ""
     return TraceError(what + shown, where=f"line {line_number}", remedy=_FORMAT_HINT)

@@ -100,6 +100,7 @@ class _CachedSequentialRuns:
         self._known: dict[tuple[tuple[int, ...], int], tuple[HttpResult, ...]] = {}
 
     def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
+        """Run a scenario sequentially in the given order, or take the result from the cache."""
         requests = (*program.first, *(program.at_once[index] for index in order), *program.then)
         key = tuple(recorded["at"] for recorded in requests), how
         if key not in self._known:
@@ -170,6 +171,7 @@ class HistoryJudge:
             raise UnsteadyService
 
     def _find_unreproducible(self, before: Requests, part: HistoryPart) -> AnsweredRequest | None:
+        """Return a recorded request whose status no order reproduces, or None."""
         program, seen = _as_scenario(before, part.at_once, part.then)
         statuses: dict[int, set[int]] = {}
         for order in [(), *possible_orders(seen, ())]:
@@ -190,6 +192,7 @@ class HistoryJudge:
         )
 
     def _check(self, first: Requests, at_once: Requests, then: Requests) -> SerialViolation | None:
+        """Return why no order explains these requests, or None. Raises UnsteadyService."""
         why = self._judge.explain(*_as_scenario(first, at_once, then))
         if why is None and self._judge.unsteady:
             raise UnsteadyService
@@ -197,6 +200,7 @@ class HistoryJudge:
 
 
 def _as_scenario(*parts: Requests) -> tuple[Scenario, ServiceRun]:
+    """Convert the setup, concurrent and final recorded requests to a scenario and its outcome."""
     first, at_once, then = (tuple(recorded.request for recorded in part) for part in parts)
     responses = [tuple(recorded.answer for recorded in part) for part in parts]
     return Scenario(first, at_once, then), ServiceRun(responses[0], responses[1], responses[2])

@@ -133,6 +133,7 @@ class ServiceRun:
 
 
 def _fields(result: HttpResult | None) -> list[Any] | None:
+    """Return the fields of a result as a list, for JSON."""
     return None if result is None else [getattr(result, name) for name in result.__slots__]
 
 

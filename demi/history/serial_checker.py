@@ -49,11 +49,14 @@ REFUSALS = (409, 423, 425, 429, 503)  # statuses that say: nothing was done, try
 
 
 class SerialChecker:
-    """Asks serial runs of a service what a run may give.
+    """Checks concurrent runs of a service against its sequential runs.
 
-    run: makes them; each is made once.  known: what `evidence` of an earlier judge said, which then needs no
-    runs.  runs: made so far.  unsteady: programs about which nothing can be said, as equal serial runs of
-    them gave other statuses.
+    Attributes:
+        run: Makes a sequential run. Each is made only once.
+        known: The `evidence` of an earlier checker, which replaces those runs.
+        runs: The cache of sequential runs.
+        unsteady: The scenarios that cannot be checked, because equal sequential runs gave different
+            statuses.
     """
 
     def __init__(self, run: SerialRun | None, known: Mapping[str, Any] | None = None) -> None:
@@ -63,11 +66,13 @@ class SerialChecker:
         self.unsteady: set[str] = set()
 
     def is_unsteady(self, program: Scenario) -> bool:
-        """Is it one about which nothing can be said?"""
+        """Return whether a scenario cannot be checked, because its sequential runs are nondeterministic."""
         return program_key(program) in self.unsteady
 
     def explain(self, program: Scenario, seen: ServiceRun) -> SerialViolation | None:
-        """None where some order gives what was seen, or nothing can be said; else why none does."""
+        """Return why no sequential order gives the observed run; None if one does or the check is
+        impossible.
+        """
         key = program_key(program)
         if key in self.unsteady or len(program.at_once) > AT_ONCE_MAX:
             return None
@@ -80,13 +85,17 @@ class SerialChecker:
             if not learnt:
                 break
             why = self._search(program, seen, ())
-        if why is None or self._hurried(program, seen) or self._refused(program, seen):
+        if (
+            why is None
+            or self._fits_back_to_back(program, seen)
+            or self._fits_without_refused(program, seen)
+        ):
             return None
         why.sort(key=lambda one: -one.depth)
-        return SerialViolation(program, seen, tuple(why), self._kind(program, seen, why))
+        return SerialViolation(program, seen, tuple(why), self._classify(program, seen, why))
 
-    def _kind(self, program: Scenario, seen: ServiceRun, why: Sequence[OrderMismatch]) -> str:
-        """What is worst: an error that no order gives, a wrong state, or answers that exclude each other."""
+    def _classify(self, program: Scenario, seen: ServiceRun, why: Sequence[OrderMismatch]) -> str:
+        """Classify a violation as a server error, a wrong final state or incompatible responses."""
         serial = [self.serial(program, one.order, PLAIN) for one in why]
         for at, one in enumerate(seen.at_once):
             if is_error(one) and not any(is_error(run.at_once[at]) for run in serial):
@@ -103,7 +112,10 @@ class SerialChecker:
         return self.runs.get(scenario, order, variant)
 
     def _learn(self, program: Scenario, orders: Iterable[tuple[int, ...]]) -> bool | None:
-        """Look for generated values in these orders: were there more?  None: statuses differ as well."""
+        """Find generated values by repeating these orders.
+
+        Returns whether new ones were found, or None if even the statuses differ.
+        """
         places = self._generated.setdefault(program_key(program), set())
         before = len(places)
         for order in sorted(orders):
@@ -121,7 +133,9 @@ class SerialChecker:
     def _search(
         self, program: Scenario, seen: ServiceRun, out: Sequence[int], how: int = PLAIN
     ) -> list[OrderMismatch] | None:
-        """None if an order without the requests `out` explains the run; else why each does not."""
+        """Return None if some order without the requests `out` explains the run, or else each
+        order's mismatch.
+        """
         generated = self._generated.setdefault(program_key(program), set())
         wrong: list[tuple[int, ...]] = []  # how orders begin that differ before their end
         why = []
@@ -144,12 +158,12 @@ class SerialChecker:
                 return None
         return why
 
-    def _hurried(self, program: Scenario, seen: ServiceRun) -> bool:
-        """Does it fit where work that goes on behind an answer is overtaken by the next request?"""
+    def _fits_back_to_back(self, program: Scenario, seen: ServiceRun) -> bool:
+        """Return whether an order explains the run if background work may overlap the next request."""
         return self._search(program, seen, (), BACK_TO_BACK) is None
 
-    def _refused(self, program: Scenario, seen: ServiceRun) -> bool:
-        """Does it fit if requests that were refused have done nothing?"""
+    def _fits_without_refused(self, program: Scenario, seen: ServiceRun) -> bool:
+        """Return whether an order explains the run if some refused requests had no effect."""
         refused = [i for i, one in enumerate(seen.at_once) if one and one.status in REFUSALS]
         return any(
             self._search(program, seen, out) is None
@@ -161,8 +175,8 @@ class SerialChecker:
 def _pairs(
     one: ServiceRun, other: ServiceRun, order: Sequence[int]
 ) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
-    """The answers of two runs beside each other: what came first, in this order, what was found then."""
-    yield from _beside(one.first, other.first)
+    """Pair up the results of two runs: the setup, the concurrent requests in `order`, and the final state."""
+    yield from _zip_results(one.first, other.first)
     yield from ((one.at_once[at], other.at_once[at]) for at in order)
     if not one.then:
         return
@@ -170,7 +184,7 @@ def _pairs(
     there = {
         answer.operation: answer for answer in other.then if answer.operation.startswith(TABLE)
     }
-    yield from _beside(
+    yield from _zip_results(
         one.then[: len(one.then) - len(tables)], other.then[: len(other.then) - len(there)]
     )
     for answer in tables:  # one that is made at first use may be missing, which is as good as empty
@@ -178,8 +192,9 @@ def _pairs(
     yield from ((replace(answer, body=[]), answer) for answer in there.values())
 
 
-def _beside(
+def _zip_results(
     some: Sequence[HttpResult], others: Sequence[HttpResult]
 ) -> Iterator[tuple[HttpResult | None, HttpResult | None]]:
+    """Pair up two sequences of results, padding the shorter one with None."""
     for at in range(max(len(some), len(others))):
         yield some[at] if at < len(some) else None, others[at] if at < len(others) else None

@@ -17,7 +17,7 @@ _LINK = re.compile(r"(https?://[^/\s]+)?(/[\w.~%-]*)+(\?\S*)?")
 
 
 def find_differences(one: Any, other: Any, place: str, found: set[str]) -> None:
-    """Places where two answers to the same requests differ.  A table whose keys do is `PLACE{}`."""
+    """Add to `found` the paths at which two JSON values differ. Differing keys are recorded as `PATH{}`."""
     if isinstance(one, dict) and isinstance(other, dict):
         if one.keys() != other.keys():
             found.add(place + "{}")
@@ -31,16 +31,17 @@ def find_differences(one: Any, other: Any, place: str, found: set[str]) -> None:
 
 
 Goals = tuple[Any, ...]
-"""What is left to compare: (seen, serial, place, other goals), or () for nothing.
+"""The comparisons still to do, as a linked list (seen, sequential, path, rest), or ().
 
-A place that ends with `*` is that of two lists whose parts may be in any order."""
+A path that ends in `*` denotes two lists whose elements may be in any order.
+"""
 
 
 class RunMatcher:
-    """One run against one serial run, answer by answer; names that correspond do so in all of them.
+    """Matches a run against one sequential run, response by response, with one consistent renaming of ids.
 
-    Lists in another order may fit in many ways, so an answer that does not fit can be due to how an earlier
-    one was fitted: then all are compared again together.
+    Unordered lists can match in several ways, so after a mismatch all responses are matched again
+    together.
     """
 
     def __init__(self, generated: set[str]) -> None:
@@ -52,8 +53,8 @@ class RunMatcher:
         self._tries = 0
 
     def also(self, seen: HttpResult, serial: HttpResult) -> bool:
-        """Does this fit as well?  True also where it would take too long to find out."""
-        if _says_gone(seen) and (_says_gone(serial) or serial.status == UNKNOWN):
+        """Return whether one more pair of responses also matches. Too costly a search counts as a match."""
+        if _is_deleted(seen) and (_is_deleted(serial) or serial.status == UNKNOWN):
             return True
         if seen.status != serial.status:
             return False
@@ -63,7 +64,7 @@ class RunMatcher:
         try:
             if self._solve((*goal, ())):
                 return True
-            if not self._alone(*goal):
+            if not self._matches_alone(*goal):
                 return False
             self._undo(0)
             goals: Goals = ()
@@ -73,8 +74,8 @@ class RunMatcher:
         except _TooManyWaysError:
             return True
 
-    def _alone(self, seen: Any, serial: Any, place: str) -> bool:
-        """Would it fit if nothing else had to?"""
+    def _matches_alone(self, seen: Any, serial: Any, place: str) -> bool:
+        """Return whether two values match when no other renamings constrain them."""
         other = RunMatcher(self._generated)
         other._tries = self._tries
         try:
@@ -83,7 +84,7 @@ class RunMatcher:
             self._tries = other._tries
 
     def _solve(self, goals: Goals) -> bool:
-        """Does everything fit?  What was bound on the way stays bound only if so."""
+        """Return whether all goals match, by backtracking. New renamings are kept only on success."""
         begin = len(self._bound)
         while goals:
             self._tries += 1
@@ -91,7 +92,7 @@ class RunMatcher:
                 raise _TooManyWaysError
             seen, serial, place, goals = goals
             if place[-1:] == "*":
-                if self._any_order(seen, serial, place, goals):
+                if self._match_unordered(seen, serial, place, goals):
                     return True
             elif isinstance(seen, dict) and isinstance(serial, dict):
                 if seen.keys() == serial.keys():
@@ -111,7 +112,10 @@ class RunMatcher:
             return False
         return True
 
-    def _any_order(self, seen: list[Any], serial: list[Any], place: str, goals: Goals) -> bool:
+    def _match_unordered(
+        self, seen: list[Any], serial: list[Any], place: str, goals: Goals
+    ) -> bool:
+        """Return whether two lists match in some order, such that the remaining goals also match."""
         if len(seen) != len(serial):
             return False
         left, unlike = list(serial), []
@@ -125,7 +129,9 @@ class RunMatcher:
         inside = place[:-1] + "[]"
         fits: dict[int, list[int]] = {}  # what has few ways to fit comes first
         for at in unlike:
-            fits[at] = [n for n, one in enumerate(serial) if self._alone(seen[at], one, inside)]
+            fits[at] = [
+                n for n, one in enumerate(serial) if self._matches_alone(seen[at], one, inside)
+            ]
             if not fits[at]:
                 return False
         at = min(fits, key=lambda one: len(fits[one]), default=0)
@@ -137,12 +143,13 @@ class RunMatcher:
         return False
 
     def _undo(self, begin: int) -> None:
+        """Remove all renamings made after the first `begin`."""
         for there, back in self._bound[begin:]:
             del self._there[there], self._back[back]
         del self._bound[begin:]
 
     def _bind(self, kind: str, seen: Any, serial: Any) -> bool:
-        """Let a name of one run stand for one of the other, from now on."""
+        """Map an id of one run to an id of the other, and return whether that is consistent."""
         there, back = (kind, seen), (kind, serial)
         if there in self._there or back in self._back:
             return bool(self._there.get(there) == serial and self._back.get(back) == seen)
@@ -151,7 +158,7 @@ class RunMatcher:
         return True
 
     def _same(self, seen: Any, serial: Any, place: str) -> bool:
-        """Two values that have no parts."""
+        """Return whether two scalar values match, allowing for generated values and renumbered rows."""
         field = place.rpartition(".")[2]
         if place in self._generated:
             if isinstance(seen, str) and isinstance(serial, str):
@@ -160,7 +167,7 @@ class RunMatcher:
         if isinstance(seen, bool) or isinstance(serial, bool):
             return seen is serial
         if isinstance(seen, int) and isinstance(serial, int) and _NUMBERED.search(field):
-            return self._bind(_thing(place, field), seen, serial)
+            return self._bind(_id_namespace(place, field), seen, serial)
         if isinstance(seen, str) and isinstance(serial, str) and _LINK.fullmatch(seen):
             one, other = re.split(r"(\d+)", seen), re.split(r"(\d+)", serial)
             return one[::2] == other[::2] and all(
@@ -169,7 +176,7 @@ class RunMatcher:
         return bool(seen == serial)
 
     def _same_text(self, seen: str, serial: str) -> bool:
-        """Times say nothing.  In a sentence or page, only long words may have been generated."""
+        """Return whether two generated strings match, ignoring timestamps and renaming long tokens."""
         seen, serial = (_TIME.sub("TIME", one) for one in (seen, serial))
         if seen == serial:
             return True
@@ -185,8 +192,8 @@ class RunMatcher:
 UNKNOWN = 401  # what who has deleted himself is answered
 
 
-def _says_gone(answer: HttpResult) -> bool:
-    """Two that delete the same thing may both be told that they did."""
+def _is_deleted(answer: HttpResult) -> bool:
+    """Return whether a DELETE response means that the object is gone, whoever deleted it."""
     return answer.operation.startswith("DELETE ") and (
         200 <= answer.status < 300 or answer.status in (404, 410)
     )
@@ -196,14 +203,11 @@ SHORT_WORD = 4  # letters: too short to be a token
 
 
 class _TooManyWaysError(Exception):
-    """The comparison is given up."""
+    """Matching is abandoned, because unordered lists can be paired in too many ways."""
 
 
-def _thing(place: str, field: str) -> str:
-    """Of what a number of a row is one.
-
-    Columns name tables (`user_id`, `users`); in answers, each place has numbers of its own.
-    """
+def _id_namespace(place: str, field: str) -> str:
+    """Return the namespace of an id: the table that its column refers to, or else its path."""
     if not place.startswith(TABLE):
         return place
     word = re.sub(r"_?(ids?|pk|Id|ID)$", "", field)

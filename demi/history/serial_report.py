@@ -18,10 +18,12 @@ from demi.history.serial import (
 
 
 class OrderMismatch(NamedTuple):
-    """Why an order does not explain a run.
+    """The first difference between a run and one sequential order.
 
-    seen, serial: the first answers that differ, None where there is none.  in_state: they are no answers to
-    requests at once, but what is found then.  depth: how many answers did not.
+    Attributes:
+        seen, serial: The two results that differ; None for a missing one.
+        in_state: Whether they belong to the final state rather than to a concurrent request.
+        depth: How many results matched before.
     """
 
     order: tuple[int, ...]
@@ -36,7 +38,7 @@ STATE, ERROR, ANSWERS = "wrong state", "error", "answers"
 
 @dataclass(frozen=True, slots=True)
 class SerialViolation:
-    """No order gives what was seen.  why: the first difference of each order, the nearest miss first."""
+    """A run that no sequential order explains. `why` has each order's mismatch, the nearest miss first."""
 
     program: Scenario
     seen: ServiceRun
@@ -45,17 +47,17 @@ class SerialViolation:
 
     @property
     def key(self) -> str:
-        """What tells it from other defects of the service: its kind and the operations at once."""
+        """The part of the fingerprint that identifies this bug: its kind and the concurrent operations."""
         return (
             f"{self.kind}: {' + '.join(sorted({one['operation'] for one in self.program.at_once}))}"
         )
 
     @property
     def text(self) -> str:
-        """One line."""
+        """A one-line description of the violation."""
         told = [one for one in self.seen.at_once if one is not None]
         if self.kind == ERROR:
-            worst = max(told, key=_badness)
+            worst = max(told, key=_severity)
             said = f"is answered {worst.status} only" if worst.status else "gets no answer"
             return f"{worst.operation} {said} beside another request"
         if self.kind == STATE:
@@ -63,24 +65,26 @@ class SerialViolation:
         return "no order of the requests gives these answers"
 
     def lines(self, width: int = 0) -> list[str]:
-        """The rows as lines; see `as_columns`."""
+        """Format the report rows as aligned lines; see `as_columns`."""
         return as_columns(self.rows, width)
 
     @property
     def rows(self) -> list[tuple[str, str, str]]:
-        """What came first, at once and then, and what orders give instead."""
-        rows = [("first", *_told(one)) for one in self.seen.first]
-        rows += [("at once", *_told(one)) for one in self.seen.at_once if one is not None]
+        """The report: the setup, concurrent and final responses, and what sequential orders give instead."""
+        rows = [("first", *_format_exchange(one)) for one in self.seen.first]
+        rows += [
+            ("at once", *_format_exchange(one)) for one in self.seen.at_once if one is not None
+        ]
         shown = next((one for one in self.why if one.in_state == (self.kind == STATE)), self.why[0])
         if shown.in_state and shown.seen is not None:
-            asked, _ = _told(shown.seen)
-            rows.append(("then", asked, _said(shown.seen, shown.serial)))
+            asked, _ = _format_exchange(shown.seen)
+            rows.append(("then", asked, _format_response(shown.seen, shown.serial)))
         asked_at_once = self.program.at_once
         two = len(asked_at_once) == len({one["operation"] for one in asked_at_once}) == 2
         orders: dict[tuple[str, str], str] = {}  # what is found instead -> after which order
         for one in self.why:
             if one.serial is not None and one.depth == self.why[0].depth:
-                told = _told(one.serial)[0], _said(one.serial, one.seen)
+                told = _format_exchange(one.serial)[0], _format_response(one.serial, one.seen)
                 names = (asked_at_once[at]["operation"] for at in one.order)
                 orders.setdefault(told, ", then ".join(names))
         for (asked, answer), order in list(orders.items())[: ORDERS_SHOWN if two else 1]:
@@ -94,24 +98,26 @@ TEXT_MAX = 500  # characters of a request or an answer that a trace tells of
 ORDERS_SHOWN = 2  # two requests have no more
 
 
-def _badness(answer: HttpResult) -> int:
+def _severity(answer: HttpResult) -> int:
+    """Rank a response by its status code, with a missing response as the worst."""
     return answer.status or 1000
 
 
 def is_error(answer: HttpResult | None) -> bool:
+    """Return whether a request ended in a server error or got no response."""
     return answer is not None and not 0 < answer.status < 500
 
 
-def _told(answer: HttpResult) -> tuple[str, str]:
-    """The request and its answer, for people."""
-    return answer.asked or answer.operation, _said(answer, None)
+def _format_exchange(answer: HttpResult) -> tuple[str, str]:
+    """Format a request and its response for the report."""
+    return answer.asked or answer.operation, _format_response(answer, None)
 
 
-def _said(answer: HttpResult, other: HttpResult | None) -> str:
-    """An answer, without the parts that another one has as well."""
+def _format_response(answer: HttpResult, other: HttpResult | None) -> str:
+    """Format a response in one line, without the parts that it shares with `other`."""
     body = answer.body
     if other is not None and other.status == answer.status:
-        body = _unlike(body, other.body)
+        body = _differing_parts(body, other.body)
     said = (
         ""
         if body is None
@@ -122,11 +128,11 @@ def _said(answer: HttpResult, other: HttpResult | None) -> str:
     return f"{answer.status} {said}".rstrip() if answer.status else "no answer"
 
 
-def _unlike(one: Any, other: Any) -> Any:
-    """The rows and fields that differ; all of it where none does."""
+def _differing_parts(one: Any, other: Any) -> Any:
+    """Return the rows and fields of `one` that differ from `other`, or all of it if none do."""
     if isinstance(one, dict) and isinstance(other, dict):
         differ = {
-            name: _unlike(value, other.get(name))
+            name: _differing_parts(value, other.get(name))
             for name, value in one.items()
             if value != other.get(name)
         }
@@ -135,15 +141,14 @@ def _unlike(one: Any, other: Any) -> Any:
         new = [value for value in one if value not in other]
         old = [value for value in other if value not in one]
         if len(new) == len(old) == 1:
-            return _unlike(new[0], old[0])
+            return _differing_parts(new[0], old[0])
         return new or one
     return one
 
 
 def refused_since(rows: Sequence[tuple[str, str, str]], run: ServiceRun) -> str:
-    """What the service does not take any more, so that its run says nothing of an earlier one; else "".
-
-    rows: of the earlier run, as `Unexplained.rows`.
+    """Describe a request that succeeded in an earlier run's report `rows` but is now rejected, or
+    return "".
     """
     for part, label, answers in (("first", SETUP, run.first), ("at once", CONCURRENT, run.at_once)):
         before = [told.partition(" ")[0] for word, _, told in rows if word in (part, label)]
@@ -155,7 +160,7 @@ def refused_since(rows: Sequence[tuple[str, str, str]], run: ServiceRun) -> str:
         if len(refused) > len(now) - (len(taken) if part == "first" else 1):
             one = refused[0]
             asked = one.asked or one.operation
-            return f"{asked[:200]} is answered {one.status} now, and was answered {taken[0]}"
+            return f"{asked[:200]} now gets status {one.status}, but it got {taken[0]} when it was recorded"
     return ""
 
 

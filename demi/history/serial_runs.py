@@ -75,6 +75,7 @@ class SequentialRuns:
         return replace(run, then=tuple(map(self._share_state, run.then)))
 
     def _share_state(self, result: HttpResult) -> HttpResult:
+        """Return a piece of state with its rows, or its value, replaced by shared equal objects."""
         if result.operation.startswith(MEMORY):
             if self._latest_variables.get(result.operation) != result:
                 self._latest_variables[result.operation] = result
@@ -100,6 +101,7 @@ def possible_orders(seen: ServiceRun, omitted: Sequence[int]) -> Iterator[Order]
     }
 
     def respects_real_time(order: Order) -> bool:
+        """Return whether no request comes after one that was sent only after it had finished."""
         return not any(
             0 < results[later].answered < results[earlier].sent
             for index, earlier in enumerate(order)
@@ -107,6 +109,7 @@ def possible_orders(seen: ServiceRun, omitted: Sequence[int]) -> Iterator[Order]
         )
 
     def arrival(position: int) -> tuple[float, int]:
+        """Return a sort key that orders requests by when their responses arrived."""
         return results[position].answered or float("inf"), results[position].sent
 
     return filter(respects_real_time, permutations(sorted(results, key=arrival)))

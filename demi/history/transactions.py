@@ -124,6 +124,7 @@ class Writers:
     def _describe_read(
         self, name: str, reader: int, writer: int | None, key: Any, value: Any, what: str
     ) -> Anomaly:
+        """Build the anomaly for a transaction that read an impossible value."""
         operation = self._operations[reader]
         both = (operation,) if writer is None else (operation, self._operations[writer])
         return Anomaly(name, both, f"{operation.text} read {brief(value)} in {brief(key)}, {what}")

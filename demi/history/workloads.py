@@ -159,6 +159,7 @@ class ListAppend:
         up_to_date: dict[Any, dict[int, None]] = {}
 
         def link(source: int | None, target: int | None, kind: str, key: Any, value: Any) -> None:
+            """Add a dependency edge between two distinct, known transactions."""
             if source is not None and target is not None and source != target:
                 graph.add(source, target, Edge(kind, key, value))
 
@@ -222,6 +223,7 @@ class RwRegister:
                 writes.clear()
 
     def _add_transaction(self, transaction: Operation) -> None:
+        """Record a transaction's external reads and final writes, and any internal inconsistency."""
         found: dict[Any, Any] = {}
         reads: dict[Any, Any] = {}
         writes: dict[Any, Any] = {}
@@ -388,6 +390,7 @@ def check_totals(operations: Sequence[Operation]) -> Totals:
 
 
 def _total_balance(read: Operation) -> float:
+    """Sum the balances that a read returned. Raises UsageError if they are malformed."""
     accounts = read.result
     if isinstance(accounts, tuple) and all(
         isinstance(part, tuple) and len(part) == 2 and isinstance(part[1], (int, float))

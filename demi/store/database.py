@@ -110,6 +110,7 @@ def open_store(folder: Path) -> Store:
 
 
 def _connect(folder: Path) -> sqlite3.Connection:
+    """Open the database, creating it if necessary. Raises StoreError for another schema version."""
     if not exists(folder):
         _create(folder)
     connection = sqlite3.connect(folder / FILE, timeout=WAIT_SECONDS, isolation_level=None)
@@ -149,6 +150,7 @@ def _create(folder: Path) -> None:
 
 
 def _version_error(folder: Path, version: int) -> StoreError:
+    """Build the error for a database with an unsupported schema version."""
     what = f"the database has version {version}, this demi reads version {VERSION}"
     remedy = "install the demi that wrote it"
     if version > VERSION:
@@ -251,6 +253,7 @@ class Purpose:
 
 
 def _canonical_json(values: Mapping[str, Any]) -> str:
+    """Encode a mapping as JSON with sorted keys, so that equal values give equal text."""
     return msgspec.json.encode(dict(values), order="deterministic").decode()
 
 

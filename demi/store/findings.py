@@ -84,7 +84,7 @@ class Finding:
 
     @property
     def state(self) -> str:
-        """One of `STATES`."""
+        """The finding's state: "open", "known" or "gone"."""
         return "known" if self.known else "gone" if self.verdict == GONE else "open"
 
     @property
@@ -172,6 +172,7 @@ def _matching_row(
 
 
 def _first_program(change: sqlite3.Connection, number: int, choosing: Sequence[str]) -> str | None:
+    """Identify the program in which a finding was first seen, or return None if it has no sighting."""
     first = change.execute(
         "SELECT spec, config FROM sightings JOIN campaigns ON campaigns.id = campaign"
         " WHERE finding = ? ORDER BY sightings.id LIMIT 1",
@@ -325,7 +326,7 @@ def finding(store: Store, number: int) -> Finding:
             )
         if row["id"] == number:
             return _load_finding(store, row, _members(rows))
-    raise UsageError(f"there is no finding {number}", remedy="demi findings lists them all")
+    raise UsageError(f"there is no finding {number}", remedy="list all findings with demi findings")
 
 
 def latest_finding(store: Store) -> Finding:
@@ -347,6 +348,7 @@ def latest_finding(store: Store) -> Finding:
 
 
 def _load_finding(store: Store, row: sqlite3.Row, merged: Mapping[int, tuple[int, ...]]) -> Finding:
+    """Build a `Finding` from its database row, with its sightings and latest verdict."""
     members = merged.get(row["id"], ())
     of_finding = (
         f"FROM sightings WHERE finding IN ({', '.join(map(str, (int(row['id']), *members)))})"
@@ -385,7 +387,9 @@ def _trace_file(store: Store, name: str) -> Path:
     """Return the path of a stored trace. The name comes from the database, so it is validated."""
     if not re.fullmatch(r"[0-9a-f]{1,64}", name):
         raise StoreError(
-            "the database names no trace", where=str(store.folder), remedy="move it away"
+            "the database has an invalid trace name for this finding",
+            where=str(store.folder),
+            remedy="move it away",
         )
     return store.folder / TRACES / f"{name}.jsonl"
 
@@ -511,6 +515,7 @@ def judge(store: Store, number: int, verdict: str, reason: str, place: str, at: 
 def _insert_verdict(
     change: sqlite3.Connection, number: int, verdict: str, reason: str, place: str, at: int
 ) -> None:
+    """Insert the result of rechecking a finding, within an open transaction."""
     change.execute(
         "INSERT INTO verdicts (finding, verdict, reason, place, at) VALUES (?, ?, ?, ?, ?)",
         (number, verdict, reason, place, at),

@@ -29,6 +29,7 @@ class _Row:
         return iter(self.values)
 
     def keys(self) -> list[str]:
+        """Return the names of the row's columns."""
         return [*self.names]
 
 
@@ -51,6 +52,7 @@ class _Result:
 
 
 def _execute(connection: sqlite3.Connection, sql: str, values: Sequence[object]) -> _Result:
+    """Run an SQL statement in the supervisor, and return its rows in picklable form."""
     cursor = connection.execute(sql, values)
     rows = [_Row(tuple(row.keys()), tuple(row)) for row in cursor]
     return _Result(rows, cursor.lastrowid, cursor.rowcount)

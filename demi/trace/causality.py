@@ -49,6 +49,7 @@ class Causality:
         return len(self._clocks)
 
     def _build(self, trace: Trace, touched: Sequence[Sequence[str]]) -> Iterator[tuple[int, ...]]:
+        """Compute each event's vector clock and past, and yield its direct causes."""
         start: Clock = (0,) * len(self.nodes)
         creators: dict[str, int] = {}  # the index of the event that created or executed each id
         last: dict[str, int] = {}  # the last event that touched each node
@@ -73,6 +74,7 @@ class Causality:
             yield self._transitive_reduction(causes)
 
     def _transitive_reduction(self, causes: set[int]) -> tuple[int, ...]:
+        """Return the causes that do not happen before another of them."""
         if len(causes) < 2:
             return tuple(causes)
         return tuple(
@@ -119,6 +121,7 @@ def members(bits: int) -> list[int]:
 
 
 def _union(causes: Sequence[int], pasts: Sequence[int]) -> int:
+    """Return the bit set of these causes and of everything in their pasts."""
     union = 0
     for cause in causes:
         union |= pasts[cause] | 1 << cause

@@ -66,6 +66,7 @@ _extra = attrgetter("extra")
 
 
 def _line(data: dict[str, Any] | Entry) -> bytes:
+    """Encode a value as one line of JSON, escaping lone surrogates if necessary."""
     try:
         return _encode(data) + b"\n"
     except UnicodeEncodeError:  # a lone surrogate in a user's text
@@ -86,6 +87,7 @@ def _escape_surrogates(value: Any) -> Any:
 
 
 def header_line(header: RunHeader) -> bytes:
+    """Encode a trace's header as its first line."""
     data: dict[str, Any] = {"demi": "trace", "version": VERSION}
     data.update((key, getattr(header, key)) for key in HEADER_KEYS)
     # Older traces lack these keys. Omitting them when empty keeps the digests of those traces.
@@ -103,6 +105,7 @@ def entry_line(entry: Entry) -> bytes:
 
 
 def _full_entry_line(entry: Entry) -> bytes:
+    """Encode an event as one line, including its extra keys, without shortening it."""
     if not entry.extra:
         try:
             return _encode(entry) + b"\n"
@@ -124,6 +127,7 @@ def entry_lines(entries: Sequence[Entry]) -> bytes:
 
 
 def footer_line(footer: Footer) -> bytes:
+    """Encode a trace's footer as its last line."""
     violation = footer.violation
     data: dict[str, Any] = {
         "verdict": footer.verdict.value,
@@ -144,6 +148,7 @@ def encode(trace: Trace) -> bytes:
 
 
 def _without_commentary(extra: dict[str, Any]) -> dict[str, Any]:
+    """Return the extra keys without the annotations that do not affect a trace's identity."""
     return {key: value for key, value in extra.items() if key not in (DECIDES, LOCATIONS)}
 
 
@@ -195,6 +200,7 @@ class TraceWriter:
             self._flush()
 
     def _flush(self) -> None:
+        """Write the buffered events to the file."""
         waiting, self._buffered = self._buffered, []
         data = entry_lines(waiting)
         with _disk_errors(self._part):
@@ -209,7 +215,8 @@ class TraceWriter:
         line = entry_line(entry)
         if len(line) > LINE_BYTES_MAX:
             raise TraceError(
-                f"event {said(entry.id)} has {len(line)} bytes, a line may have {LINE_BYTES_MAX}",
+                f"event {said(entry.id)} takes {len(line)} bytes, but a trace line may have "
+                f"at most {LINE_BYTES_MAX}",
                 where=str(self._part),
                 remedy="send less, or log less, in one step",
             )
@@ -255,6 +262,7 @@ class _disk_errors:
 
 
 def _disk_error(path: Path, error: OSError) -> TraceError:
+    """Build the TraceError for a trace file that cannot be written."""
     return TraceError(
         f"cannot write: {error.strerror or error}",
         where=str(path),
@@ -305,13 +313,15 @@ def unreadable(path: Path, error: Exception) -> TraceError:
     beside = sorted(str(one) for one in path.parent.glob("*.jsonl*") if one != path)
     close = difflib.get_close_matches(str(path), beside, n=1)
     remedy = (
-        f"did you mean {close[0]}?" if close else "demi fuzz writes traces, into traces/*.jsonl"
+        f"did you mean {close[0]}?"
+        if close
+        else "check the path; demi fuzz saves its traces as traces/*.jsonl"
     )
     return TraceError(f"cannot read: {reason}", where=str(path), remedy=remedy)
 
 
 def loads(data: bytes, name: str = "<trace>") -> Trace:
-    """`load` for bytes in memory."""
+    """Read and validate a trace from bytes, as `load` does from a file."""
     try:
         return _read(io.BytesIO(data), len(data), name)
     except (OSError, zlib.error) as error:
@@ -341,7 +351,7 @@ def _complete_lines(
         number += 1
         total += len(line)
         if len(line) > LINE_BYTES_MAX or total > total_max:
-            raise TraceError("too large to be a trace", where=f"{name}:{number}")
+            raise TraceError("the file is too large to be a trace", where=f"{name}:{number}")
         if not line.endswith(b"\n"):
             if line and (number == 1 or _whole(line)):
                 yield line
@@ -388,7 +398,11 @@ def decode(lines: Iterable[bytes], name: str) -> Trace:
             continue  # an editor has added an empty line
         data = read_object(line, where)
         if footer is not None:
-            raise TraceError("a line after the verdict", where=where, remedy="remove what follows")
+            raise TraceError(
+                "the trace has another line after its verdict",
+                where=where,
+                remedy="remove what follows",
+            )
         elif "verdict" in data:
             footer = read_footer(data, where, len(entries))
         else:
@@ -398,7 +412,7 @@ def decode(lines: Iterable[bytes], name: str) -> Trace:
             seen.add(entry.id)
             entries.append(entry)
     if header is None:
-        raise TraceError("empty file, not a trace", where=name)
+        raise TraceError("the file is empty, so it is not a trace", where=name)
     return Trace(header, tuple(entries), footer)
 
 

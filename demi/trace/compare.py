@@ -58,15 +58,18 @@ class ExactComparison:
         self._boot = header.boot
 
     def today(self, event_id: str) -> str:
+        """Return a recorded event's id unchanged, since the same code made the trace."""
         return event_id
 
     def start(self, boot: Mapping[str, Any]) -> Difference | None:
+        """Return the first difference in the initial state, or None."""
         for part, got in boot.items():
             if self._boot.get(part, got) != got:
                 return part, short(self._boot[part]), short(got)
         return None
 
     def entry(self, want: Entry, got: Entry) -> Difference | None:
+        """Return the first difference between a recorded and a replayed entry, or None."""
         return first_difference(want, got)
 
 
@@ -112,6 +115,7 @@ class Comparison:
         return None
 
     def _initial_part_matches(self, part: str, want: Any, got: Any) -> bool:
+        """Return whether a part of the initial state matches, allowing for renamed timers and new fields."""
         if part == "armed":
             return self._match_renamed_timers(want, got)
         same_nodes = part == "state" and want.keys() == got.keys()
@@ -176,6 +180,7 @@ class Comparison:
         return True
 
     def _note_fields(self, node: str, delta: Mapping[str, Any]) -> None:
+        """Report the observed fields of a node that the trace never recorded."""
         if delta == DOWN:
             return
         for field in sorted(delta.keys() - self._recorded_fields.get(node, set())):
@@ -200,6 +205,7 @@ class Comparison:
         )
 
     def _report_addition(self, text: str) -> None:
+        """Remember one addition for the report, up to a limit."""
         if len(self._new) < NEW_MAX:
             self._new[text] = None
 

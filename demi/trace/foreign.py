@@ -39,7 +39,7 @@ class ForeignKind:
         remedy = _REMEDY_BY_READER.get(self.reader) or (
             "demi cannot read this format; pass a trace that demi recorded (.jsonl)"
             if self.exported
-            else "demi cannot read it; demi check-history checks histories of clients"
+            else "demi cannot read this format; for client histories, use demi check-history"
         )
         error = TraceError(f"{self.name}, not {wanted}", where=name, remedy=remedy)
         error.reader = self.reader
@@ -107,8 +107,8 @@ _KINDS = (
     ),
 )
 _REMEDY_BY_READER = {
-    HISTORY: "demi check-history judges it",
-    IMPORT: "demi import makes a trace of it",
+    HISTORY: "check it with demi check-history",
+    IMPORT: "convert it to a trace with demi import",
     "fuzz": "demi fuzz runs it",
     "view": "demi view shows it",
 }
@@ -142,5 +142,5 @@ def refusal(head: Iterable[bytes], name: str, fault: TraceError) -> TraceError:
         return kind.refusal(name, "a trace")
     what = fault.what if "demi trace" in fault.what else f"not a demi trace: {fault.what}"
     return TraceError(
-        what, where=fault.where, remedy="demi fuzz writes traces, into traces/*.jsonl"
+        what, where=fault.where, remedy="pass a trace; demi fuzz saves them as traces/*.jsonl"
     )

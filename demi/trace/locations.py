@@ -97,6 +97,7 @@ class SourceFiles:
         return tuple(map(self._source_line, kept))
 
     def _source_line(self, point: CodePoint) -> SourceLine:
+        """Convert a stack frame to a source line with a portable file name and its text."""
         file, external = self._name(point.path)
         text = self._text(Path(point.path), point.line) or ""
         return SourceLine(file, point.line, point.function, text, external)
@@ -153,6 +154,7 @@ def _join_continued(lines: Sequence[str]) -> str:
 
 
 def _portable_name(path: Path) -> tuple[str, bool]:
+    """Return a file's machine-independent name, and whether it is outside the project."""
     if path.is_relative_to(_DEMI):  # a bundled target
         return path.relative_to(_DEMI.parent).as_posix(), True
     for index, part in reversed([*enumerate(path.parts)]):
@@ -169,6 +171,7 @@ def _portable_name(path: Path) -> tuple[str, bool]:
 
 
 def _read_lines(path: Path) -> list[str] | None:
+    """Read the lines of a Python source file, or return None if it is unreadable or too large."""
     try:
         if not path.is_file() or path.stat().st_size > FILE_BYTES_MAX:
             return None

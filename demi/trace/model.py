@@ -190,6 +190,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @property
     def is_timer(self) -> bool:
+        """Whether the event is a timer firing."""
         return not self.is_external and "!" in self.id and ":" not in self.id.split("!", 1)[0]
 
     def external(self) -> External:
@@ -311,6 +312,7 @@ def read_object(line: bytes, where: str) -> dict[str, Any]:
 
 
 def _depth_exceeds(value: Any, limit: int) -> bool:
+    """Return whether JSON data is nested more than `limit` levels deep."""
     level = [value]
     for _ in range(limit + 1):
         level = [
@@ -338,7 +340,7 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
     version = data.get("version")
     if type(version) is not int or version != VERSION:
         raise TraceError(
-            f"written as demi-trace version {said(version)}, this demi reads version {VERSION}",
+            f"the trace has format version {said(version)}, but this demi reads version {VERSION}",
             where=where,
             remedy=f"install the demi that wrote it (tool {said(data.get('tool'))}) or a newer one:"
             " pip install --upgrade demi-debugger",
@@ -350,7 +352,7 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
     if bad:
         raise TraceError(f"not a node name: {said(bad[0])}", where=where, remedy=_CORRUPT_REMEDY)
     if len(set(data["nodes"])) != len(data["nodes"]):
-        raise TraceError("a node is listed twice", where=where, remedy=_CORRUPT_REMEDY)
+        raise TraceError("the trace header lists a node twice", where=where, remedy=_CORRUPT_REMEDY)
     if len(data["nodes"]) > NODES_MAX:
         raise TraceError(f"more than {NODES_MAX} nodes", where=where, remedy=_CORRUPT_REMEDY)
     if not all(isinstance(version, str) for version in data.get("versions", {}).values()):
@@ -363,6 +365,7 @@ def read_header(data: dict[str, Any], where: str) -> RunHeader:
 
 
 def _check_boot(boot: dict[str, Any], where: str) -> None:
+    """Raise TraceError unless the header's `boot` record is well formed."""
     states = boot.get("state", {})
     lists = _is_string_list(boot.get("out", [])) and _is_string_list(boot.get("armed", []))
     if not lists or type(states) is not dict or any(type(s) is not dict for s in states.values()):
@@ -374,7 +377,7 @@ def _check_boot(boot: dict[str, Any], where: str) -> None:
 def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry:
     """Validate one event of a trace whose header lists these nodes."""
     if "id" not in data:
-        raise TraceError("an event without an id", where=where, remedy=_CORRUPT_REMEDY)
+        raise TraceError("an event in the trace has no id", where=where, remedy=_CORRUPT_REMEDY)
     try:
         name = parse_id(data["id"])
     except TraceError as error:
@@ -398,6 +401,7 @@ def read_entry(data: dict[str, Any], nodes: frozenset[str], where: str) -> Entry
 
 
 def _check_also(also: Any, nodes: frozenset[str], where: str) -> None:
+    """Raise TraceError unless an event's `also` maps known nodes to their changes."""
     if type(also) is not dict or any(type(delta) is not dict for delta in also.values()):
         raise TraceError(f"{ALSO!r} must hold changes by node", where=where, remedy=_CORRUPT_REMEDY)
     for node in also:
@@ -410,6 +414,7 @@ def _check_also(also: Any, nodes: frozenset[str], where: str) -> None:
 
 
 def _check_drawn(drawn: Any, where: str) -> None:
+    """Raise TraceError unless an input's `drawn` record is well formed."""
     if drawn is None:
         return
     well_formed = type(drawn) is dict and type(drawn.get("choice")) is str
@@ -423,6 +428,7 @@ def _check_drawn(drawn: Any, where: str) -> None:
 
 
 def _as_list(value: Any) -> list[Any]:
+    """Return a list unchanged, or [None] for anything else so that validation fails."""
     return value if type(value) is list else [None]
 
 
@@ -445,6 +451,7 @@ def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
 
 
 def _read_violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
+    """Validate and decode the violation in a footer. Raises TraceError."""
     texts = all(type(raw.get(key)) is str for key in ("invariant", "key", "text"))
     step = raw.get("step")
     whole = type(step) is int and type(raw.get("loop", 0)) is int
@@ -457,7 +464,9 @@ def _read_violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
     assert type(step) is int
     if not 0 <= step < max(1, steps):
         raise TraceError(
-            f"the violation is at step {said(step)} of {steps}", where=where, remedy=_CORRUPT_REMEDY
+            f"the violation refers to step {said(step)}, but the trace has {steps} events",
+            where=where,
+            remedy=_CORRUPT_REMEDY,
         )
     try:
         return violation_from_json(raw)

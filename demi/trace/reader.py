@@ -54,7 +54,7 @@ class TraceFile:
         self._file.seek(0)
         head = self._file.read(HEAD_BYTES)
         if not head:
-            raise TraceError("empty file, not a trace", where=str(path))
+            raise TraceError("the file is empty, so it is not a trace", where=str(path))
         line = self._line(0) if len(self._starts) > 1 else head
         self.header = first_line(line, [head[len(line) :]], str(path))
         self._nodes = frozenset(self.header.nodes)
@@ -109,6 +109,7 @@ class TraceFile:
         return len(self._starts) > before
 
     def _scan(self) -> None:
+        """Index the offsets of the lines that were added since the last scan."""
         starts, base = self._starts, self._starts[-1]
         self._file.seek(base)
         while chunk := self._file.read(CHUNK):
@@ -119,6 +120,7 @@ class TraceFile:
             base += len(chunk)
 
     def _find_footer(self) -> None:
+        """Read the footer from the last line, if the trace has a valid one."""
         while len(self._starts) > 2 and not self._line(len(self._starts) - 2).strip():
             self._starts.pop()  # an empty line
         last = len(self._starts) - 2
@@ -134,13 +136,17 @@ class TraceFile:
             return  # shown as a line that cannot be read
 
     def _line(self, number: int) -> bytes:
+        """Read the raw line with this index. Raises TraceError if it is too long."""
         first, end = self._starts[number], self._starts[number + 1]
         if end - first > LINE_BYTES_MAX:
-            raise TraceError("a line too long to be an event", where=f"{self.path}:{number + 1}")
+            raise TraceError(
+                "this line is too long to be an event", where=f"{self.path}:{number + 1}"
+            )
         self._file.seek(first)
         return self._file.read(end - first)
 
     def _add_to_cache(self, at: int, entry: Entry) -> None:
+        """Cache a decoded event, evicting the oldest ones when the cache is full."""
         self._cache[at] = entry
         self._cached += self._starts[at + 2] - self._starts[at + 1]
         while self._cached > CACHE_BYTES and len(self._cache) > 1:
@@ -168,7 +174,7 @@ def _open_uncompressed(path: Path) -> IO[bytes]:
                 break
             total += len(chunk)
             if total > limit:
-                raise TraceError("too large to be a trace", where=str(path))
+                raise TraceError("the file is too large to be a trace", where=str(path))
             if not chunk:
                 break
             plain.write(chunk)

@@ -63,7 +63,7 @@ def test_what_commutes_is_independent_and_not_idempotent() -> None:
 
 
 def test_a_consumer_that_waits_for_others_is_refused() -> None:
-    with pytest.raises(demi.TargetError, match="waits for something"):
+    with pytest.raises(demi.TargetError, match="awaits something"):
         demi.order_dependence(MESSAGES, make=dict, feed=waits, observe=dict)
 
 

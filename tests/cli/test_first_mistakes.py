@@ -32,7 +32,7 @@ MISTAKES = {
     "no node": (JUDGED + 'return "x" if view["c"].n else None', "no node 'c'", "t.py:10"),
     "prefix": (
         PREFIX.replace("EVENT", 'demi.cut("a", "c")'),
-        "ext:cut(a,c) names no node: there is no 'c'",
+        "ext:cut(a,c) refers to the unknown node 'c'",
         "t.py:5",
     ),
     "input": (
@@ -47,17 +47,17 @@ MISTAKES = {
     ),
     "lambda": (
         NODES + HOLDS + "target.input('a')(lambda: 'go')",
-        "a lambda has none",
+        "cannot be a lambda",
         "t.py:11",
     ),
     "calls": (
         NODES + "@target.calls\ndef paid(calls): return None",
-        "actors do not say which request causes which",
+        "demi does not track calls between actors",
         "t.py:8",
     ),
     "effect": (
         NODES + "target.check(demi.one_effect('a'))",
-        "actors do not say which request causes which",
+        "demi does not track calls between actors",
         "t.py:8",
     ),
     "other word": (

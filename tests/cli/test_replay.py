@@ -381,7 +381,7 @@ def test_a_trace_of_a_newer_demi_is_refused_with_both_versions(demi: Demi, recor
         done = demi.here(command, newer, *(TOY if command in ("replay", "minimize") else ()))
         assert done.code == 2, done.text
         said = " ".join(done.err.split())
-        assert "written as demi-trace version 2, this demi reads version 1" in said
+        assert "has format version 2, but this demi reads version 1" in said
         assert "the demi that wrote it (tool '9." in said
     after = {path: path.read_bytes() for path in demi.folder.rglob("*") if path.is_file()}
     assert after == before

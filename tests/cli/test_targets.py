@@ -239,7 +239,7 @@ def test_first_mistakes_are_answered_with_the_line_to_write(
 def test_a_client_of_programs_needs_a_function(demi: Demi) -> None:
     target = demi.write("client.py", 'import demi\ntarget = demi.programs("t", {"a": None})\n')
     done = demi("fuzz", target, "-n", 1)
-    assert done.code == 2 and "a function that returns at once" in " ".join(done.err.split())
+    assert done.code == 2 and "a function that returns immediately" in " ".join(done.err.split())
 
 
 def test_a_cluster_gets_what_the_target_names(tmp_path: Path) -> None:

@@ -146,8 +146,8 @@ def test_each_argument_of_an_input_is_tried_up_to_a_limit() -> None:
         (({"c": {"seen": 1}}, []), "a state refers to the unknown node 'c'"),
         (({}, [("a", "c", 1)]), "a state refers to the unknown node 'c'"),
         (({"a": {"sen": 1}}, []), "a state sets the field 'sen' of a"),
-        (({}, [("a", "b")]), "which is no state"),
-        ({"a": {"seen": 1}}, "which is no state"),
+        (({}, [("a", "b")]), "which is not a state"),
+        ({"a": {"seen": 1}}, "which is not a state"),
     ],
 )
 def test_a_state_that_the_system_cannot_have_is_refused(state: object, says: str) -> None:

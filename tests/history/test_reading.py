@@ -150,7 +150,7 @@ def test_a_value_may_name_the_key_and_does_when_reads_begin_so(keyed: bool | Non
         ("{:process 1\n [", "line 2", "'[' is not closed"),
         ("{:process 1 ]", "line 1", "']' closes nothing"),
         ("[1]", "line 1", "an operation must be a map"),
-        ("0 :invoke :read nil\n0 :invoke :read nil", "line 2", "within its operation of line 1"),
+        ("0 :invoke :read nil\n0 :invoke :read nil", "line 2", "before its operation of line 1"),
         ("0 :invoke :read nil\n0 :ok :write 1", "line 2", "ends 'write' within 'read' of line 1"),
         ("x - :invoke", "line 1", "an operation needs a process, a type and a name"),
         ("[" * (DEPTH_MAX + 1), "line 1", "nested deeper than"),

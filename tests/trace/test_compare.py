@@ -163,7 +163,7 @@ def test_a_setting_that_is_newer_than_a_trace_has_its_value_from_before() -> Non
     assert configure_recorded(made.target, {"size": 5}, {"answers": "7"})["answers"] == 7
     trace = demi.fuzz(made, runs=1).runs and RunHeader("t", {"size": 5}, ("n",))
     assert isinstance(trace, RunHeader)
-    with pytest.raises(demi.TargetError, match="since names 'answer', which is no setting"):
+    with pytest.raises(demi.TargetError, match="since refers to the unknown setting 'answer'"):
         demi.actors("t", {"n": Node}, settings=settings, since={"answer": 1})
 
 

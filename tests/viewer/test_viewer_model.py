@@ -175,7 +175,7 @@ def test_a_trace_without_its_end_is_readable(tmp_path: Path) -> None:
 def test_an_empty_trace_and_a_trace_without_steps(tmp_path: Path) -> None:
     empty = tmp_path / "empty.jsonl"
     empty.write_bytes(b"")
-    with pytest.raises(TraceError, match="empty file"):
+    with pytest.raises(TraceError, match="the file is empty"):
         TraceFile(empty)
     alone = tmp_path / "alone.jsonl"
     alone.write_bytes(encode(chatter(0)))

@@ -70,6 +70,7 @@ class ActorFaults(ExternalEvents):
         self._actors = world
 
     def _resolve(self, external: External) -> list[int]:
+        """Return the indexes of an external event's nodes, validating a delay's two ends."""
         if not is_delay(external):
             return super()._resolve(external)
         index = self._world.index
@@ -83,12 +84,14 @@ class ActorFaults(ExternalEvents):
         return [index[name] for name in external.nodes]
 
     def refresh(self) -> None:
+        """Update which offered events are enabled, and keep watching while a delay is on offer."""
         super().refresh()
         self.watching = self.watching or any(
             is_delay(self._all[offered[2]]) for offered in self._open
         )
 
     def _holds(self, event: Event) -> bool:
+        """Return whether an offered input or fault is possible in the current state."""
         world, kind = self._actors, event[0]
         nodes = self._nodes[event[2]]
         if is_delay(self._all[event[2]]):

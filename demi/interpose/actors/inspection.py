@@ -24,6 +24,7 @@ class ActorsInside(WithoutTasks):
     _marks: list[bytes | None]
 
     def inside(self, node: int) -> Any:
+        """Return a node's live object for a debugger, and invalidate its cached state."""
         self._saved[node] = self._marks[node] = None  # the debugger may change the node
         return self._nodes[node]
 

@@ -82,9 +82,14 @@ class Effects(Protocol):
     reads_clock: bool
 
     @property
-    def index(self) -> Mapping[str, int]: ...
+    def index(self) -> Mapping[str, int]:
+        """The index of each node, by name."""
+        ...
+
     @property
-    def freezer(self) -> Freezer: ...
+    def freezer(self) -> Freezer:
+        """The helper that checks whether values are immutable."""
+        ...
 
     def push(self, src: int, dst: int, packet: Any, /) -> Event:
         """Put a message in flight."""

@@ -144,9 +144,11 @@ class ActorState:
     # ---- reading
 
     def external(self, event: Event) -> External:
+        """Return the external input or fault that an event stands for."""
         return self._outside.external(event)
 
     def label(self, event: Event) -> str:
+        """Return an event's short name: its message type, timer name or input label."""
         kind = event[0]
         if kind == DELIVER:
             return _label(self.network.peek(event))
@@ -155,6 +157,7 @@ class ActorState:
         return self.external(event).label
 
     def fingerprint(self, event: Event) -> object:
+        """Return a pending message's hashable content, or None for other events."""
         if event[0] != DELIVER:
             return None
         packet = self.network.peek(event)
@@ -166,6 +169,7 @@ class ActorState:
         return known[1]
 
     def payload(self, event: Event) -> Any:
+        """Return the JSON form of an event's message or arguments."""
         kind = event[0]
         if kind != DELIVER:
             return None if kind == TIMER else self.external(event).args
@@ -173,6 +177,7 @@ class ActorState:
         return self._json(self.delivered if newest else self.network.peek(event))
 
     def _json(self, packet: Any) -> Any:
+        """Convert a message to JSON, with a cache for immutable ones."""
         shown = self._shown.get(id(packet))
         if shown is None:
             if type(packet) is Serialized:
@@ -212,12 +217,15 @@ class ActorState:
         return found
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        """Return the messages in flight from `src` to `dst`, oldest first."""
         return self.network.channel(dst, src)
 
     def channels(self) -> Sequence[tuple[int, int]]:
+        """Return (receiver, sender) of every channel with a message in flight."""
         return self.network.channels()
 
     def node_digest(self, node: int) -> str:
+        """Return a short hash of one node's state."""
         actor, context = self._nodes[node], self._contexts[node]
         if actor is None or context._random is not None or context.durable.kept:
             return _short_digest(self.node_text(node))
@@ -230,7 +238,9 @@ class ActorState:
         if context._random is None and not context.durable.kept:  # most nodes
             return text
         if context.durable.kept:
-            text += canonical({key: _thawed(kept) for key, kept in context.durable.saved().items()})
+            text += canonical(
+                {key: _open_message(kept) for key, kept in context.durable.saved().items()}
+            )
         drawn = context.drawn() if actor is not None else None  # a restart begins the stream again
         return text if drawn is None else f"{text}~{drawn}"
 
@@ -246,9 +256,10 @@ class ActorState:
         return known[1]
 
     def _mark_packet(self, packet: Any) -> bytes:
+        """Return the (cached) digest of a message."""
         known = self._known_marks.get(id(packet))
         if known is None:
-            known = packet, _mark(canonical(_thawed(packet)))
+            known = packet, _mark(canonical(_open_message(packet)))
             self._keep_mark(known)
         return known[1]
 
@@ -259,6 +270,7 @@ class ActorState:
         self._known_marks[id(known[0])] = known
 
     def digest(self) -> bytes:
+        """Return a digest of the whole world's state."""
         return self._digest(self._outside.waiting())
 
     def _digest(self, offered: Sequence[str]) -> bytes:
@@ -291,7 +303,7 @@ class ActorState:
         if event[0] != DELIVER:
             return (*event[:3], "")
         if self.capabilities.network == "bag":
-            return (*event[:3], canonical(_thawed(packet)))
+            return (*event[:3], canonical(_open_message(packet)))
         return (*event[:3], label_of(packet.original if type(packet) is Serialized else packet))
 
     def moment(self, whole: bool) -> Moment:
@@ -328,6 +340,7 @@ class ActorState:
     # ---- checkpoints
 
     def checkpoint(self) -> object:
+        """Return an immutable copy of the world's state, saving only the nodes that have changed."""
         saved = self._saved
         for node, kept in enumerate(saved):
             if kept is None:
@@ -348,11 +361,13 @@ class ActorState:
         )
 
     def _save_node(self, node: int) -> NodeSaved:
+        """Save a node's object, random stream and durable storage."""
         actor, context = self._nodes[node], self._contexts[node]
         image = None if actor is None else save_object(actor, self.freezer)
         return image, context.drawn(), context.durable.saved()
 
     def _load_node(self, node: int, kept: NodeSaved) -> None:
+        """Restore a node's object, random stream and durable storage."""
         image, state, durable = kept
         self._nodes[node] = None if image is None else load_object(image, self.freezer)
         context = self._contexts[node]
@@ -360,6 +375,7 @@ class ActorState:
         context.durable.load(durable)
 
     def restore(self, saved: Any) -> None:
+        """Return the world to a checkpoint, reloading only the nodes that differ."""
         (
             seed, nodes, enabled, network, armed, armings, clocks, cut, promised, late, outside, seen
         ) = saved  # fmt: skip
@@ -387,22 +403,26 @@ class ActorState:
 
 
 def _label(packet: Any) -> str:
+    """Return a message's label for event ids, usually its type name."""
     if type(packet) in RECORDS:  # most messages; the rest costs a call
         return type(packet).__name__
     return label_of(packet.original if type(packet) is Serialized else packet)
 
 
 def _digest(written: Written) -> str:
+    """Return the short digest of a serialized node state, computing it on first use."""
     if not written.digest:
         written.digest = _short_digest(written.whole)
     return written.digest
 
 
 def _short_digest(text: str) -> str:
+    """Return the CRC-32 of a text as eight hexadecimal digits."""
     return "%08x" % crc32(text.encode())  # noqa: UP031 - faster than an f-string, on the hot path
 
 
 def _mark(text: str) -> bytes:
+    """Return a 16-byte hash of a text."""
     return hashlib.blake2b(text.encode(), digest_size=16).digest()
 
 
@@ -413,5 +433,6 @@ def _fingerprint(packet: Any) -> object:
     return canonical(packet) if holds_nan(packet) else packet
 
 
-def _thawed(packet: Any) -> Any:
+def _open_message(packet: Any) -> Any:
+    """Return a message's value, deserializing it if it was frozen when sent."""
     return packet.open() if type(packet) is Serialized else packet

@@ -82,7 +82,7 @@ class KnownSteps:
         self._effects: dict[tuple[object, ...], Effect] = {}
 
     def take(self, event: Event) -> Step:
-        """See `World.take`."""
+        """Take an enabled event, reusing its cached result if the same step has run before."""
         key = self._key(event)
         known = None if key is None else self._effects.get(key)
         if known is not None:

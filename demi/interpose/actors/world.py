@@ -150,6 +150,7 @@ class ActorWorld(ActorState, ActorsInside):
         return step
 
     def enabled(self) -> Sequence[Event]:
+        """Return the events that can happen next, under the timer policy and any delays."""
         events = self.events
         if self._late:
             late = set(self._late.values())
@@ -171,6 +172,7 @@ class ActorWorld(ActorState, ActorsInside):
         return self._armed[event[1], event[2]][2]
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event may happen now."""
         kind = event[0]
         if kind == DELIVER:
             late = self._late and (event[1], event[2]) in self._late.values()
@@ -180,6 +182,7 @@ class ActorWorld(ActorState, ActorsInside):
         return position < len(events) and events[position] == event
 
     def step(self, event: Event) -> Step:
+        """Execute an event if it is allowed, and return the resulting step."""
         if not self.allowed(event):
             return Step(event, False)
         return self.take(event)
@@ -201,7 +204,7 @@ class ActorWorld(ActorState, ActorsInside):
                 self.network.missed()
             else:
                 if type(packet) is Serialized:
-                    packet = self._opened(packet, event)
+                    packet = self._open_unchanged(packet, event)
                 self._saved[node] = self._marks[node] = None
                 try:
                     actor.on_message(self._contexts[node], self.names[peer], packet)
@@ -236,6 +239,7 @@ class ActorWorld(ActorState, ActorsInside):
         self._view.touched = range(len(self.names))
 
     def observe(self) -> CachingView:
+        """Return the view of the nodes that invariants read."""
         return self._view
 
     def close(self) -> None:
@@ -290,6 +294,7 @@ class ActorWorld(ActorState, ActorsInside):
             self._disarm(key)
 
     def _disarm(self, key: tuple[int, int]) -> None:
+        """Remove an armed timer, and record the cancellation in the current step."""
         n, _, _ = self._armed.pop(key)
         event = (TIMER, key[0], key[1], n)
         if self._free:
@@ -305,6 +310,7 @@ class ActorWorld(ActorState, ActorsInside):
     # ---- steps other than deliveries
 
     def _fire(self, event: Event) -> None:
+        """Fire a timer: run the node's `on_timer` handler, or end a link's delay."""
         _, node, slot, _ = event
         name = self._unarm(event)
         if self._late.pop((node, slot), None) is None:
@@ -329,6 +335,7 @@ class ActorWorld(ActorState, ActorsInside):
         self.current.wide = True
 
     def delayed(self, src: int, dst: int) -> bool:
+        """Return whether messages from `src` to `dst` are being held back."""
         return (dst, src) in self._late.values()
 
     def run(self, node: int, handler: str, *args: Any) -> None:
@@ -371,9 +378,11 @@ class ActorWorld(ActorState, ActorsInside):
         self.stop(node)
 
     def alive(self, node: int) -> bool:
+        """Return whether a node is up."""
         return self._nodes[node] is not None
 
-    def _opened(self, packet: Serialized, event: Event) -> Any:
+    def _open_unchanged(self, packet: Serialized, event: Event) -> Any:
+        """Deserialize a delivered message. Raises ContractError if its sender has modified it since."""
         if not packet.unchanged():
             src, dst = self.names[event[2]], self.names[event[1]]
             raise ContractError(
@@ -398,9 +407,11 @@ class ActorWorld(ActorState, ActorsInside):
     # ---- external events
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
+        """Offer external events, and return their scheduler events."""
         return self._outside.offer(externals)
 
     def withdraw(self, event: Event) -> None:
+        """Withdraw an external event that was offered and not yet taken."""
         self._outside.withdraw(event)
 
     def input(self, external: External) -> Any:

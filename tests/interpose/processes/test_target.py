@@ -207,7 +207,7 @@ def test_a_mistyped_name_in_a_command_is_named() -> None:
         assert world.observe()["n1"].says == "{n}"
         with pytest.raises(TargetError, match=r"\{value\} in the command of put") as raised:
             world.take(world.offer([demi.input("c1", "put", {"value": "{b}"})])[0])
-        assert "an f in front" in raised.value.remedy
+        assert "use an f-string" in raised.value.remedy
     finally:
         world.close()
 
