@@ -218,7 +218,7 @@ def test_a_cluster_that_goes_away_ends_the_search_and_loses_nothing(
         process.kill()
     out, _ = search.communicate(timeout=600)
     assert search.returncode == 2, out
-    assert "stopped responding" in out
+    assert "no longer answer" in out
     (again,) = {one for line in out.splitlines() for one in json.loads(line).get("next", [])[:1]}
     rest = again.partition(at)[2].split()
     assert rest[0] == "--resume"

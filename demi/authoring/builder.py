@@ -201,8 +201,7 @@ class TargetBuilder:
         among = self._known(nodes)
         if word in ON_LINKS and len(among) < 2:
             raise TargetError(
-                f"the fault {word!r} needs two nodes, but got: "
-                f"{', '.join(among) or 'none'}",
+                f"the fault {word!r} needs two nodes, but got: {', '.join(among) or 'none'}",
                 where=user_line(),
             )
         directed = len(nodes) == 2

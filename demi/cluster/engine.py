@@ -201,7 +201,7 @@ class Cluster(Generic[Task, Answer]):
     def _gone_error(self) -> EngineGone:
         """Build the error for a cluster that has stopped responding."""
         return EngineGone(
-            f"the cluster at {self._address} has stopped responding, or keeps losing its workers",
+            f"the cluster at {self._address} no longer answers, or keeps losing its workers",
             where="--on",
             remedy=f"see demi cluster status {self._address}",
         )

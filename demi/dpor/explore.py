@@ -283,7 +283,7 @@ def _search(
                 result,
                 notes=(
                     *result.notes,
-                    f"a search with the algorithm {name} cannot be resumed, and will start over",
+                    f"{name} cannot be resumed: the search will start over",
                 ),
             )
         return result

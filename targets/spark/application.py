@@ -95,9 +95,9 @@ class Application(Node):
             ctx.cancel_timer(f"retry-{msg.job}")
         elif isinstance(msg, RegisterExecutor):
             self.jobs[msg.job].idle.append(sender)
-            self._assign_tasks(ctx, msg.job)
+            self._offer(ctx, msg.job)
         elif isinstance(msg, TaskFinished):
-            self._on_task_finished(ctx, sender, msg)
+            self._finished(ctx, sender, msg)
 
     def on_timer(self, ctx: Context, name: str) -> None:
         """Retry the registration of the job that the timer names."""
@@ -108,7 +108,7 @@ class Application(Node):
         ctx.send(MASTER, RegisterApplication(job))
         ctx.set_timer(f"retry-{job}", RETRY_SECONDS)
 
-    def _on_task_finished(self, ctx: Context, worker: str, msg: TaskFinished) -> None:
+    def _finished(self, ctx: Context, worker: str, msg: TaskFinished) -> None:
         """Record a finished task, move to the next stage if this one is done, and schedule more."""
         job = self.jobs[msg.job]
         job.idle.append(worker)
@@ -126,14 +126,14 @@ class Application(Node):
             job.stage, job.running = 1, 0
             local = [Pending(1, part, host) for part, host in sorted(job.read.items())]
             job.pending = [*local, Pending(1, self.tasks)]
-        self._assign_tasks(ctx, msg.job)
+        self._offer(ctx, msg.job)
 
-    def _assign_tasks(self, ctx: Context, number: int) -> None:
+    def _offer(self, ctx: Context, number: int) -> None:
         """Assign pending tasks of a job to its idle executors."""
         job = self.jobs[number]
         while job.idle and job.pending:
             worker = job.idle.pop(0)
-            task = self._choose_task(job, worker)
+            task = self._find(job, worker)
             local = [one for one in job.pending if one.host == worker]
             job.pending.remove(task)
             job.running += 1
@@ -142,7 +142,7 @@ class Application(Node):
             self.decisions = (*self.decisions, Decision(number, worker, locality, passed))
             ctx.send(worker, LaunchTask(number, task.stage, task.partition))
 
-    def _choose_task(self, job: Job, worker: str) -> Pending:
+    def _find(self, job: Job, worker: str) -> Pending:
         """Choose the pending task with the best locality for a worker."""
         local = [one for one in job.pending if one.host == worker]
         free = [one for one in job.pending if not one.host]

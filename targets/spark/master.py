@@ -58,9 +58,9 @@ class Master(Node):
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
         """Handle a registration, a submitted driver or a worker's report."""
         if isinstance(msg, RegisterWorker):
-            self._register_worker(ctx, sender)
+            self._worker(ctx, sender)
         elif isinstance(msg, RegisterApplication):
-            self._register_application(ctx, sender, msg.job)
+            self._application(ctx, sender, msg.job)
         elif isinstance(msg, SubmitDriver):
             name = f"driver-{len(self.drivers) + 1}"
             persist(ctx, name, "")
@@ -77,7 +77,7 @@ class Master(Node):
         self.recovering = False
         self._schedule_drivers(ctx)
 
-    def _register_worker(self, ctx: Context, worker: str) -> None:
+    def _worker(self, ctx: Context, worker: str) -> None:
         """Register and persist a worker, and launch any waiting drivers."""
         if worker not in self.workers:
             persist(ctx, f"worker_{worker}", "")
@@ -85,7 +85,7 @@ class Master(Node):
         ctx.send(worker, RegisteredWorker())
         self._schedule_drivers(ctx)
 
-    def _register_application(self, ctx: Context, sender: str, job: int) -> None:
+    def _application(self, ctx: Context, sender: str, job: int) -> None:
         """Register and persist an application, and launch its executors."""
         name = f"app-{int(ctx.now)}-{job}"
         known = next((app for app in self.applications if app.endswith(f"-{job}")), "")

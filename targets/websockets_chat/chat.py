@@ -28,11 +28,11 @@ class Room:
         """Serve one member's connection, and unsubscribe it when that closes."""
         try:
             async for text in member:
-                await self._on_message(member, json.loads(text))
+                await self._on(member, json.loads(text))
         finally:
             self.members.pop(member, None)
 
-    async def _on_message(self, member: ServerConnection, message: dict[str, Any]) -> None:
+    async def _on(self, member: ServerConnection, message: dict[str, Any]) -> None:
         """Handle a member's `join`, `ready` or `say` message."""
         if message["type"] == "join":
             if not self.late:

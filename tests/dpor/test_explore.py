@@ -314,7 +314,7 @@ def test_bad_requests() -> None:
     with pytest.raises(UsageError, match="delays"):
         explore(target, program, algorithm="source", bounds=Bounds(delays=1))
     assert "waits" in explore(target, Program((Wait(5),))).notes[0]
-    with pytest.raises(DivergenceError, match="beginning"):
+    with pytest.raises(DivergenceError, match="given prefix"):
         explore(target, program, prefix=[(0, 0, 0, 7)])
 
 

@@ -154,7 +154,7 @@ def test_another_exploration_is_refused() -> None:
     assert saved is not None
     with pytest.raises(UsageError, match="bounds was 'none' and is 'steps 3'"):
         explore(target, program, resume=saved, bounds=Bounds(steps=3))
-    with pytest.raises(UsageError, match="a demi with version 9 of saved searches wrote this"):
+    with pytest.raises(UsageError, match="the saved search has format version 9"):
         explore(target, program, resume={**saved, "version": 9})
     with pytest.raises(UsageError, match="damaged"):
         explore(target, program, resume={**saved, "stack": [[1, 2]]})
@@ -248,5 +248,5 @@ def test_a_search_saved_by_another_demi_says_start_over(changes: dict[str, int])
     target, program = subject(readers(4))
     saved = explore(target, program, max_executions=1).resume
     assert saved is not None
-    with pytest.raises(UsageError, match=r"this demi has version 2 \(start over: delete the file"):
+    with pytest.raises(UsageError, match=r"this demi uses version 2 \(start over: delete the file"):
         explore(target, program, resume={**saved, **changes})

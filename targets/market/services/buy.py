@@ -5,4 +5,4 @@ import sys
 from services import call
 
 if call("POST", "web", f"/buy/{sys.argv[1]}") is None:
-    sys.exit("the shop did not respond, or responded with an error")
+    sys.exit("no answer, or a bad one")

@@ -66,7 +66,7 @@ def decode_actions(data: bytes, at: int, end: int) -> tuple[Action, ...]:
     actions: list[Action] = []
     while at < end:
         if end - at < 8:
-            raise Malformed("an OpenFlow action is truncated", (2, 1))  # BAD_ACTION, BAD_LEN
+            raise Malformed("an action is cut short", (2, 1))  # BAD_ACTION, BAD_LEN
         kind, length = struct.unpack_from("!HH", data, at)
         if length < 8 or length % 8 or at + length > end:
             raise Malformed(f"an action of {length} bytes", (2, 1))
@@ -79,14 +79,14 @@ def _decode(data: bytes, at: int, kind: int, length: int) -> Action:
     """Decode the action of type `kind` at offset `at`. Raises Malformed."""
     if kind == _OUTPUT:
         if length != 16:
-            raise Malformed(f"an output action has the invalid length {length}", (2, 1))
+            raise Malformed(f"an output action of {length} bytes", (2, 1))
         port, max_len = struct.unpack_from("!IH", data, at + 4)
         return ("output", port, max_len)
     if kind == _SET:
         index, value, _, _ = decode_field(data, at + 4, at + length)
         return ("set", index, value)
     if length != 8:
-        raise Malformed(f"an action of type {kind} has the invalid length {length}", (2, 1))
+        raise Malformed(f"an action of type {kind} with {length} bytes", (2, 1))
     number = int(struct.unpack_from("!I", data, at + 4)[0])
     if kind == _GROUP:
         return ("group", number)
@@ -98,7 +98,7 @@ def _decode(data: bytes, at: int, kind: int, length: int) -> Action:
         return ("queue", number)
     if kind in _IGNORED:
         return ("nop", kind)
-    raise Malformed(f"action type {kind} is not supported", (2, 0))  # BAD_TYPE
+    raise Malformed(f"action type {kind} is not known here", (2, 0))  # BAD_TYPE
 
 
 def encode_instructions(instructions: Instructions) -> bytes:
@@ -124,9 +124,7 @@ def decode_instructions(data: bytes, at: int) -> Instructions:
     end = len(data)
     while at < end:
         if end - at < 8:
-            raise Malformed(
-                "an OpenFlow instruction is truncated", (3, 7)
-            )  # BAD_INSTRUCTION, BAD_LEN
+            raise Malformed("an instruction is cut short", (3, 7))  # BAD_INSTRUCTION, BAD_LEN
         kind, length = struct.unpack_from("!HH", data, at)
         if length < 8 or length % 8 or at + length > end:
             raise Malformed(f"an instruction of {length} bytes", (3, 7))

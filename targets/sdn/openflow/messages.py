@@ -147,7 +147,7 @@ def decode_packet_out(message: Message) -> PacketOut:
         raise Malformed("a packet_out is cut short")
     buffer, in_port, length = struct.unpack_from("!IIH", data, 8)
     if 24 + length > len(data):
-        raise Malformed("the actions of a packet_out are truncated", (2, 1))
+        raise Malformed("the actions of a packet_out are cut short", (2, 1))
     actions = decode_actions(data, 24, 24 + length)
     return PacketOut(in_port, actions, data[24 + length :], buffer)
 
@@ -172,7 +172,7 @@ def decode_group_mod(message: Message) -> GroupMod:
     buckets, at = [], 16
     while at < len(data):
         if len(data) - at < 16:
-            raise Malformed("a group bucket is truncated", (6, 12))
+            raise Malformed("a bucket is cut short", (6, 12))
         length, weight, watch = struct.unpack_from("!HHI", data, at)
         if length < 16 or at + length > len(data):
             raise Malformed(f"a bucket of {length} bytes", (6, 12))
@@ -277,9 +277,9 @@ def decode_extension(data: bytes) -> dict[str, Any]:
     try:
         content = json.loads(data[16:])
     except ValueError as problem:
-        raise Malformed("an experimenter message is not valid JSON", (1, 6)) from problem
+        raise Malformed("an extension that is no JSON", (1, 6)) from problem
     if not isinstance(content, dict):
-        raise Malformed("an experimenter message is not a JSON object", (1, 6))
+        raise Malformed("an extension that is no object", (1, 6))
     return content
 
 

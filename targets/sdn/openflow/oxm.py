@@ -130,12 +130,12 @@ def encode_field(index: int, value: int, mask: int | None = None) -> bytes:
 def decode_field(data: bytes, at: int, end: int) -> tuple[int, int, int, int]:
     """Decode the OXM TLV at offset `at` into (index, value, mask, next offset). Raises Malformed."""
     if end - at < 4:
-        raise Malformed("a match field is truncated", (4, 1))  # BAD_MATCH, BAD_LEN
+        raise Malformed("a match field is cut short", (4, 1))  # BAD_MATCH, BAD_LEN
     kind, what, length = struct.unpack_from("!HBB", data, at)
     at += 4
     number, masked = what >> 1, what & 1
     if kind != _BASIC or number not in _BY_NUMBER:
-        raise Malformed(f"match field {kind:#x}/{number} is not supported", (4, 6))  # BAD_FIELD
+        raise Malformed(f"match field {kind:#x}/{number} is not known here", (4, 6))  # BAD_FIELD
     index = _BY_NUMBER[number]
     size = FIELDS[index].size
     if length != size * (1 + masked) or end - at < length:
@@ -160,7 +160,7 @@ def encode_match(match: Match) -> bytes:
 def decode_match(data: bytes, at: int) -> tuple[Match, int]:
     """Decode the ofp_match at offset `at`, and return it with the next offset. Raises Malformed."""
     if len(data) - at < 8:
-        raise Malformed("an OpenFlow match is truncated", (4, 1))
+        raise Malformed("a match is cut short", (4, 1))
     kind, length = struct.unpack_from("!HH", data, at)
     end = at + length
     if kind != 1:

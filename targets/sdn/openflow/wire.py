@@ -94,9 +94,7 @@ def unpack(data: bytes) -> Message:
     if version != VERSION and kind != Type.HELLO:
         raise Malformed(f"OpenFlow version {version} is not 1.3", (1, 0))
     if length != len(data):
-        raise Malformed(
-            f"the OpenFlow header gives a length of {length} bytes, but the message has {len(data)}"
-        )
+        raise Malformed(f"the header says {length} bytes, there are {len(data)}")
     return Message(kind, xid, data)
 
 
@@ -110,9 +108,7 @@ def split(buffer: bytes) -> tuple[list[bytes], bytes]:
     while size - at >= 8:
         length = (buffer[at + 2] << 8) | buffer[at + 3]
         if length < 8:
-            raise Malformed(
-                f"an OpenFlow header gives a length of {length} bytes, which is less than a header"
-            )
+            raise Malformed(f"a message of {length} bytes cannot be cut from the stream")
         if size - at < length:
             break
         messages.append(buffer[at : at + length])

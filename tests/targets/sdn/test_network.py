@@ -260,8 +260,14 @@ def test_topologies(name: str, switches: int, hosts: int, links: int) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ('{"hosts": {"h1": "9x"}}', "host h1 names '9x', not a valid host or switch name"),
-        ('{"hosts": {"c1": "s1"}}', "host c1 names 'c1', not a valid host or switch name"),
+        (
+            '{"hosts": {"h1": "9x"}}',
+            "host h1 contains '9x', which is not a valid host or switch name",
+        ),
+        (
+            '{"hosts": {"c1": "s1"}}',
+            "host c1 contains 'c1', which is not a valid host or switch name",
+        ),
         ('{"hosts": {"h1": ["s1"]}}', "not a valid host or switch name"),
         ('{"host": {"h1": "s1"}}', "has no 'host'"),
         ('{"hosts": {"s1": "s1"}}', "both a host and a switch"),
