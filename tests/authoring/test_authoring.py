@@ -64,7 +64,9 @@ def test_leads_to_without_a_premise_does_not_silently_check_nothing() -> None:
     def answered(view: demi.View) -> str:
         return "no answer"
 
-    with pytest.raises(TargetError, match=r"leads_to\(answered\) says from when on"):
+    with pytest.raises(
+        TargetError, match=r"leads_to\(answered\) was called, but does not decorate"
+    ):
         target.target  # noqa: B018
 
 

@@ -226,7 +226,7 @@ def go(): return "go"
         ("self, ctx, sender, msg", "self, msg", "def on_message(self, ctx, sender, msg):"),
         ('"a": A}', '"a": A()}', "give the class, {'a': A}"),
         ("A(demi.Node)", "A", "class A(demi.Node):"),
-        ("__init__(self)", "__init__(self, size)", "settings={'size': ...} offers it"),
+        ("__init__(self)", "__init__(self, size)", "declare it with settings={'size': ...}"),
     ],
 )
 def test_first_mistakes_are_answered_with_the_line_to_write(

@@ -151,7 +151,7 @@ ENDLESS_CHAT = "\n    while c.sendall(ECHO) is None and c.recv(4096): pass"
 
 @BOTH
 def test_one_that_answers_every_answer_is_a_storm(tmp_path: Path, hold: Hold) -> None:
-    with pytest.raises(TargetError, match="still talks after 20000 messages"):
+    with pytest.raises(TargetError, match="has not finished its handshake after 20000 messages"):
         world_of(tmp_path, ENDLESS_CHAT, held)
     world = world_of(tmp_path, ENDLESS_CHAT, hold, handshake=False)
     if hold is held:
