@@ -293,7 +293,7 @@ class _Processes:
     pipeline = "deviations"
     faults: Mapping[str, Make] = ALL_WORLDS | PROCESSES
     extras: Sequence[str] = ()
-    unlisted: Sequence[str] = ()
+    unlisted: Sequence[str] = ("search_start",)
 
     def __init__(
         self,

@@ -89,7 +89,6 @@ MODULES: dict[str, str] = {
     "demi.interpose.processes.calls.threads": "demi.interpose.processes.syscalls.threads",
     "demi.interpose.processes.calls.transfer": "demi.interpose.processes.syscalls.transfer",
     "demi.interpose.processes.calls.unix": "demi.interpose.processes.syscalls.unix",
-    "demi.interpose.processes.copies": "demi.interpose.processes.fork_server",
     "demi.interpose.processes.native": "demi.interpose.processes.ptrace",
     "demi.interpose.processes.work": "demi.interpose.processes.request_tracking",
     "demi.interpose.processes.young": "demi.interpose.processes.startup_state",

@@ -16,6 +16,7 @@ from importlib import import_module
 from types import MappingProxyType
 from typing import Any
 
+from demi.core.branching import SharedStart
 from demi.core.errors import TargetError, UsageError, line_of, nearest, user_line
 from demi.core.events import Drawn, External, Item, Program
 from demi.core.invariant import CRASH, Invariant, View, Violation
@@ -308,6 +309,7 @@ class Target:
         since: For settings that are newer than existing traces, the value that means the old
             behaviour.
         scope: Describes what its searches cover.
+        shared_start: The rule by which a recorded run began like those of other seeds.
     """
 
     name: str
@@ -346,6 +348,7 @@ class Target:
     started: Callable[[Config], Any] | None = None
     since: Config = field(default_factory=lambda: _EMPTY)
     scope: Scope | None = None
+    shared_start: SharedStart | None = None
 
     def pipeline_of(self, config: Config) -> str:
         """Return the name of the minimizer's pipeline for a configuration."""

@@ -15,6 +15,7 @@ from dataclasses import replace
 from itertools import count
 from multiprocessing.connection import Connection
 
+from demi.core.branching import starting_cold
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, Kind, Program, parse_id
 from demi.core.invariant import CRASH, Detail, Verdict, Violation
@@ -58,7 +59,8 @@ def record_run(
             header = trace.header
             extra = {**header.extra, WEIGHTS: weights}
             trace = replace(trace, header=replace(header, extra=extra))
-        divergence = replay(own, trace, exact=True).divergence
+        with starting_cold(own.world):
+            divergence = replay(own, trace, exact=True).divergence
         if divergence is not None:
             raise unrepeatable(own, trace, divergence)
         if look is not None:

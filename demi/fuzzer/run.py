@@ -38,8 +38,9 @@ from demi.fuzzer.results import (
 )
 from demi.fuzzer.survey import shape_of
 from demi.fuzzer.tactics import strategy_for_run
+from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.interpose.notices import take_notices
-from demi.scheduler.execute import Subject, execute
+from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 
@@ -355,16 +356,12 @@ def one_run(
     """Execute one run of a search. Pass `program` if it has been drawn already."""
     seed = plan.seed + number
     program = program or program_of(subject, plan, number)
-    strategy = strategy_for_run(subject.world, plan, seed, program, shape_of(subject, plan))
+    shape, start = shape_of(subject, plan), start_of(subject)
+    plan = replace(plan, profile=start.after_warm_up(plan.profile)) if start.prefix_items else plan
+    strategy = strategy_for_run(subject.world, plan, seed, program, shape)
     session = session_with_hang_limit(subject, seed)
-    outcome = execute(
-        subject,
-        strategy,
-        seed,
-        program=program,
-        steps=plan.steps,
-        observer=observer,
-        session=session,
+    outcome = execute_from_start(
+        subject, start, strategy, session, program=program, steps=plan.steps, observer=observer
     )
     return look_for_hang(subject, session, outcome, observer)
 

@@ -13,8 +13,9 @@ from demi.core.events import External, Program
 from demi.core.world import CALLS
 from demi.fuzzer.plan import FuzzPlan, generate
 from demi.fuzzer.tactics import is_drawn_fault, needs_shape, strategy_for_run
-from demi.scheduler.execute import Subject, execute
-from demi.scheduler.outcome import Observer, Observers
+from demi.fuzzer.warm_up import execute_from_start, start_of
+from demi.scheduler.execute import Subject
+from demi.scheduler.outcome import Observer
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.deviate import Deviate
@@ -58,14 +59,15 @@ def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunS
         known = len(shape.kinds) + len(shape.places)
         recorder = ShapeRecorder(world, shape)
         try:
-            events += execute(
+            events += execute_from_start(
                 subject,
+                start_of(subject, observer),
                 strategy,
-                seed,
+                Session(world, (), seed),
                 program=program,
                 steps=plan.steps,
-                observer=Observers(recorder, observer) if observer else recorder,
-                session=Session(world, (), seed),
+                observer=observer,
+                late_observer=recorder,
             ).steps
         except DemiError:
             break  # The search will meet the same error, and report it with its seed.

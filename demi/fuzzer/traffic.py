@@ -16,7 +16,8 @@ from typing import TypeGuard
 from demi.core.errors import DemiError
 from demi.core.events import STALE_DNS, Event, External, Item, Kind, Program
 from demi.core.world import Step
-from demi.scheduler.execute import Subject, execute
+from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
+from demi.scheduler.execute import Subject
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.deviate import Deviate
 
@@ -67,9 +68,11 @@ def links_in_use(subject: Subject, programs: Iterable[Program], steps: int) -> f
         calm = Program(tuple([item for item in program.items if not of_link(item)]))
         session = Session(subject.world, (), seed)
         try:
-            execute(
-                subject, Deviate(1, steps), seed, program=calm, steps=steps, observer=seen, session=session
-            )  # fmt: skip
+            with keeping_start_rule(subject.world):
+                start, strategy = start_of(subject), Deviate(1, steps)
+                execute_from_start(
+                    subject, start, strategy, session, program=calm, steps=steps, observer=seen
+                )
         except DemiError:
             break  # the hunt meets it, too, and says so
         if seed and len(seen.links) == before:

@@ -103,6 +103,13 @@ class Notices:
         return new
 
 
+def add_notice(world: object, text: str) -> None:
+    """Tell the user something once, together with a world's own notices."""
+    found = getattr(world, "notices", None)
+    if isinstance(found, Notices):
+        found.add(text)
+
+
 def take_notices(world: object) -> Sequence[str]:
     """What came up in a world since the last time; most never say anything."""
     found = getattr(world, "notices", None)

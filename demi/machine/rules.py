@@ -43,6 +43,8 @@ class Rules:
     host_shows_through: bool = False
     """Processes see the host's inode numbers, directory order, core and counters in `/proc`, get a fixed
     PATH, and read the same 64 KB at every open of `/dev/urandom`."""
+    endless_polling: bool = False
+    """A process that polls an empty connection in a loop is not suspended, and so ends the run."""
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
@@ -78,6 +80,7 @@ _VERSION_2 = Rules(
     machine=2,
     default_server_paths=True,
     host_shows_through=True,
+    endless_polling=True,
     unbounded_pools=True,
     shared_django_cache=True,
     lenient_primitives=True,

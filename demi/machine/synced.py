@@ -12,7 +12,7 @@ import errno
 import os
 import shutil
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 from weakref import finalize
 
@@ -60,9 +60,11 @@ def read(path: str) -> Content:
 OPEN_MAX = 100  # directories of a node; of more, a removed one may be taken for a new one
 
 
-def _close(descriptors: list[int]) -> None:
-    for one in descriptors:
-        os.close(one)
+class _OpenDirectory:
+    """Keeps a directory open, so that its inode is not reused, as long as something refers to this."""
+
+    def __init__(self, path: str) -> None:
+        finalize(self, os.close, os.open(path, os.O_PATH))
 
 
 def _is_at(path: str, inode: int) -> bool:
@@ -80,8 +82,7 @@ class SyncedFiles:
 
     def __init__(self, folder: str) -> None:
         self._folder, self._pins = folder, f"{folder}.synced"
-        self._open: list[int] = []
-        finalize(self, _close, self._open)
+        self._open: list[_OpenDirectory] = []
         self.always: set[int] = set()
         self._content: dict[int, Content] = {}
         self._names: dict[int, dict[str, int]] = {}  # of a directory -> inode
@@ -120,6 +121,29 @@ class SyncedFiles:
             os.utime(path, ns=(date, date))
             self._failed[inode] = os.stat(path).st_mtime_ns
 
+    def replace_inodes(self, new_inodes: Mapping[int, int]) -> None:
+        """Treat files that a checkpoint has created anew as those that they replace."""
+        # A file that is gone may have had an inode that one of the new files has now.
+        taken = {*new_inodes.values()} - new_inodes.keys()
+
+        def new(inode: int) -> int:
+            return -inode if inode in taken else new_inodes.get(inode, inode)
+
+        self.always = {*map(new, self.always)}
+        self._content = {new(inode): content for inode, content in self._content.items()}
+        self._failed = {new(inode): date for inode, date in self._failed.items()}
+        self._names = {
+            new(directory): {name: new(inode) for name, inode in names.items()}
+            for directory, names in self._names.items()
+        }
+        self._named = {
+            new(inode): {(new(directory), name) for directory, name in names}
+            for inode, names in self._named.items()
+        }
+        self._paths = {inode: path for path, inode in self._walk()}
+        replaced = sorted({*new_inodes.values()} & self._names.keys() & self._paths.keys())
+        self._open += [_OpenDirectory(self._paths[inode]) for inode in replaced[:OPEN_MAX]]
+
     def _path_of(self, inode: int, name: str = "") -> str | None:
         known = self._paths.get(inode)
         if known is not None and _is_at(known, inode):
@@ -148,7 +172,7 @@ class SyncedFiles:
             if not self._content:
                 os.makedirs(self._pins, exist_ok=True)
             if inode not in self._content:
-                os.link(path, f"{self._pins}/{inode}")
+                os.link(path, f"{self._pins}/{len(self._content)}")
             self._content[inode] = read(path)
 
     def _sync(self, path: str, inode: int) -> None:
@@ -175,7 +199,7 @@ class SyncedFiles:
         if inode not in self._names:
             self._names[inode] = {}
             if len(self._open) < OPEN_MAX:
-                self._open.append(os.open(path, os.O_PATH))
+                self._open.append(_OpenDirectory(path))
         return self._names[inode]
 
     def _walk(self) -> Iterator[tuple[str, int]]:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
+from demi.core.branching import share_start, starting_cold
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
 from demi.minimizer.certificate import EXPLANATION, RemovalResult, annotated, explained
@@ -212,6 +214,7 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
     """Replay the original trace strictly, and return it as a run. Raises DivergenceError."""
     follower = StrictReplay(trace, subject.world, len(trace))
     planner = CandidateRecorder(subject.world)
+    share_start(subject.world, trace.header.shared_start)
     outcome = execute(subject, follower, trace.header.seed, observer=Observers(follower, planner))
     violation = outcome.violation
     if violation is None or follower.divergence is not None:
@@ -249,8 +252,9 @@ def _verified(
         text = explained(problem.best, homes, problem.races, minimal.entries)
         footer = replace(minimal.footer, extra={**minimal.footer.extra, EXPLANATION: text})
         minimal = replace(minimal, footer=footer)
-    for _ in range(times):
-        result: Replayed = replay(problem.subject, minimal, exact=True)
+    for attempt in range(times):
+        with nullcontext() if attempt else starting_cold(problem.subject.world):
+            result: Replayed = replay(problem.subject, minimal, exact=True)
         if result.divergence is not None:
             raise DivergenceError(
                 "the minimized run does not replay strictly: " + result.divergence.brief()

@@ -9,15 +9,17 @@ Not here: replays that take less time than the hand-over, which the minimizer ma
 
 from __future__ import annotations
 
-import copy
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pickle import PickleError
 from typing import Any, NamedTuple
 
+from demi.core.branching import shared_start_of
 from demi.core.errors import DemiError
 from demi.minimizer.model import ReplayAnswer, reason, rejects
 from demi.minimizer.problem import Problem, failing_run, shown_by
+from demi.scheduler.execute import Subject
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.prefix_cache import Prefixes
 from demi.scheduler.workers import Killed, RemoteError, Workers
@@ -120,9 +122,10 @@ class Replayers:
 
     def _worker(self) -> Callable[[Task], ReplayAnswer]:
         """In a worker: its own system, and how it replays."""
-        subject = copy.copy(self._subject)
-        if subject.world.capabilities.how != "in process":  # its processes are the coordinator's
-            subject.world = subject.target.make(subject.config)
+        subject = self._subject
+        if subject.world.capabilities.how != "in process":  # Its processes are the coordinator's.
+            start = shared_start_of(subject.world)
+            subject = Subject(replace(subject.target, shared_start=start), subject.config)
         prefixes = Prefixes()
 
         def work(task: Task) -> ReplayAnswer:

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from demi.core.branching import SharedStart
 from demi.core.errors import TraceError
 from demi.core.events import (
     Drawn,
@@ -93,12 +94,25 @@ class RunHeader:
         found = self.extra.get(MACHINE, 1)
         return found if isinstance(found, int) else 1
 
+    @property
+    def shared_start(self) -> SharedStart | None:
+        """The rule by which the run began like those of other seeds, if it did."""
+        found = self.extra.get(SHARED_START)
+        numbers = (
+            [found.get(name) for name in SharedStart._fields] if isinstance(found, dict) else []
+        )
+        is_valid = numbers and all(isinstance(number, int) for number in numbers)
+        return SharedStart._make(numbers) if is_valid else None
+
 
 JUDGED = "invariants"
 """The header key that lists the invariants that were checked, unless all were."""
 
 MACHINE = "machine"
 """The header key for the version of the simulated machine, unless it is 1."""
+
+SHARED_START = "shared_start"
+"""The header key for the fields of the run's `SharedStart`, if it had one."""
 
 WEIGHTS = "weights"
 """The header key for the event weights of the run, unless all were 1."""

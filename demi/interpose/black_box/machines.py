@@ -38,7 +38,6 @@ from demi.interpose.black_box.process_tree import (
 )
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.clock import ProcessClock
-from demi.interpose.processes.fork_server import Copies
 from demi.interpose.processes.launch import Command
 from demi.interpose.processes.node import ProcessNode
 from demi.machine.tcp import CLOSED, OPEN, WRITE
@@ -190,7 +189,7 @@ class BoxMachines:
         tell: Callable[[str], None],
     ) -> None:
         self.clock = RealTime()
-        self.copies = Copies()  # of no program
+        self.traps = 0  # No system call is intercepted.
         self.core = _AllCores()
         self.hosts: list[Any] = [Computer(i, name, self.clock) for i, name in enumerate(names)]
         self.by_address = {key: host for host in self.hosts for key in (host.name, host.address)}

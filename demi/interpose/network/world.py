@@ -193,7 +193,10 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     def payload(self, event: Event) -> Any:
         if event[0] != DELIVER:
             return None if event[0] == TIMER else self.external(event).args
-        packet = self.packet(event)
+        return self.payload_of(self.packet(event))
+
+    def payload_of(self, packet: WirePacket) -> Any:
+        """Return the content of a message as JSON data."""
         said = self._said(packet) if packet.data else None
         if not packet.call:
             return said

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import ctypes
 import os
-from collections.abc import Hashable, Sequence
+from collections.abc import Mapping, Sequence
 from hashlib import blake2b
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from demi.interpose.processes.ptrace import NUMBERS, libc
@@ -20,6 +21,14 @@ DEVICE_MAJOR, DEVICE_MINOR = 8, 1
 """The device of every file, as in the `/proc/self/mountinfo` that nodes see."""
 _AT_EMPTY_PATH = 0x1000
 _MAX_HANDLE_BYTES = 128
+
+
+class FileKey(NamedTuple):
+    """The identity of a real file; see `file_key`."""
+
+    device: int
+    inode: int
+    handle: bytes
 
 
 def inode_of_path(path: str) -> int:
@@ -39,12 +48,12 @@ class InodeNumbers:
     """The inode numbers of the files that one node has inspected during a run."""
 
     def __init__(self) -> None:
-        self._by_file: dict[Hashable, int] = {}
+        self._by_file: dict[FileKey, int] = {}
         self._used: set[int] = set()
 
     def number(self, descriptor: int, path: str) -> int:
         """Return the number of the file that demi has open, given its portable path."""
-        key = _file_key(descriptor)
+        key = file_key(descriptor)
         if key not in self._by_file:
             number = inode_of_path(path)
             while number in self._used:
@@ -52,6 +61,10 @@ class InodeNumbers:
             self._by_file[key] = number
             self._used.add(number)
         return self._by_file[key]
+
+    def replace_files(self, new_keys: Mapping[FileKey, FileKey]) -> None:
+        """Give files that a checkpoint has created anew the numbers of those that they replace."""
+        self._by_file = {new_keys.get(key, key): number for key, number in self._by_file.items()}
 
 
 _numbers_by_disk = WeakKeyDictionary[SyncedFiles, InodeNumbers]()
@@ -64,7 +77,7 @@ def inode_numbers(disk: SyncedFiles) -> InodeNumbers:
     return _numbers_by_disk[disk]
 
 
-def _file_key(descriptor: int) -> Hashable:
+def file_key(descriptor: int) -> FileKey:
     """Return what identifies a file for good.
 
     The real inode number does not: ext4 gives that of a deleted file to the next new one. A file handle
@@ -75,4 +88,4 @@ def _file_key(descriptor: int) -> Hashable:
     handle, mount_id = ctypes.create_string_buffer(header, 8 + _MAX_HANDLE_BYTES), ctypes.c_int()
     call = NUMBERS["name_to_handle_at"]
     failed = libc().syscall(call, descriptor, b"", handle, ctypes.byref(mount_id), _AT_EMPTY_PATH)
-    return status.st_dev, status.st_ino, b"" if failed else handle.raw
+    return FileKey(status.st_dev, status.st_ino, b"" if failed else handle.raw)

@@ -11,9 +11,10 @@ depend on this module: `copy_on_write.py` protects them for every user.
 from __future__ import annotations
 
 import os
-import shutil
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+from weakref import finalize
 
 from demi.interpose.processes.ptrace import NUMBERS
 
@@ -99,17 +100,31 @@ def listed(place: str, folders: tuple[str, ...]) -> dict[str, str]:
     return {folder: f"{place}/{LAYERS}/{LAYERED.index(folder)}" for folder in shared}
 
 
+class Overlay(NamedTuple):
+    """The paths by which demi reaches a node's layer above a folder of the host."""
+
+    merged: str
+    upper: str
+    lower: str
+
+
 class _Space:
-    """The mounts of a node.  mounts, layers: descriptors of them, and of what its layers have or -1."""
+    """The mounts of a node, which last as long as a run or a checkpoint refers to this object."""
 
     def __init__(self, pid: int, layers: str) -> None:
-        self.mounts = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
-        self._layers = os.open(f"/proc/{pid}/root{layers}", os.O_RDONLY) if layers else -1
+        self.mounts = self._open(f"/proc/{pid}/ns/mnt")
+        self._root = self._open(f"/proc/{pid}/root")
+        self._layers = self._open(f"/proc/{pid}/root{layers}") if layers else -1
         self._names = os.listdir(self._layers) if layers else []
-        self._new = self._state()
+        self._initial_state = self._state()
+
+    def _open(self, path: str) -> int:
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        finalize(self, os.close, descriptor)
+        return descriptor
 
     def _state(self) -> list[int]:
-        """What changes with each file that is written there, also with one that is gone again."""
+        """Return numbers that change with each file that is written, even if it is deleted again."""
         if not self._names:
             return []
         room = os.fstatvfs(self._layers)
@@ -117,16 +132,14 @@ class _Space:
         return [room.f_ffree, room.f_bfree, *dates]
 
     def is_new(self) -> bool:
-        """Has nobody written there?"""
-        return self._state() == self._new
+        """Return whether nobody has written to the layers."""
+        return self._state() == self._initial_state
 
-    def close(self) -> None:
-        """The mounts go with the last process, which may be a copy; what was written goes now."""
-        for name in self._names:
-            shutil.rmtree(name, ignore_errors=True, dir_fd=self._layers)
-        if self._layers >= 0:
-            os.close(self._layers)
-        os.close(self.mounts)
+    def overlays(self) -> Iterator[Overlay]:
+        for number, folder in enumerate(LAYERED):
+            if str(number) in self._names:
+                merged = f"/proc/self/fd/{self._root}{folder}"
+                yield Overlay(merged, f"/proc/self/fd/{self._layers}/{number}", folder)
 
 
 class Spaces:
@@ -147,9 +160,12 @@ class Spaces:
     def forget_used(self) -> None:
         """A run is over.  Those without a write serve the next one: they cost as much as a start."""
         for node in [node for node, space in self._kept.items() if not space.is_new()]:
-            self._kept.pop(node).close()
+            del self._kept[node]
 
     def forget(self) -> None:
         """Nobody needs any."""
-        while self._kept:
-            self._kept.popitem()[1].close()
+        self._kept.clear()
+
+    def overlays(self) -> list[Overlay]:
+        """Return the layers of all nodes."""
+        return [overlay for space in self._kept.values() for overlay in space.overlays()]

@@ -120,7 +120,7 @@ _DEBIAN = {
     "curl": "curl", "etcd": "etcd-server", "etcdctl": "etcd-client", "java": "default-jre",
     "haproxy": "haproxy", "mariadb": "mariadb-client", "mariadbd": "mariadb-server",
     "memcached": "memcached", "mosquitto": "mosquitto", "mosquitto_pub": "mosquitto-clients",
-    "nats-server": "nats-server", "nginx": "nginx", "node": "nodejs",
+    "nats-server": "nats-server", "nginx": "nginx", "patroni": "patroni", "node": "nodejs",
     "postgres": "postgresql", "psql": "postgresql-client", "rabbitmq-server": "rabbitmq-server",
     "redis-cli": "redis-tools", "redis-server": "redis-server",
 }  # fmt: skip

@@ -22,6 +22,7 @@ from demi.interpose.processes.ptrace import (
     GETSIGINFO,
     NAMES,
     NR,
+    NUMBERS,
     R10,
     RAX,
     RSI,
@@ -50,6 +51,8 @@ _SLEEPS = {"nanosleep": RSI, "clock_nanosleep": R10}
 """Where they are told to put what is left of the time."""
 _ERESTARTSYS, _ERESTARTNOHAND = -512, -514
 _EXITED, _KILLED = 1, 2
+_FOR_RESTORED_CHILD = -3
+"""A `si_code` that one process may send to another, and that `as_known` treats like the kernel's."""
 
 
 def bit(number: int) -> int:
@@ -126,6 +129,19 @@ def child_ended(node: ProcessNode, parent: Process, child: Process) -> None:
     """The kernel has told a process that a child of it is over, which it may wait for before it hears."""
     parent.mourned[child.pid] = child.number, child.ended or 0
     arrived(node, parent, signal.SIGCHLD, _taker(parent, signal.SIGCHLD))
+
+
+def notify_of_restored_child(parent: Process, child: Process) -> bool:
+    """Send the SIGCHLD that the kernel would have sent, had it known the parent of a restored process.
+
+    Returns:
+        Whether the parent can wait for the child, which it cannot if it ignores the signal.
+    """
+    if next(iter(parent.threads.values())).masks().ignored & bit(signal.SIGCHLD):
+        return False
+    info = CARRIED.pack(signal.SIGCHLD, 0, _FOR_RESTORED_CHILD, child.pid, 0, 0).ljust(INFO, b"\0")
+    libc().syscall(NUMBERS["rt_sigqueueinfo"], parent.pid, signal.SIGCHLD, info)
+    return True
 
 
 def interrupts(thread: Thread) -> bool:

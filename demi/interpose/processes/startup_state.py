@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from demi.interpose.processes.clock import LOOKS
+from demi.interpose.processes.clock import LOOKS, untrap
 from demi.interpose.processes.machine_files import SAME_EVERYWHERE
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread, mapped
@@ -137,6 +137,16 @@ class StartupState:
         if name not in self.facts:
             known = fact(node, process.number, name)
             self.facts[name] = (self.began, node.skew) if name == "time" else known
+
+    def ends_at(self, thread: Thread) -> bool:
+        """End the start-up if others can notice the call that a thread is about to make, and say so."""
+        process, goes_on = thread.process, self.stays(thread)
+        if self.trapped and (not goes_on or "time" in self.facts):
+            self.trapped = False
+            untrap(process.memory, process.clocks)
+        if not goes_on:
+            process.youth = None
+        return not goes_on
 
     def stays(self, thread: Thread) -> bool:
         """Does nobody notice the call that a thread is about to make?"""

@@ -34,6 +34,7 @@ from demi.interpose.processes.program import NodeOutput, Server, Workspace
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.targeted_faults import AimedFaults
 from demi.machine.lanes import MODEL
+from demi.machine.tcp import ENDLESS, PACKET
 
 DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
 
@@ -71,7 +72,11 @@ _DELIVERY = int(DELIVERY_SECONDS * 1e9)
 
 
 def processes(world: World) -> ProcessWorld | None:
-    """A world of processes as one, whose system calls can be compared."""
+    """Return the `ProcessWorld` behind a world, in its current state, or None if it has none."""
+    from demi.interpose.processes.checkpoints.branching import BranchingWorld  # which imports this
+
+    if isinstance(world, BranchingWorld):
+        return world.unwrap()
     return world if isinstance(world, ProcessWorld) else None
 
 
@@ -146,8 +151,9 @@ class ProcessWorld(ProcessInspection):
     def reset(self, seed: int) -> Step:
         """Start over; every process has run until it waits."""
         self.seed = seed
-        self._note_silent_ports()
+        self.note_silent_ports()
         self._place = self._place or Workspace()
+        self._calls_before_run = self.kernel.traps
         self.kernel.reset(seed)
         self._place.empty()
         self._no_messages()
@@ -173,7 +179,42 @@ class ProcessWorld(ProcessInspection):
         self._log.clear()
         return step
 
-    def _note_silent_ports(self) -> None:
+    def reseed(self, seed: int) -> None:
+        """Let the rest of a run depend on its own seed, after a `SharedStart`."""
+        self.seed = seed
+        self.net.whole = seed % 2 == 1
+        for host in self.kernel.hosts:
+            host.reseed(seed)
+            if host.machine is not None:
+                host.machine.packet = ENDLESS if self.net.whole else PACKET
+
+    def with_branching(self) -> World:
+        """See `OffersBranching`."""
+        from demi.interpose.processes.checkpoints.branching import (
+            BranchingWorld,  # which imports this
+        )
+
+        return BranchingWorld(self) if self.capabilities.exact else self
+
+    def count_system_calls(self) -> int:
+        """See `SupportsBranching`."""
+        return self.kernel.traps - self._calls_before_run
+
+    @property
+    def workspace(self) -> Workspace:
+        """The folder of the current run."""
+        assert self._place is not None
+        return self._place
+
+    def lasting_objects(self) -> list[object]:
+        """Return the objects that this world refers to but that are no part of a checkpoint."""
+        return [self.notices, self._inputs, self._observe, self._decoder, self._view]
+
+    def forget_view(self) -> None:
+        """Make `observe` read all nodes again, after a checkpoint was restored."""
+        self._view = None
+
+    def note_silent_ports(self) -> None:
         """Say of the run that is over where clients asked and nobody listens in the end."""
         for (node, port), asked in self.net.refused.items():
             host, client = self.kernel.hosts[node], self.names[asked]
@@ -479,7 +520,6 @@ class ProcessWorld(ProcessInspection):
     def close(self) -> None:
         """End all processes and remove their files."""
         self.kernel.reset(0)
-        self.kernel.copies.close()
         if self._place is not None:
             self._place.close()
             self._place = None

@@ -56,6 +56,10 @@ class OrdinaryOrder:
             self._count += 1
             self._age[event] = self._count
 
+    def pending(self) -> list[Event]:
+        """Return the messages and timers that have not happened yet, oldest first."""
+        return sorted(self._age, key=self.age)
+
     def age(self, event: Event) -> int:
         """Return the position of an event in the order of creation; older events have lower ones."""
         return self._age.get(event, _NEVER)

@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from demi.confinement.shadow import Access, Shadow
+from demi.interpose.processes.file_identity import inode_numbers, portable_path
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, Thread
 from demi.interpose.processes.ptrace import NUMBERS, libc
@@ -99,8 +100,10 @@ def find(process: Process, name: str) -> Any:
     if not name or name.startswith("\0") or isinstance(name, SocketFile):
         return name
     with suppress(OSError), opened_path(process, name) as opened:
-        found = os.fstat(opened)
-        file = SocketFile(f"file {found.st_dev}:{found.st_ino}")
+        node: Any = process.host
+        # The real inode would not do, since a checkpoint may replace the file by a copy.
+        path = portable_path(os.readlink(f"/proc/self/fd/{opened}"), node.own[:2])
+        file = SocketFile(f"file {inode_numbers(node.synced).number(opened, path)}")
         file.path = name
         return file
     return None

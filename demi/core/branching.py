@@ -1,0 +1,81 @@
+"""Define how runs share an expensive start, and the protocol of worlds that branch from checkpoints."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager, nullcontext
+from typing import NamedTuple, Protocol, runtime_checkable
+
+from demi.core.world import World, supports
+
+AFTER_BOOT = -1
+"""As `SharedStart.inputs`: only the start of the programs is shared, and no event."""
+
+
+class SharedStart(NamedTuple):
+    """The rule by which the runs of several seeds begin with the same random numbers.
+
+    Only such runs can continue from one checkpoint. The rule holds with and without checkpoints, and a
+    trace records it.
+    """
+
+    seeds: int
+    """So many consecutive seeds begin alike; 0 for all of them."""
+    inputs: int
+    """So many external events belong to the start. With the next one, the nodes begin to draw from the
+    run's own seed."""
+
+    def seed_for(self, seed: int) -> int:
+        """Return the seed with which the programs of a run start."""
+        return seed - seed % self.seeds if self.seeds else 0
+
+
+@runtime_checkable
+class SupportsBranching(Protocol):
+    """A world that skips the beginning of a run if it has a checkpoint of an equal beginning."""
+
+    shared_start: SharedStart | None
+    """The rule for the runs from the next reset on."""
+
+    def mark_branch_point(self) -> None:
+        """Announce that many runs will continue from the current state, so that it gets a checkpoint."""
+
+    def starting_cold(self) -> AbstractContextManager[None]:
+        """Return a context in which runs neither use nor take checkpoints."""
+
+    def count_system_calls(self) -> int:
+        """Return the number of intercepted calls in this run, a measure of its cost that repeats."""
+
+
+@runtime_checkable
+class OffersBranching(Protocol):
+    """A world that can be wrapped in one that `SupportsBranching`."""
+
+    def with_branching(self) -> World:
+        """Return the world to drive in place of this one."""
+
+
+def with_branching(world: World) -> World:
+    """Return a world that branches from checkpoints if this kind can, and otherwise the world itself."""
+    return world.with_branching() if supports(world, OffersBranching) else world
+
+
+def shared_start_of(world: World) -> SharedStart | None:
+    """Return the rule by which the world's runs begin, if they share their start."""
+    return world.shared_start if supports(world, SupportsBranching) else None
+
+
+def share_start(world: World, start: SharedStart | None) -> None:
+    """Make the next runs of a world begin by a rule, or with None each in its own way."""
+    if supports(world, SupportsBranching):
+        world.shared_start = start
+
+
+def mark_branch_point(world: World) -> None:
+    """Ask for a checkpoint of the current state, if the world takes any."""
+    if supports(world, SupportsBranching):
+        world.mark_branch_point()
+
+
+def starting_cold(world: World) -> AbstractContextManager[None]:
+    """Return a context in which every run really starts its programs, as a verification must."""
+    return world.starting_cold() if supports(world, SupportsBranching) else nullcontext()

@@ -1,0 +1,260 @@
+"""Let the runs of a search share an expensive start, so that they can branch from one checkpoint.
+
+One trial run measures the start in system calls, a number that is the same in every process.
+
+- If the system needs many calls to become ready, every run begins with the same *warm-up*: the events until
+  then, in the default schedule. The system is ready at the end of the last wait in its target's `prefix`, or,
+  without such a wait, when nothing new has happened for a while.
+- If only starting its programs is expensive, the runs share that, and all events are searched.
+- Otherwise every run starts in its own way.
+
+The runs are the same whether checkpoints are possible or not.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from weakref import WeakKeyDictionary
+
+from demi.core.branching import (
+    AFTER_BOOT,
+    SharedStart,
+    SupportsBranching,
+    mark_branch_point,
+    share_start,
+    shared_start_of,
+)
+from demi.core.errors import DemiError
+from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, Wait, number
+from demi.core.target import Profile
+from demi.core.world import Step, World, batched_steps, now_of, supports
+from demi.interpose.notices import add_notice
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
+from demi.scheduler.script import NEVER, Script
+from demi.scheduler.session import Session
+from demi.scheduler.strategies.base import Strategy
+from demi.scheduler.strategies.deviate import OrdinaryOrder
+
+SEARCH_START = "search_start"
+"""The setting that, if true, gives every run a start of its own and searches it, too."""
+EXPENSIVE_BOOT_CALLS = 2_500
+EXPENSIVE_START_CALLS = 20_000
+SEEDS_PER_BOOT = 32
+UNEVENTFUL_SECONDS = 12.0
+"""A system is ready if it shows nothing new for this long, which exceeds the usual polling intervals."""
+MAX_WARM_UP_STEPS = 20_000
+_DIGITS = re.compile(r"[0-9a-f]*\d[0-9a-f]*")
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """How the runs of a search begin."""
+
+    shared: SharedStart | None = None
+    warm_up: tuple[Item, ...] = ()
+    """The inputs and waits of the warm-up."""
+    prefix_items: int = 0
+    """How many of these come from the beginning of the target's `prefix`."""
+    found_steps: int = 0
+    """The length of a warm-up that the target does not state, and that its step limit does not count."""
+
+    def after_warm_up(self, profile: Profile) -> Profile:
+        """Return a profile without the part of its prefix that is over when a strategy begins."""
+        return replace(profile, prefix=profile.prefix[self.prefix_items :])
+
+
+_starts = WeakKeyDictionary[World, Start]()
+
+
+def start_of(subject: Subject, observer: Observer | None = None) -> Start:
+    """Return how the runs of a subject begin. The observer sees the trial run, if one is needed."""
+    world = subject.world
+    if not supports(world, SupportsBranching) or subject.target.machine:
+        return Start()
+    if str(subject.config.get(SEARCH_START, "")).lower() == "true":
+        return Start()
+    if subject.world not in _starts:
+        with keeping_start_rule(subject.world):
+            try:
+                _starts[subject.world] = _measure_start(subject, world, observer)
+            except DemiError:
+                return Start()  # The search will meet the same error, and report it with its seed.
+    return _starts[subject.world]
+
+
+@contextmanager
+def keeping_start_rule(world: World) -> Iterator[None]:
+    """Give a world its current `SharedStart` back after some runs that are not part of a search."""
+    rule = shared_start_of(world)
+    try:
+        yield
+    finally:
+        share_start(world, rule)
+
+
+def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observer | None) -> Start:
+    world, profile = subject.world, subject.target.profile(subject.config)
+    waits = [index for index, item in enumerate(profile.prefix) if isinstance(item, Wait)]
+    stated = number(profile.prefix[: waits[-1] + 1]) if waits else ()
+    shared = SharedStart(0, sum(isinstance(item, External) for item in stated))
+    share_start(world, shared)
+    watch = _ReadinessWatch(world, meter)
+    trial = _WarmUp(subject, Session(world, (), 0), Observers(watch, *filter(None, [observer])))
+    if profile.program is not None or profile.beginning is not None:
+        start, calls = Start(), 0  # Such a target draws even its first inputs.
+    elif stated:
+        is_ready = trial.follow(stated, profile.steps)
+        start, calls = Start(shared, stated, len(stated)), is_ready * meter.count_system_calls()
+    else:
+        while watch.may_be_starting(profile.steps) and trial.take_next():
+            pass
+        steps = trial.session.steps
+        start = Start(shared, (Wait(steps=steps),) if steps else (), 0, steps)
+        calls = watch.calls_until_last_new
+    if calls < EXPENSIVE_START_CALLS:
+        is_expensive = watch.boot_calls >= EXPENSIVE_BOOT_CALLS
+        return Start(SharedStart(SEEDS_PER_BOOT, AFTER_BOOT) if is_expensive else None)
+    mark_branch_point(world)
+    if trial.session.steps:
+        add_notice(
+            world,
+            f"all runs share their first {trial.session.steps:,} events, until the system is ready after"
+            f" {now_of(world):.0f} s; --set {SEARCH_START}=true searches these too, from a cold start",
+        )
+    return start
+
+
+class _ReadinessWatch:
+    """An observer that notes when a new kind of message or of log line last appeared."""
+
+    def __init__(self, world: World, meter: SupportsBranching) -> None:
+        self._world, self._meter = world, meter
+        self._seen: set[object] = set()
+        self._steps, self._last_new_time = 0, 0.0
+        self.boot_calls = self.calls_until_last_new = 0
+
+    def began(self, boot: Step) -> None:
+        self.boot_calls = self.calls_until_last_new = self._meter.count_system_calls()
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        self._steps += 1
+
+    def after(self, step: Step) -> None:
+        texts = [(-1, line) for line in step.log]
+        texts += [(sent[1], self._world.label(sent)) for sent in step.sent]
+        kinds = {(step.event[1], receiver, _DIGITS.sub("", text)) for receiver, text in texts}
+        if not kinds <= self._seen:
+            self._seen |= kinds
+            self._last_new_time = now_of(self._world)
+            self.calls_until_last_new = self._meter.count_system_calls()
+
+    def may_be_starting(self, steps_of_a_run: int) -> bool:
+        """Return whether the trial should go on. That of a cheap system is no longer than a run."""
+        is_expensive = self.calls_until_last_new >= EXPENSIVE_START_CALLS
+        if self._steps >= (MAX_WARM_UP_STEPS if is_expensive else steps_of_a_run):
+            return False
+        return now_of(self._world) - self._last_new_time < UNEVENTFUL_SECONDS
+
+
+class _WarmUp:
+    """Starts a run, and continues it in the default schedule with every input as early as possible."""
+
+    def __init__(self, subject: Subject, session: Session, observer: Observer | None) -> None:
+        self._subject, self.session, self._observer = subject, session, observer
+        self._boot = session.start()
+        if observer is not None:
+            observer.began(self._boot)
+        self._order = OrdinaryOrder(session.world, self._boot)
+
+    def follow(self, items: Sequence[Item], max_steps: int) -> bool:
+        """Execute inputs and waits. Return whether their end was reached without a violation."""
+        session, world = self.session, self.session.world
+        script = Script(Program(tuple(items)), world, self._subject.target)
+        with batched_steps(world):
+            while session.violation is None and session.steps < max_steps:
+                nudge = None
+                while nudge is None and (
+                    session.steps >= script.due
+                    or (script.condition is not None and script.condition(session.view))
+                ):
+                    nudge = script.advance(session.steps)
+                if nudge is None and script.due == NEVER:
+                    return True
+                if not self.take_next(nudge):
+                    script.due = session.steps  # Quiescence ends every wait.
+        return False
+
+    def take_next(self, event: Event | None = None) -> bool:
+        """Execute the given event, or else the next one. Return False if there is none."""
+        enabled = self.session.world.enabled()
+        timers = bisect_left(enabled, (int(Kind.TIMER),))
+        externals = bisect_left(enabled, (FIRST_EXTERNAL,))
+        event = event or min(enabled[externals:], key=lambda offered: offered[2], default=None)
+        event = event or self._order.first(enabled[:timers], enabled[timers:externals])
+        if event is None or self.session.violation is not None:
+            return False
+        if self._observer is not None:
+            self._observer.before(event, enabled)
+        step = self.session.take(event)
+        if self._observer is not None:
+            self._observer.after(step)
+        self._order.note(step)
+        return True
+
+    def summarize(self) -> Step:
+        """Return the run so far as one step that has sent and armed all that is pending, oldest first."""
+        pending = self._order.pending()
+        sent = [event for event in pending if event[0] == Kind.DELIVER]
+        armed = [event for event in pending if event[0] == Kind.TIMER]
+        return Step(self._boot.event, sent=sent, armed=armed)
+
+
+def execute_from_start(
+    subject: Subject,
+    start: Start,
+    strategy: Strategy,
+    session: Session,
+    *,
+    program: Program,
+    steps: int,
+    observer: Observer | None = None,
+    late_observer: Observer | None = None,
+) -> Outcome:
+    """Execute a run like `execute`, but let the strategy begin only after the shared start.
+
+    Args:
+        observer: Sees the whole run.
+        late_observer: Sees, like the strategy, only what follows the shared start.
+    """
+    world, seed = subject.world, session.seed
+    both = (
+        Observers(observer, late_observer)
+        if observer and late_observer
+        else observer or late_observer
+    )
+    head, rest = program.items[: start.prefix_items], program.items[start.prefix_items :]
+    if head and head != start.warm_up[: start.prefix_items]:  # The caller has replaced the prefix.
+        start = Start()
+    share_start(world, start.shared)
+    if start.shared is None:
+        return execute(
+            subject, strategy, seed, program=program, steps=steps, observer=both, session=session
+        )
+    steps += start.found_steps
+    warm_up = _WarmUp(subject, session, observer)
+    if warm_up.follow(start.warm_up, steps + 1):
+        mark_branch_point(world)
+        summary = warm_up.summarize()
+        if late_observer is not None:
+            late_observer.began(summary)
+        if not strategy.begin(world, seed, summary):
+            return Outcome(ExitReason.STRATEGY, session.steps)
+    # Where the warm-up has failed or used up all steps, this only reports it.
+    return execute(
+        subject, strategy, seed, program=Program(rest), steps=steps, observer=both, session=session
+    )

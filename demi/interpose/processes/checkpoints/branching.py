@@ -1,0 +1,578 @@
+"""Define `BranchingWorld`, which lets runs with a common beginning continue from a checkpoint.
+
+Whoever drives the world resets it and takes every step, as with any other world, so searches, replays and
+observers need no code for checkpoints. The world remembers the operations of earlier runs as a tree of
+positions, together with what it answered at each of them. While a run follows a path that leads to a
+checkpoint, no program runs, and all answers come from that tree. When the run leaves the path or asks
+something new, the world restores the nearest checkpoint and catches up.
+
+Checkpoints change the cost of a run and nothing else. That is why their placement may depend on real time.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+import weakref
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Any, NamedTuple, TypeVar
+
+from demi.core.branching import SharedStart
+from demi.core.calls import CallTree
+from demi.core.errors import DivergenceError, UsageError
+from demi.core.events import FIRST_EXTERNAL, Event, External
+from demi.core.invariant import View, Violation, is_quiescent
+from demi.core.world import Capabilities, PlaceVisit, RunDiagnostics, Step
+from demi.interpose.network.streams import WirePacket
+from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
+from demi.interpose.processes.checkpoints.errors import CheckpointError
+from demi.interpose.processes.world import DELIVER, ProcessWorld
+from demi.machine.rules import Rules
+
+MEMORY_VARIABLE = "DEMI_CHECKPOINT_MB"
+DEFAULT_MEMORY_BYTES = 4 << 30
+"""For the checkpoints of one world, unless that is more than a quarter of the machine's memory."""
+MAX_CHECKPOINTS = 12
+MAX_FAILURES = 3
+"""After so many checkpoints that could not be taken or restored, the world gives up."""
+BRANCH_SECONDS, BRANCH_COST_FACTOR = 0.2, 3
+"""Where two runs part, a checkpoint is taken if it saves this long, and this multiple of its cost."""
+INTERVAL_SECONDS, INTERVAL_COST_FACTOR = 1.0, 10
+"""Elsewhere, a run that is being repeated leaves checkpoints this far apart."""
+
+_Answer = TypeVar("_Answer")
+
+
+def memory_limit() -> int:
+    """Return the bytes that the checkpoints of one world may keep. 0 switches them off."""
+    given = os.environ.get(MEMORY_VARIABLE)
+    if given is None:
+        physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        return min(DEFAULT_MEMORY_BYTES, physical // 4)
+    if not given.isdecimal():
+        raise UsageError(
+            f"{MEMORY_VARIABLE} is {given!r}", remedy="give a number of megabytes, or 0 for none"
+        )
+    return int(given) << 20
+
+
+class _Operation(NamedTuple):
+    """A call of a method that changes a `ProcessWorld`."""
+
+    method: str
+    arguments: tuple[Any, ...]
+
+
+class _Position:
+    """The state of the world after a sequence of operations.
+
+    A position refers weakly to its successors, so the tree consists of the paths to the checkpoints and
+    those of the latest runs.
+    """
+
+    __slots__ = (
+        "__weakref__",
+        "answers",
+        "checkpoint",
+        "checkpoints_ahead",
+        "operation",
+        "parent",
+        "result",
+        "seconds",
+        "successors",
+    )
+
+    def __init__(self, parent: _Position | None, operation: _Operation, result: Any) -> None:
+        self.parent, self.operation, self.result = parent, operation, result
+        self.successors: dict[Hashable, weakref.ref[_Position]] = {}
+        self.answers: dict[Hashable, Any] = {}
+        self.checkpoint: ClusterCheckpoint | None = None
+        self.checkpoints_ahead = 0
+        """The number of checkpoints here and at later positions."""
+        self.seconds = 0.0
+        """How long it takes to get here from a cold start."""
+
+    def successor(self, key: Hashable) -> _Position | None:
+        reference = self.successors.get(key)
+        return reference() if reference is not None else None
+
+    def path(self) -> Iterator[_Position]:
+        """Yield this position and all earlier ones, backwards."""
+        position: _Position | None = self
+        while position is not None:
+            yield position
+            position = position.parent
+
+
+class BranchingWorld:
+    """A `ProcessWorld` that takes and restores checkpoints by itself; see `SupportsBranching`.
+
+    Attributes:
+        cold_starts: How often the programs were really started.
+        restores: How often a checkpoint was restored.
+    """
+
+    shared_start: SharedStart | None = None
+
+    def __init__(self, world: ProcessWorld) -> None:
+        self._world = world
+        self.names, self.index, self.notices = world.names, world.index, world.notices
+        self.cold_starts = self.restores = 0
+        self._memory_limit = memory_limit()
+        self._origin = _Position(None, _Operation("", ()), None)
+        self._position: _Position | None = None
+        """Where the run is, or None while it is not being recorded."""
+        self._previous_run: _Position | None = None  # This keeps its path in the tree.
+        self._is_behind = False
+        """Whether `_world` has yet to be brought to the position."""
+        self._kept: list[_Position] = []
+        """The positions with a checkpoint, from the least recently used one on."""
+        self._checkpoint_seconds = self._saved_seconds = 0.0
+        self._failures = 0
+        self._seed: int | None = None
+        self._is_repeating = self._is_cold = self._is_past_branch_point = False
+        self._inputs_until_reseed: int | None = None
+        self._view = _BranchingView(self)
+
+    # ---- SupportsBranching
+
+    def mark_branch_point(self) -> None:
+        self._is_past_branch_point, here = True, self._position
+        if here is not None and here.checkpoint is None and self._memory_limit:
+            self._catch_up()
+            self._take_checkpoint(here, is_required=True)
+
+    def count_system_calls(self) -> int:
+        return self._ask("count_system_calls")  # type: ignore[no-any-return]
+
+    @contextmanager
+    def starting_cold(self) -> Iterator[None]:
+        was_cold, self._is_cold = self._is_cold, True
+        try:
+            yield
+        finally:
+            self._is_cold = was_cold
+
+    def unwrap(self) -> ProcessWorld:
+        """Return the real world in its current state. The rest of this run gets no checkpoints."""
+        self._catch_up()
+        self._stop_recording()
+        return self._world
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__"):
+            raise AttributeError(name)
+        getattr(self._world, name)  # A missing attribute is no reason to catch up.
+        return getattr(self.unwrap(), name)
+
+    # ---- operations
+
+    def reset(self, seed: int) -> Step:
+        world, start = self._world, self.shared_start
+        if not self._is_behind:
+            world.note_silent_ports()
+        self._is_repeating, self._seed = seed == self._seed, seed
+        self._inputs_until_reseed = start.inputs if start is not None else None
+        self._stop_recording()
+        self._is_behind = self._is_past_branch_point = False
+        self._view, self._saved_seconds = _BranchingView(self), 0.0
+        is_watched = world.kernel.watch or any(node.debugger for node in world.kernel.hosts)
+        if (
+            self._memory_limit
+            and (start or self._is_repeating)
+            and not (self._is_cold or is_watched)
+        ):
+            self._position, self._is_behind = self._origin, True
+        start_seed = start.seed_for(seed) if start is not None else seed
+        boot: Step = self._apply(("reset", start_seed, world.rules), "reset", start_seed)
+        return boot
+
+    def take(self, event: Event) -> Step:
+        if self._inputs_until_reseed is not None:
+            self._inputs_until_reseed -= event[0] >= FIRST_EXTERNAL
+            if self._inputs_until_reseed < 0:
+                self._inputs_until_reseed = None
+                self._apply(("reseed", self._seed), "reseed", self._seed)
+        step: Step = self._apply(event, "take", event)
+        self._view.note_step(event[1])
+        return step
+
+    def step(self, event: Event) -> Step:
+        return self.take(event) if self.allowed(event) else Step(event, False)
+
+    def offer(self, externals: Sequence[External]) -> list[Event]:
+        return [*self._apply(repr(externals := tuple(externals)), "offer", externals)]
+
+    def withdraw(self, event: Event) -> None:
+        self._apply(("withdraw", event), "withdraw", event)
+
+    def by_turns(self, interruptions: Sequence[int]) -> None:
+        self._apply(("by_turns", *interruptions), "by_turns", tuple(interruptions))
+
+    def record_places(self, visits: list[PlaceVisit]) -> None:
+        self.unwrap().record_places(visits)
+
+    def follow(self, rules: Rules) -> None:
+        self._world.follow(rules)
+
+    def checkpoint(self) -> object:
+        return self._world.checkpoint()
+
+    def restore(self, saved: object) -> None:
+        self._world.restore(saved)
+
+    def close(self) -> None:
+        self._drop_all_checkpoints()
+        self._position = self._previous_run = None
+        self._is_behind = False
+        self._world.close()
+
+    def _apply(self, key: Hashable, method: str, *arguments: Any) -> Any:
+        """Perform an operation, or only move along the tree if a checkpoint lies ahead."""
+        if self._position is not None:
+            known = self._position.successor(key)
+            if self._is_behind and known is not None and known.checkpoints_ahead:
+                self._position = known
+                return known.result
+            self._catch_up()
+            self._consider_checkpoint(is_branching=known is None)
+        operation, here = _Operation(method, arguments), self._position
+        if here is None:
+            return self._perform(operation)
+        self._position, began = None, time.perf_counter()  # It stays None if the operation raises.
+        result = self._perform(operation)
+        position = here.successor(key)
+        if position is None or not _is_same_result(position.result, result):
+            position = _Position(here, operation, result)
+            position.seconds = here.seconds + time.perf_counter() - began
+            here.successors = {key: kept for key, kept in here.successors.items() if kept()}
+            here.successors[key] = weakref.ref(position)
+        self._position = position
+        if not position.answers:
+            self._remember_answers(position)
+        return result
+
+    def _perform(self, operation: _Operation) -> Any:
+        self.cold_starts += operation.method == "reset"
+        return getattr(self._world, operation.method)(*operation.arguments)
+
+    def _stop_recording(self) -> None:
+        self._previous_run, self._position = self._position or self._previous_run, None
+
+    # ---- checkpoints
+
+    def _consider_checkpoint(self, is_branching: bool) -> None:
+        """Take a checkpoint at the current position if that is likely to pay off."""
+        here = self._position
+        if here is None or here is self._origin:
+            return
+        if not self._is_repeating:
+            if self._is_past_branch_point:
+                self._stop_recording()  # The rest of a search's run is its own.
+            return
+        gain, cost = here.seconds - self._saved_seconds, self._checkpoint_seconds
+        is_branch_point = is_branching and any(other() for other in here.successors.values())
+        is_worthwhile = gain > max(INTERVAL_SECONDS, INTERVAL_COST_FACTOR * cost) or (
+            is_branch_point and gain > max(BRANCH_SECONDS, BRANCH_COST_FACTOR * cost)
+        )
+        if is_worthwhile and self._memory_limit and here.checkpoint is None:
+            self._take_checkpoint(here, is_required=False)
+
+    def _take_checkpoint(self, here: _Position, *, is_required: bool) -> None:
+        began = time.perf_counter()
+        try:
+            checkpoint = ClusterCheckpoint(self._world)
+            if checkpoint.size > self._memory_limit:
+                raise CheckpointError(
+                    f"{checkpoint.size >> 20} MB of memory, more than the {self._memory_limit >> 20} MB"
+                    f" that {MEMORY_VARIABLE} allows"
+                )
+        except (CheckpointError, OSError) as error:
+            if is_required or not getattr(error, "is_transient", False):
+                self._note_failure(error)
+            return
+        self._is_behind = True
+        try:
+            with self._world.batch():
+                checkpoint.freeze(self._kept[-1].checkpoint if self._kept else None)
+        except (CheckpointError, OSError) as error:
+            checkpoint.close()
+            self._failures = MAX_FAILURES  # Each further attempt would cost a start.
+            self._note_failure(error)
+        else:
+            self._add_checkpoint(here, checkpoint)
+        self._catch_up()
+        self._checkpoint_seconds = time.perf_counter() - began
+
+    def _add_checkpoint(self, position: _Position, checkpoint: ClusterCheckpoint) -> None:
+        position.checkpoint = checkpoint
+        for earlier in position.path():
+            earlier.checkpoints_ahead += 1
+        self._kept.append(position)
+        while len(self._kept) > 1 and (
+            len(self._kept) > MAX_CHECKPOINTS
+            or sum(kept.checkpoint.size for kept in self._kept if kept.checkpoint)
+            > self._memory_limit
+        ):
+            self._drop_checkpoint(self._kept[0])
+
+    def _drop_checkpoint(self, position: _Position) -> None:
+        assert position.checkpoint is not None
+        position.checkpoint.close()
+        position.checkpoint = None
+        for earlier in position.path():
+            earlier.checkpoints_ahead -= 1
+        self._kept.remove(position)
+
+    def _drop_all_checkpoints(self) -> None:
+        while self._kept:
+            self._drop_checkpoint(self._kept[0])
+
+    def _note_failure(self, error: CheckpointError | OSError) -> None:
+        """Count a failure, and give up on further checkpoints after a few of them."""
+        self._failures += 1
+        if os.environ.get("DBG"):
+            import traceback
+
+            traceback.print_exception(error)
+        if self._failures < MAX_FAILURES or not self._memory_limit:
+            return
+        if self._kept:  # Those are still useful.
+            self._checkpoint_seconds = float("inf")
+            return
+        self._memory_limit = 0
+        cause = error.resource if isinstance(error, CheckpointError) else f"an error ({error})"
+        self.notices.add(f"every run starts cold, because checkpoints are prevented by {cause}")
+
+    def _catch_up(self) -> None:
+        """Bring the real world to the current position."""
+        if not self._is_behind or self._position is None:
+            return
+        target, self._position, self._is_behind = self._position, None, False
+        remaining: list[_Position] = []
+        self._saved_seconds = 0.0
+        with self._world.batch():
+            for position in target.path():
+                if position is self._origin or self._restore_checkpoint(position):
+                    break
+                remaining.append(position)
+            for position in reversed(remaining):
+                if not _is_same_result(position.result, self._perform(position.operation)):
+                    self._drop_all_checkpoints()
+                    self._memory_limit = 0
+                    raise DivergenceError(
+                        "the run does not repeat: the same events had other effects than before",
+                        remedy=f"find the cause with demi check, or set {MEMORY_VARIABLE}=0",
+                    )
+        self._position = target
+
+    def _restore_checkpoint(self, position: _Position) -> bool:
+        if position.checkpoint is None:
+            return False
+        try:
+            position.checkpoint.restore()
+        except (CheckpointError, OSError) as error:
+            self._drop_checkpoint(position)
+            self._note_failure(error)
+            return False
+        self._kept.remove(position)
+        self._kept.append(position)
+        self._saved_seconds, self._failures = position.seconds, 0
+        self.restores += 1
+        return True
+
+    # ---- questions
+
+    def _ask(self, method: str, *arguments: Hashable) -> Any:
+        """Return what a method of the real world returns at the current position."""
+        if self._position is None:
+            return getattr(self._world, method)(*arguments)
+        return self._recall((method, *arguments), lambda: getattr(self._world, method)(*arguments))
+
+    def _recall(self, key: Hashable, compute: Callable[[], _Answer]) -> _Answer:
+        position = self._position
+        if position is None:
+            return compute()
+        if key not in position.answers:
+            self._catch_up()
+            position.answers[key] = compute()
+        answer: _Answer = position.answers[key]
+        return answer
+
+    def _remember_answers(self, position: _Position) -> None:
+        """Ask what most observers ask, since a question that nobody has asked yet costs a catch-up."""
+        step = self._world.current
+        for event in {*self.enabled(), *step.sent, *step.armed, step.event}:
+            if event[0] >= FIRST_EXTERNAL:
+                if event[2] >= 0:  # The start of the run is no external event of the target.
+                    self.external(event)
+            elif event[0] != DELIVER:
+                self.due(event)
+            else:
+                with suppress(KeyError):  # The message was lost in the step that sent it.
+                    self.packet(event)
+        if position.operation.method == "offer":
+            for event in position.result:
+                self.external(event)
+        if step.event[1] >= 0:
+            self.node_digest(step.event[1])
+        self._messages_in_flight()
+        self.observed()
+        self.count_system_calls()
+        _ = self.now, self.current
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return self._world.capabilities
+
+    @property
+    def has_workers(self) -> bool:
+        return self._world.has_workers
+
+    @property
+    def now(self) -> float:
+        return self._recall("now", lambda: self._world.now)
+
+    @property
+    def current(self) -> Step:
+        return self._recall("current", lambda: self._world.current)
+
+    @property
+    def calls(self) -> CallTree:
+        self._catch_up()  # The tree is updated in place, so it cannot be remembered.
+        return self._world.calls
+
+    def node_time(self, node: int) -> float:
+        return self.now
+
+    def enabled(self) -> Sequence[Event]:
+        if self._position is None:
+            return self._world.enabled()
+        return self._recall("enabled", lambda: [*self._world.enabled()])
+
+    def allowed(self, event: Event) -> bool:
+        return self._world.allowed(event) if self._position is None else event in self.enabled()
+
+    def packet(self, event: Event) -> WirePacket:
+        return self._ask("packet", event)  # type: ignore[no-any-return]
+
+    def external(self, event: Event) -> External:
+        return self._ask("external", event)  # type: ignore[no-any-return]
+
+    def due(self, event: Event) -> float:
+        return self._ask("due", event)  # type: ignore[no-any-return]
+
+    def label(self, event: Event) -> str:
+        if event[0] == DELIVER:
+            return self.packet(event).label
+        return (
+            self.external(event).label if event[0] >= FIRST_EXTERNAL else self._world.label(event)
+        )
+
+    def fingerprint(self, event: Event) -> object:
+        return (self.packet(event).label, self.packet(event).data) if event[0] == DELIVER else None
+
+    def payload(self, event: Event) -> Any:
+        if event[0] == DELIVER:
+            return self._world.payload_of(self.packet(event))
+        return self.external(event).args if event[0] >= FIRST_EXTERNAL else None
+
+    def _messages_in_flight(self) -> list[Event]:
+        return self._recall("flight", lambda: [*self._world.links.flight])
+
+    def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        return [event for event in self._messages_in_flight() if event[1:3] == (dst, src)]
+
+    def channels(self) -> Sequence[tuple[int, int]]:
+        return sorted({event[1:3] for event in self._messages_in_flight()})
+
+    def overlaps(self, event: Event) -> bool:
+        return self._ask("overlaps", event)  # type: ignore[no-any-return]
+
+    def workers(self, event: Event) -> int:
+        return self._ask("workers", event)  # type: ignore[no-any-return]
+
+    def digest(self) -> bytes:
+        return self._ask("digest")  # type: ignore[no-any-return]
+
+    def node_digest(self, node: int) -> str:
+        return self._ask("node_digest", node)  # type: ignore[no-any-return]
+
+    def diagnostics(self) -> RunDiagnostics:
+        return self._ask("diagnostics")  # type: ignore[no-any-return]
+
+    def qualify(self, violation: Violation) -> Violation:
+        self._catch_up()
+        return self._world.qualify(violation)
+
+    def batch(self) -> AbstractContextManager[object]:
+        return self._world.batch()
+
+    def observe(self) -> View:
+        return self._view
+
+    def observed(self) -> _Observation:
+        """Return what invariants see at the current position."""
+        return self._recall("observed", self._observe_real_world)
+
+    def _observe_real_world(self) -> _Observation:
+        view, position = self._world.observe(), self._position
+        states = view.states
+        if position is not None:
+            states = [*states]
+            earlier = position.parent.answers.get("observed") if position.parent else None
+            for node, state in enumerate(states):
+                # A target's `observe` may return the node's log itself, which goes on growing.
+                is_same = earlier is not None and earlier.states[node] == state
+                states[node] = earlier.states[node] if earlier and is_same else _copy_of(state)
+        return _Observation(states, view.touched, frozenset(view.finished_nodes()))
+
+
+class _Observation(NamedTuple):
+    """The contents of a `ProcessView`."""
+
+    states: Sequence[Any]
+    touched: Sequence[int]
+    finished: Collection[int]
+
+
+class _BranchingView(View):
+    """What invariants see of a `BranchingWorld` during one run."""
+
+    def __init__(self, world: BranchingWorld) -> None:
+        self._world, self.names = world, world.names
+        self.touched: Sequence[int] = range(len(world.names))
+        self._checks_every_step = False
+
+    def note_step(self, node: int) -> None:
+        self.touched = (node,) if self._checks_every_step else self._world.observed().touched
+
+    def state(self, node: int) -> Any:
+        return self._world.observed().states[node]
+
+    def finished_nodes(self) -> Collection[int]:
+        return self._world.observed().finished
+
+    @property
+    def calls(self) -> CallTree:
+        return self._world.calls.now()
+
+    def quiescent(self) -> bool:
+        return is_quiescent(self._world.enabled())
+
+    def ask_every_step(self) -> None:
+        self._checks_every_step = True
+
+
+def _copy_of(state: object) -> object:
+    """Copy the lists and dictionaries in an observed state."""
+    if type(state) is dict:
+        return {key: _copy_of(value) for key, value in state.items()}
+    return [*map(_copy_of, state)] if type(state) is list else state
+
+
+def _is_same_result(first: Any, second: Any) -> bool:
+    if not isinstance(first, Step):
+        return bool(first == second)
+    return (first.sent, first.armed, first.log) == (second.sent, second.armed, second.log)

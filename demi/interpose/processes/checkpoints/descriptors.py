@@ -1,0 +1,182 @@
+"""Save and restore what the kernel knows about the open files of a process: positions and locks.
+
+A restored process is a fork of a frozen one, with which it would share its open file descriptions. A lock on
+such a description would survive the crash of the restored process. So a file that the run can change is
+opened anew, unless several processes must go on sharing one position.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import stat
+import struct
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from demi.interpose.processes.checkpoints.errors import CheckpointError
+from demi.interpose.processes.checkpoints.files import Blocks, read_blocks, write_blocks
+from demi.interpose.processes.checkpoints.injection import Injector
+from demi.interpose.processes.process import Process
+
+DELETED = " (deleted)"
+"""How the kernel ends the path of a file that has no name any more."""
+_CLOCK_PAGE = "/memfd:clock"
+_LOCK = re.compile(r"lock:\s+\d+: (\w+)\s+\w+\s+(\w+)\s+\S+ \S+ (\d+) (\w+)")
+_FLOCK_STRUCT = struct.Struct("<hh4xqqi4x")  # kind, whence, start, length, process
+_F_OFD_SETLK = 37
+
+
+class _Lock(NamedTuple):
+    """A lock as `/proc/PID/fdinfo` shows it. A length of 0 reaches to the end of the file."""
+
+    family: str
+    is_exclusive: bool
+    start: int
+    length: int
+
+
+@dataclass(slots=True)
+class OpenFile:
+    """A descriptor of a regular file or a folder."""
+
+    number: int
+    path: str
+    """As the process sees it."""
+    status: os.stat_result
+    position: int
+    flags: int
+    locks: list[_Lock]
+    is_in_run: bool
+    """Whether the file is saved with the run, and may therefore be replaced by a copy."""
+    is_shared: bool = False
+    """Whether another process has the same open file description."""
+    duplicate_of: int | None = None
+    """A lower descriptor of this process with the same open file description."""
+    content: Blocks | None = None
+    """That of a file without a name, which no folder's snapshot contains."""
+
+
+def inspect_open_files(process: Process, own_paths: tuple[str, ...]) -> list[OpenFile]:
+    """Describe the descriptors of a process that have a state in the kernel, without changing it."""
+    files = []
+    for number in sorted(map(int, os.listdir(f"/proc/{process.pid}/fd"))):
+        link = f"/proc/{process.pid}/fd/{number}"
+        path, status = os.readlink(link), os.stat(link)
+        is_file = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
+        if number in process.files or not is_file or path.startswith(("anon_inode:", _CLOCK_PAGE)):
+            continue
+        if path.startswith(f"/proc/{process.pid}/"):
+            path = path.replace(str(process.pid), "self", 1)
+        if re.match(r"/proc/(self/task/)?\d", path):
+            raise CheckpointError(f"a file in /proc that {process.host.name} keeps open")
+        with open(f"/proc/{process.pid}/fdinfo/{number}", encoding="utf-8") as file:
+            info = file.read()
+        _, position, _, flags, *_ = info.split(maxsplit=4)
+        locks = [_parse_lock(*fields) for fields in _LOCK.findall(info)]
+        is_in_run = f"{path}/".startswith(own_paths) and not path.endswith(DELETED)
+        files.append(OpenFile(number, path, status, int(position), int(flags, 8), locks, is_in_run))
+        if path.endswith(DELETED) and stat.S_ISREG(status.st_mode):
+            files[-1].content = read_blocks(link)
+    return files
+
+
+def _parse_lock(family: str, access: str, start: str, end: str) -> _Lock:
+    if family not in ("POSIX", "FLOCK", "OFDLCK"):
+        raise CheckpointError("a lease on a file")
+    length = 0 if end == "EOF" else int(end) - int(start) + 1
+    return _Lock(family, access == "WRITE", int(start), length)
+
+
+def find_shared_descriptions(processes: Sequence[tuple[Injector, Sequence[OpenFile]]]) -> None:
+    """Set `is_shared` and `duplicate_of` for the files of a node's frozen processes.
+
+    Each descriptor of a file that is open several times is moved to a position of its own. Those that end
+    up at one position are shared. Unlike `kcmp`, this works in every container.
+    """
+    opened = Counter(file.path for _, files in processes for file in files)
+    candidates = [
+        (injector, file) for injector, files in processes for file in files if opened[file.path] > 1
+    ]
+    candidates = [(injector, file) for injector, file in candidates if not file.flags & os.O_PATH]
+    for position, (injector, file) in enumerate(candidates):
+        injector.call("lseek", file.number, position, os.SEEK_SET)
+    users = defaultdict[int, dict[Injector, int]](
+        dict
+    )  # by position, the first descriptor of each process
+    positions = [
+        injector.call("lseek", file.number, 0, os.SEEK_CUR) for injector, file in candidates
+    ]
+    for (injector, file), position in zip(candidates, positions, strict=True):
+        first = users[position].setdefault(injector, file.number)
+        file.duplicate_of = first if first != file.number else None
+    for (_, file), position in zip(candidates, positions, strict=True):
+        file.is_shared = len(users[position]) > 1
+        if file.is_shared and any(lock.family != "POSIX" for lock in file.locks):
+            raise CheckpointError(f"a lock on {file.path} that several processes share")
+
+
+def release_locks(frozen: Injector, files: Iterable[OpenFile]) -> None:
+    """Release the locks that a frozen process has inherited. A fork inherits no POSIX lock."""
+    for file in files:
+        for lock in file.locks:
+            if lock.family != "POSIX":
+                _set_lock(frozen, file.number, lock, fcntl.F_UNLCK)
+
+
+def restore_open_files(thread: Injector, files: Iterable[OpenFile]) -> None:
+    """Bring the descriptors of a restored process back to their files and positions."""
+    pid = thread.machine.tid
+    for file in files:
+        if file.content is not None:
+            write_blocks(f"/proc/{pid}/fd/{file.number}", file.status.st_size, file.content)
+        if file.duplicate_of is not None:
+            thread.call("dup3", file.duplicate_of, file.number, file.flags & os.O_CLOEXEC)
+        elif file.path.startswith("/proc/self/"):
+            _reopen(thread, file, file.path)
+        elif (
+            file.is_in_run and os.stat(f"/proc/{pid}/root{file.path}").st_ino != file.status.st_ino
+        ):
+            if file.is_shared and not file.flags & os.O_APPEND:
+                raise CheckpointError(f"the replaced file {file.path}, whose position is shared")
+            _reopen(thread, file, file.path)
+        elif file.locks or (file.is_in_run and not file.is_shared):
+            _reopen_if_allowed(thread, file)
+        if not file.flags & os.O_PATH:
+            thread.call("lseek", file.number, file.position, os.SEEK_SET)
+
+
+def _reopen_if_allowed(thread: Injector, file: OpenFile) -> None:
+    try:
+        if not file.is_shared:
+            _reopen(thread, file, f"/proc/self/fd/{file.number}")
+    except PermissionError:  # The process has given up the rights with which it opened the file.
+        if any(lock.family != "POSIX" for lock in file.locks):
+            raise
+
+
+def _reopen(thread: Injector, file: OpenFile, path: str) -> None:
+    opened = thread.open(path, file.flags & ~os.O_NOFOLLOW)
+    thread.call("dup3", opened, file.number, file.flags & os.O_CLOEXEC)
+    thread.call("close", opened)
+
+
+def restore_locks(thread: Injector, files: Iterable[OpenFile]) -> None:
+    """Take the locks again. Do this last, since closing any descriptor of a file drops its POSIX locks."""
+    for file in files:
+        for lock in file.locks:
+            kind = fcntl.F_WRLCK if lock.is_exclusive else fcntl.F_RDLCK
+            _set_lock(thread, file.number, lock, kind)
+
+
+def _set_lock(thread: Injector, number: int, lock: _Lock, kind: int) -> None:
+    if lock.family == "FLOCK":
+        operations = {fcntl.F_WRLCK: fcntl.LOCK_EX, fcntl.F_RDLCK: fcntl.LOCK_SH}
+        thread.call("flock", number, operations.get(kind, fcntl.LOCK_UN) | fcntl.LOCK_NB)
+    else:
+        request = thread.put(_FLOCK_STRUCT.pack(kind, os.SEEK_SET, lock.start, lock.length, 0))
+        command = fcntl.F_SETLK if lock.family == "POSIX" else _F_OFD_SETLK
+        thread.call("fcntl", number, command, request)

@@ -1,0 +1,234 @@
+"""Save the files of a run, and put them back with as few changes as possible.
+
+A file that still exists is repaired in place, so that descriptors and mappings of it stay valid. A file
+that was deleted is created again and so gets another inode; `FolderSnapshot.restore` reports these.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from demi.confinement.scratch import remove_tree
+from demi.interpose.processes.checkpoints.errors import CheckpointError
+from demi.interpose.processes.file_identity import FileKey, file_key
+
+_BLOCK_BYTES = 1 << 16
+_ZEROS = bytes(_BLOCK_BYTES)
+_CLOCK_REALTIME_COARSE = 5
+
+Blocks = dict[int, bytes]
+"""The content of a file by offset, without the blocks that hold only zeros."""
+
+
+def _data_offsets(descriptor: int) -> Iterator[int]:
+    """Yield the offset of each block that is not a hole."""
+    offset = 0
+    with suppress(OSError):  # ENXIO says that only holes follow.
+        while True:
+            start = os.lseek(descriptor, offset, os.SEEK_DATA)
+            end = os.lseek(descriptor, start, os.SEEK_HOLE)
+            for offset in range(start - start % _BLOCK_BYTES, end, _BLOCK_BYTES):
+                yield offset
+            offset += _BLOCK_BYTES
+
+
+def read_blocks(path: str) -> Blocks:
+    """Return the content of a regular file."""
+    with open(path, "rb", buffering=0) as file:
+        descriptor = file.fileno()
+        blocks = ((at, os.pread(descriptor, _BLOCK_BYTES, at)) for at in _data_offsets(descriptor))
+        return {offset: block for offset, block in blocks if not _ZEROS.startswith(block)}
+
+
+def write_blocks(path: str, size: int, blocks: Blocks) -> None:
+    """Give an existing file a content, by writing only the blocks that differ."""
+    with open(path, "r+b", buffering=0) as file:
+        descriptor = file.fileno()
+        if os.fstat(descriptor).st_size != size:
+            os.ftruncate(descriptor, size)
+        for offset in sorted({*_data_offsets(descriptor), *blocks}):
+            wanted = blocks.get(offset) or _ZEROS[: size - offset]
+            if os.pread(descriptor, _BLOCK_BYTES, offset) != wanted:
+                os.pwrite(descriptor, wanted, offset)
+
+
+class Folder(NamedTuple):
+    """A tree of files that belongs to a run."""
+
+    path: str
+    listed_in: str
+    """Where its entries are listed: the same path, or the upper layer if it is an overlay."""
+    lower: str = ""
+    """For an overlay, the folder of the host that it covers."""
+    skipped: str = ""
+    """The name of an entry at its top that is left alone."""
+
+
+@dataclass(slots=True)
+class _SavedFile:
+    """A file, folder, link or socket as it was, and the file that stands for it now."""
+
+    status: os.stat_result
+    original_key: FileKey
+    key: FileKey
+    stamp: tuple[int, int]
+    """The inode and change time that `key` had when it was last known to equal this state."""
+    blocks: Blocks = field(default_factory=dict)
+    link_target: str = ""
+
+
+class FolderSnapshot:
+    """The entries of a folder, with their contents, owners, permissions and modification times.
+
+    Args:
+        folder: What to save.
+        mapped_inodes: Files that processes can change through memory, which leaves no time stamp.
+        earlier: Another snapshot of this folder, with which unchanged contents are shared.
+
+    Attributes:
+        size: The bytes of content that it does not share with `earlier`.
+    """
+
+    def __init__(
+        self, folder: Folder, mapped_inodes: Collection[int], earlier: FolderSnapshot | None
+    ) -> None:
+        self.folder, self.size = folder, 0
+        self._mapped_inodes = mapped_inodes
+        self._files: dict[str, _SavedFile] = {}  # A folder comes before its entries.
+        by_key: dict[FileKey, _SavedFile] = {}
+        for name, status in self._walk(""):
+            known = earlier._files.get(name) if earlier is not None else None
+            if known is not None and not self._may_differ(known, status):
+                saved = _SavedFile(
+                    status, known.key, known.key, known.stamp, known.blocks, known.link_target
+                )
+            else:
+                key = _key_of(folder.path + name)
+                saved = by_key.get(key) or self._read(name, status, key)
+            self._files[name] = by_key.setdefault(saved.key, saved)  # Hard links share one.
+        _wait_for_next_time_stamp()
+
+    def _walk(self, parent: str) -> Iterator[tuple[str, os.stat_result]]:
+        """Yield each entry as `/a/b` with its status. The caller may remove what it is given."""
+        folder = self.folder
+        for entry in os.listdir(folder.listed_in + parent):
+            if not parent and entry == folder.skipped:
+                continue
+            name = f"{parent}/{entry}"
+            try:
+                status = os.lstat(folder.path + name)
+            except FileNotFoundError:  # An overlay lists the files that were deleted, too.
+                raise CheckpointError(f"the deleted file {folder.lower}{name}") from None
+            yield name, status
+            if stat.S_ISDIR(status.st_mode) and os.path.isdir(folder.listed_in + name):
+                yield from self._walk(name)
+
+    def _read(self, name: str, status: os.stat_result, key: FileKey) -> _SavedFile:
+        path, saved = self.folder.path + name, _SavedFile(status, key, key, _stamp_of(status))
+        if stat.S_ISREG(status.st_mode):
+            saved.blocks = read_blocks(path)
+            self.size += sum(map(len, saved.blocks.values()))
+        elif stat.S_ISLNK(status.st_mode):
+            saved.link_target = os.readlink(path)
+        return saved
+
+    def _may_differ(self, saved: _SavedFile, status: os.stat_result) -> bool:
+        if _stamp_of(status) != saved.stamp:
+            return True
+        # An overlay keeps its files in memory, where mapped pages are written without a fault.
+        is_unstamped = self.folder.lower or saved.status.st_ino in self._mapped_inodes
+        return bool(is_unstamped) and stat.S_ISREG(status.st_mode)
+
+    def restore(self) -> dict[FileKey, FileKey]:
+        """Put the folder back. Return, for each file that is a new one now, its old and its new key."""
+        present = self._remove_others()
+        paths = {id(self._files[name]): self.folder.path + name for name in present}
+        touched: dict[int, _SavedFile] = {}
+        for name, saved in self._files.items():
+            path, status = self.folder.path + name, present.get(name)
+            if status is not None and not self._may_differ(saved, status):
+                continue
+            if status is None and id(saved) in paths:
+                os.link(paths[id(saved)], path, follow_symlinks=False)
+            elif status is None:
+                _create(path, saved)
+                paths[id(saved)] = path
+            if id(saved) not in touched and stat.S_ISREG(saved.status.st_mode):
+                if not os.access(path, os.R_OK | os.W_OK):
+                    os.chmod(path, stat.S_IRUSR | stat.S_IWUSR)
+                write_blocks(path, saved.status.st_size, saved.blocks)
+            touched[id(saved)] = saved
+            parent = self._files.get(name.rpartition("/")[0])
+            if parent is not None:
+                touched[id(parent)] = parent
+        for saved in touched.values():
+            _restore_metadata(paths[id(saved)], saved)
+        _wait_for_next_time_stamp()
+        files = self._files.values()
+        return {saved.original_key: saved.key for saved in files if saved.key != saved.original_key}
+
+    def _remove_others(self) -> dict[str, os.stat_result]:
+        """Remove every entry that is not the saved file of its name, and return the others."""
+        present = {}
+        for name, status in self._walk(""):
+            saved, path = self._files.get(name), self.folder.path + name
+            if saved and (_stamp_of(status) == saved.stamp or _key_of(path) == saved.key):
+                present[name] = status
+            elif self.folder.lower and os.path.lexists(self.folder.lower + name):
+                if not stat.S_ISDIR(status.st_mode):  # Removing it would hide the host's file.
+                    raise CheckpointError(f"the changed file {self.folder.lower}{name}")
+            elif stat.S_ISDIR(status.st_mode):
+                remove_tree(path)
+            else:
+                os.unlink(path)
+        return present
+
+
+def _stamp_of(status: os.stat_result) -> tuple[int, int]:
+    return status.st_ino, status.st_ctime_ns
+
+
+def _key_of(path: str) -> FileKey:
+    descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        return file_key(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _create(path: str, saved: _SavedFile) -> None:
+    """Create an empty file of the saved kind, which stands for the saved file from now on."""
+    status = saved.status
+    if stat.S_ISDIR(status.st_mode):
+        os.makedirs(path, exist_ok=True)  # An overlay may show the host's folder there.
+    elif stat.S_ISLNK(status.st_mode):
+        os.symlink(saved.link_target, path)
+    else:
+        os.mknod(path, stat.S_IFMT(status.st_mode) | stat.S_IRUSR | stat.S_IWUSR)
+    if stat.S_ISREG(status.st_mode) and status.st_blocks * 512 >= status.st_size > _BLOCK_BYTES:
+        with open(path, "r+b") as file:  # A full disk still takes writes into reserved space.
+            os.posix_fallocate(file.fileno(), 0, status.st_size)
+    saved.key = _key_of(path)
+
+
+def _restore_metadata(path: str, saved: _SavedFile) -> None:
+    wanted, status = saved.status, os.lstat(path)
+    if (status.st_uid, status.st_gid) != (wanted.st_uid, wanted.st_gid):
+        os.lchown(path, wanted.st_uid, wanted.st_gid)
+    if status.st_mode != wanted.st_mode:
+        os.chmod(path, stat.S_IMODE(wanted.st_mode))
+    os.utime(path, ns=(wanted.st_atime_ns, wanted.st_mtime_ns), follow_symlinks=False)
+    saved.stamp = _stamp_of(os.lstat(path))
+
+
+def _wait_for_next_time_stamp() -> None:
+    """Wait until a change gets a later time stamp than all earlier ones; the kernel's clock is coarse."""
+    now = time.clock_gettime_ns(time.CLOCK_REALTIME)
+    while time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= now:
+        time.sleep(0.001)

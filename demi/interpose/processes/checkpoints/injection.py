@@ -1,0 +1,141 @@
+"""Make a stopped thread execute system calls for demi, and put it back at the call that it was making."""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import os
+
+from demi.interpose.processes.ptrace import (
+    CLONE,
+    FORK,
+    NR,
+    NUMBERS,
+    R8,
+    R9,
+    R10,
+    RAX,
+    RDI,
+    RDX,
+    RIP,
+    RSI,
+    SECCOMP,
+    SKIPPED,
+    SYSCALL_SIZE,
+    SYSCALL_STOP,
+    WALL,
+    Registers,
+    libc,
+    signed,
+)
+
+SCRATCH_ADDRESS, SCRATCH_BYTES = 0x6FFE_0000_0000, 1 << 18
+"""Memory for the arguments of injected calls. A process has it only while demi works on it."""
+ALL_SIGNALS = (1 << 64) - 1
+_ARGUMENT_REGISTERS = RDI, RSI, RDX, R10, R8, R9
+_GETSIGMASK, _SETSIGMASK = 0x420A, 0x420B
+_MAP_FIXED_NOREPLACE = 0x100000
+_MAX_ERRNO = 4095
+
+
+def ptrace(request: int, tid: int, address: int, data: int) -> int:
+    """Make a ptrace request. Raise OSError if it fails."""
+    result: int = libc().ptrace(request, tid, address, data)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), f"ptrace {request:#x}: {os.strerror(ctypes.get_errno())}")
+    return result
+
+
+def swap_signal_mask(tid: int, mask: int) -> int:
+    """Set the blocked signals of a stopped thread, and return those that were blocked before."""
+    old, new = ctypes.c_ulonglong(), ctypes.c_ulonglong(mask)
+    ptrace(_GETSIGMASK, tid, ctypes.sizeof(old), ctypes.addressof(old))
+    ptrace(_SETSIGMASK, tid, ctypes.sizeof(new), ctypes.addressof(new))
+    return old.value
+
+
+class Injector:
+    """A stopped thread that blocks all signals and is not in the middle of a system call.
+
+    Args:
+        machine: The thread.
+        registers: Its registers at a system call, whose instruction is used for the injected ones.
+        memory: A descriptor of the memory of its process.
+    """
+
+    def __init__(self, machine: Registers, registers: list[int], memory: int) -> None:
+        self.machine, self.memory = machine, memory
+        self._registers = registers
+        self._newborn = 0
+
+    @classmethod
+    def interrupt(cls, machine: Registers, memory: int) -> Injector:
+        """Cancel the trapped call of a thread that waits in it. Its signals must be blocked already."""
+        registers = machine.regs[:]
+        if not machine.is_made:
+            machine.regs[NR] = SKIPPED
+            machine.perform()
+        return cls(machine, registers, memory)
+
+    def call(self, name: str, *arguments: int) -> int:
+        """Execute a system call that does not block, and return its result. Raise OSError if it fails."""
+        machine, registers = self.machine, self.machine.regs
+        registers[:] = self._registers
+        for register, value in zip(_ARGUMENT_REGISTERS, arguments, strict=False):
+            registers[register] = value & SKIPPED
+        registers[RIP] -= SYSCALL_SIZE
+        registers[RAX], registers[NR] = NUMBERS[name], SKIPPED
+        self._reach_syscall_stop(machine.go_on(changed=True, to_exit=True))  # its entry
+        self._reach_syscall_stop(machine.go_on(to_exit=True))  # its exit
+        result = signed(registers[RAX])
+        if -_MAX_ERRNO <= result < 0:
+            raise OSError(-result, f"{name}: {os.strerror(-result)}")
+        return result
+
+    def _reach_syscall_stop(self, status: int) -> None:
+        while status >> 8 != SYSCALL_STOP:
+            _require_alive(status)
+            if status >> 16 in (CLONE, FORK):
+                self._newborn = self.machine.message()
+                os.waitpid(self._newborn, WALL)
+            status = self.machine.go_on(to_exit=True)
+
+    def clone(self, flags: int, clear_tid_address: int = 0) -> Registers:
+        """Create a thread or a process, which is traced and stopped before its first instruction."""
+        self.call("clone", flags, 0, 0, clear_tid_address, 0)
+        return Registers(self._newborn)
+
+    def repeat_call(self) -> None:
+        """Let the thread make its own call again, and stop where that is trapped."""
+        self.machine.repeat(self._registers)
+        status = self.machine.go_on(changed=True)
+        while status >> 16 != SECCOMP:
+            _require_alive(status)
+            status = self.machine.go_on()
+
+    def map_scratch(self) -> None:
+        """Give the process the memory that `put` and `get` use."""
+        flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _MAP_FIXED_NOREPLACE
+        rights = mmap.PROT_READ | mmap.PROT_WRITE
+        self.call("mmap", SCRATCH_ADDRESS, SCRATCH_BYTES, rights, flags, -1, 0)
+
+    def unmap_scratch(self) -> None:
+        self.call("munmap", SCRATCH_ADDRESS, SCRATCH_BYTES)
+
+    def put(self, data: bytes) -> int:
+        """Write an argument into the scratch memory, and return its address."""
+        os.pwrite(self.memory, data, SCRATCH_ADDRESS)
+        return SCRATCH_ADDRESS
+
+    def get(self, size: int) -> bytes:
+        """Read what a call has written to `SCRATCH_ADDRESS`."""
+        return os.pread(self.memory, size, SCRATCH_ADDRESS)
+
+    def open(self, path: str, flags: int) -> int:
+        """Open a file in the process, and return the descriptor."""
+        return self.call("open", self.put(os.fsencode(path) + b"\0"), flags)
+
+
+def _require_alive(status: int) -> None:
+    if not os.WIFSTOPPED(status):
+        raise ProcessLookupError("the process was killed")

@@ -1,0 +1,98 @@
+"""Apache Spark itself, in standalone mode: a master, two workers with their executors, and a driver.
+
+Workers crash while jobs with a shuffle run, and every job that ends must have the right result. Spark is found
+by `SPARK_HOME` or as the package `pyspark`, and needs Java. The target `spark` is a small model of the older
+Spark that the DEMi paper studied.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from glob import glob
+from importlib.util import find_spec
+
+from demi.authoring.faults import input as put
+from demi.authoring.programs import processes
+from demi.core.errors import TargetError
+from demi.core.events import Wait
+from demi.history.operations import OK, Operation
+from demi.interpose.processes.program import Server
+from demi.servers.installed import require_program
+
+_MASTER_URL = "spark://{master}:7077"
+_JAVA_OPTIONS = (
+    "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"  # These only make the start faster.
+    " -XX:-UsePerfData -Djava.io.tmpdir=."  # These keep all files inside the node's folder.
+)
+
+
+def spark_home() -> str:
+    """Return the folder of Spark's installation. Raises TargetError if there is none."""
+    package = find_spec("pyspark")
+    home = os.environ.get("SPARK_HOME") or (package and os.path.dirname(package.origin or ""))
+    if not home or not os.path.isdir(f"{home}/jars"):
+        raise TargetError("Spark is not installed", remedy="pip install pyspark, or set SPARK_HOME")
+    return home
+
+
+def _environment(node: str) -> dict[str, str]:
+    require_program("java")
+    return {
+        "SPARK_HOME": spark_home(),
+        "SPARK_SCALA_VERSION": "2.13",
+        "SPARK_LOCAL_IP": f"{{{node}}}",
+        "SPARK_LOCAL_DIRS": ".",
+        "JAVA_TOOL_OPTIONS": _JAVA_OPTIONS,
+    }
+
+
+def _daemon(node: str, main_class: str, *arguments: str) -> Server:
+    command = ["java", "-Xmx256m", "-cp", f"{spark_home()}/jars/*", main_class, *arguments]
+    return Server(command, environment=_environment(node))
+
+
+def _master() -> Server:
+    return _daemon("master", "org.apache.spark.deploy.master.Master", "--host", "{master}")
+
+
+def _worker(node: str) -> Server:
+    options = ["--port", "7078", "--cores", "1", "--memory", "512m", "--work-dir", "work"]
+    return _daemon(node, "org.apache.spark.deploy.worker.Worker", *options, _MASTER_URL)
+
+
+def _driver() -> Server:
+    libraries = sorted(glob(f"{spark_home()}/python/lib/*.zip"))
+    return Server(
+        [sys.executable, "-S", "driver.py", _MASTER_URL, "{driver}"],
+        environment={**_environment("driver"), "PYTHONPATH": ":".join(libraries), "TMPDIR": "."},
+    )
+
+
+target = processes(
+    "apache_spark",
+    {"master": _master, "w1": lambda: _worker("w1"), "w2": lambda: _worker("w2"), "driver": _driver},
+    timers="ordered",
+    prefix=[put("driver", "count", {"numbers": 10}), Wait(seconds=5)],
+    items=(1, 3),
+    spacing=(0, 40),
+    steps=1200,
+)
+target.fault("crash_stop", "w1")
+target.fault("cut", "w1", "w2", weight=0.5)
+
+
+@target.input("driver", weight=2, numbers=[10, 100, 1000])
+def count(numbers: int) -> dict[str, int]:
+    """Run a job that counts the distinct numbers in two copies of a range."""
+    return {"numbers": numbers}
+
+
+@target.history
+def right_results(operations: Sequence[Operation]) -> str | None:
+    """A job that succeeds has counted each number once, whatever had to be computed again."""
+    for job in operations:
+        if job.status == OK and job.result != job.argument:
+            return f"{job.text}, but there are {job.argument} distinct numbers"
+    return None
