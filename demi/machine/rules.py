@@ -45,6 +45,9 @@ class Rules:
     PATH, and read the same 64 KB at every open of `/dev/urandom`."""
     endless_polling: bool = False
     """A process that polls an empty connection in a loop is not suspended, and so ends the run."""
+    closes_clock_page: bool = False
+    """A process that closes all its descriptors closes that of demi's clock, too, so that every look at
+    the clock is a system call in the programs that it starts."""
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
@@ -80,6 +83,7 @@ _VERSION_2 = Rules(
     machine=2,
     default_server_paths=True,
     host_shows_through=True,
+    closes_clock_page=True,
     endless_polling=True,
     unbounded_pools=True,
     shared_django_cache=True,

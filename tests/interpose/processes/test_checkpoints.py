@@ -213,7 +213,7 @@ def test_a_search_shares_a_slow_start_and_its_traces_replay_cold(
     def ask() -> str:
         return "asked"
 
-    target = builder.target()
+    target = builder.target
     with Subject(target, {}) as subject:
         plan = make_plan(target, {}, (), "", 3, 0)
         traces = [record_run(subject, plan, number) for number in (5, 70)]

@@ -23,7 +23,8 @@ from demi.core.calls import CallTree
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.events import FIRST_EXTERNAL, Event, External
 from demi.core.invariant import View, Violation, is_quiescent
-from demi.core.world import Capabilities, PlaceVisit, RunDiagnostics, Step
+from demi.core.locations import Suspension
+from demi.core.world import PlaceVisit, RunDiagnostics, Step
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
@@ -118,6 +119,7 @@ class BranchingWorld:
     def __init__(self, world: ProcessWorld) -> None:
         self._world = world
         self.names, self.index, self.notices = world.names, world.index, world.notices
+        self.capabilities = world.capabilities
         self.cold_starts = self.restores = 0
         self._memory_limit = memory_limit()
         self._origin = _Position(None, _Operation("", ()), None)
@@ -133,6 +135,9 @@ class BranchingWorld:
         self._seed: int | None = None
         self._is_repeating = self._is_cold = self._is_past_branch_point = False
         self._inputs_until_reseed: int | None = None
+        self._is_located = False
+        """Whether `locate_before` has announced the next step."""
+        self._locations_after: Sequence[Suspension] = ()
         self._view = _BranchingView(self)
 
     # ---- SupportsBranching
@@ -175,7 +180,7 @@ class BranchingWorld:
         self._is_repeating, self._seed = seed == self._seed, seed
         self._inputs_until_reseed = start.inputs if start is not None else None
         self._stop_recording()
-        self._is_behind = self._is_past_branch_point = False
+        self._is_behind = self._is_past_branch_point = self._is_located = False
         self._view, self._saved_seconds = _BranchingView(self), 0.0
         is_watched = world.kernel.watch or any(node.debugger for node in world.kernel.hosts)
         if (
@@ -185,7 +190,8 @@ class BranchingWorld:
         ):
             self._position, self._is_behind = self._origin, True
         start_seed = start.seed_for(seed) if start is not None else seed
-        boot: Step = self._apply(("reset", start_seed, world.rules), "reset", start_seed)
+        environments = repr([world.environment_of_node(name) for name in self.names])
+        boot: Step = self._apply((start_seed, world.rules, environments), "reset", start_seed)
         return boot
 
     def take(self, event: Event) -> Step:
@@ -194,9 +200,27 @@ class BranchingWorld:
             if self._inputs_until_reseed < 0:
                 self._inputs_until_reseed = None
                 self._apply(("reseed", self._seed), "reseed", self._seed)
+        # A run that is recorded must find the locations of the steps that it shares with others.
+        is_shared = self._position is not None and self._inputs_until_reseed is not None
+        if is_shared and not self._is_located:
+            self.locate_before(event)
         step: Step = self._apply(event, "take", event)
+        self._locations_after = ()
+        if self._is_located:
+            self._locations_after = self._apply("locate_after", "locate_after", step)
+        self._is_located = False
         self._view.note_step(event[1])
         return step
+
+    def locate_before(self, event: Event) -> Sequence[Suspension]:
+        self._is_located = True
+        return self._apply(("locate_before", event), "locate_before", event)  # type: ignore[no-any-return]
+
+    def locate_after(self, step: Step) -> Sequence[Suspension]:
+        return self._locations_after
+
+    def locate_unfinished(self) -> Sequence[Suspension]:
+        return self._ask("locate_unfinished")  # type: ignore[no-any-return]
 
     def step(self, event: Event) -> Step:
         return self.take(event) if self.allowed(event) else Step(event, False)
@@ -215,6 +239,7 @@ class BranchingWorld:
 
     def follow(self, rules: Rules) -> None:
         self._world.follow(rules)
+        self.capabilities = self._world.capabilities
 
     def checkpoint(self) -> object:
         return self._world.checkpoint()
@@ -265,7 +290,7 @@ class BranchingWorld:
     def _consider_checkpoint(self, is_branching: bool) -> None:
         """Take a checkpoint at the current position if that is likely to pay off."""
         here = self._position
-        if here is None or here is self._origin:
+        if here is None or here is self._origin or here.operation.method == "locate_before":
             return
         if not self._is_repeating:
             if self._is_past_branch_point:
@@ -332,10 +357,6 @@ class BranchingWorld:
     def _note_failure(self, error: CheckpointError | OSError) -> None:
         """Count a failure, and give up on further checkpoints after a few of them."""
         self._failures += 1
-        if os.environ.get("DBG"):
-            import traceback
-
-            traceback.print_exception(error)
         if self._failures < MAX_FAILURES or not self._memory_limit:
             return
         if self._kept:  # Those are still useful.
@@ -402,7 +423,10 @@ class BranchingWorld:
 
     def _remember_answers(self, position: _Position) -> None:
         """Ask what most observers ask, since a question that nobody has asked yet costs a catch-up."""
-        step = self._world.current
+        step, parent = self._world.current, position.parent
+        if parent is not None and position.operation.method.startswith("locate"):
+            position.answers = parent.answers  # Looking changes nothing.
+            return
         for event in {*self.enabled(), *step.sent, *step.armed, step.event}:
             if event[0] >= FIRST_EXTERNAL:
                 if event[2] >= 0:  # The start of the run is no external event of the target.
@@ -421,10 +445,6 @@ class BranchingWorld:
         self.observed()
         self.count_system_calls()
         _ = self.now, self.current
-
-    @property
-    def capabilities(self) -> Capabilities:
-        return self._world.capabilities
 
     @property
     def has_workers(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import mmap
 import os
+from typing import Any
 
 from demi.interpose.processes.ptrace import (
     CLONE,
@@ -63,7 +64,7 @@ class Injector:
         memory: A descriptor of the memory of its process.
     """
 
-    def __init__(self, machine: Registers, registers: list[int], memory: int) -> None:
+    def __init__(self, machine: Registers, registers: list[Any], memory: int) -> None:
         self.machine, self.memory = machine, memory
         self._registers = registers
         self._newborn = 0

@@ -126,14 +126,15 @@ class ObjectSnapshot:
                 if not isinstance(item, ignored):
                     pending += self._save(item)
 
-    def _save(self, item: Any) -> Iterable[object]:
+    def _save(self, item: object) -> Iterable[object]:
         """Save the shallow state of an object, and return the objects that it refers to."""
         if isinstance(item, _CALLABLES):
             return _references_of_callable(item)
         if isinstance(item, types.CellType):
             self._cells.append((item, item.cell_contents))
             return (item.cell_contents,)
-        layout, references = _layout_of(type(item)), self._save_elements(item)
+        kind: type = type(item)
+        layout, references = _layout_of(kind), self._save_elements(item)
         attributes: list[tuple[str, object]] = []
         if layout.slots:
             values = [_read_slot(slot, item) for slot in layout.slots]
@@ -171,7 +172,7 @@ class ObjectSnapshot:
         for mapping, items in self._mappings:
             mapping.clear()
             # `Counter.update` would count the pairs, and `dict.update` would corrupt an OrderedDict.
-            (OrderedDict if isinstance(mapping, OrderedDict) else dict).update(mapping, items)  # type: ignore[arg-type]
+            (OrderedDict if isinstance(mapping, OrderedDict) else dict).update(mapping, items)
         for sequence, elements in self._sequences:
             sequence.clear()
             sequence.extend(elements)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import struct
 
+from demi.interpose.processes.clock import PAGE_FD
 from demi.interpose.processes.machine_files import RandomDevice
 from demi.interpose.processes.node import EventCounter, ProcessOutput, ProcessTimer
 from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Thread
@@ -68,7 +69,13 @@ def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> i
             process.closed_by_exec.add(fd)
         else:
             process.close(fd)
-    return PASS
+    last &= 0xFFFFFFFF
+    if not first <= PAGE_FD <= last or node_of(thread).network.rules.closes_clock_page:
+        return PASS
+    for low, high in ((first, PAGE_FD - 1), (PAGE_FD + 1, last)):
+        if low <= high:
+            thread.machine.make("close_range", low, high, flags)
+    return 0
 
 
 def _copy(thread: Thread, fd: int, least: int, flags: int) -> int:

@@ -13,8 +13,10 @@ import struct
 from itertools import groupby
 from zlib import crc32
 
+from demi.interpose.processes.clock import PAGE_FD
 from demi.interpose.processes.file_identity import inode_of_path, portable_path
 from demi.interpose.processes.process import Thread
+from demi.interpose.processes.ptrace import RDI, RDX, RSI
 from demi.interpose.processes.syscalls.basic import PASS, node_of, number
 
 _END = 1 << 30
@@ -31,6 +33,8 @@ def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) ->
         return PASS
     try:
         folder = os.readlink(link)
+        if folder == f"/proc/{process.pid}/fd" and not node.network.rules.closes_clock_page:
+            return _list_descriptors(thread, address)
         if folder.startswith("/proc/") or not os.path.isdir(link):
             return PASS
         position = _position(process.pid, fd)
@@ -54,6 +58,24 @@ def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) ->
         process.write(address, buffer)
         thread.machine.make("lseek", fd, next_position, os.SEEK_SET)
     return len(buffer)
+
+
+def _list_descriptors(thread: Thread, address: int) -> int:
+    """List `/proc/self/fd` without the clock's page, which a program would close before it starts another."""
+    size = thread.machine.perform()
+    records, offset = thread.process.read(address, max(size, 0)), 0
+    while offset < size:
+        length = _HEADER.unpack_from(records, offset)[2]
+        if records.startswith(b"%d\0" % PAGE_FD, offset + _HEADER.size):
+            thread.process.write(address + offset, records[offset + length :])
+            # An empty result would mean that the list has ended.
+            return size - length or thread.machine.make("getdents64", *_arguments(thread))
+        offset += length
+    return size
+
+
+def _arguments(thread: Thread) -> list[int]:
+    return [thread.machine.regs[register] for register in (RDI, RSI, RDX)]
 
 
 def _position(pid: int, fd: int) -> int:
