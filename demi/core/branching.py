@@ -46,19 +46,6 @@ class SupportsBranching(Protocol):
         """Return the number of intercepted calls in this run, a measure of its cost that repeats."""
 
 
-@runtime_checkable
-class OffersBranching(Protocol):
-    """A world that can be wrapped in one that `SupportsBranching`."""
-
-    def with_branching(self) -> World:
-        """Return the world to drive in place of this one."""
-
-
-def with_branching(world: World) -> World:
-    """Return a world that branches from checkpoints if this kind can, and otherwise the world itself."""
-    return world.with_branching() if supports(world, OffersBranching) else world
-
-
 def shared_start_of(world: World) -> SharedStart | None:
     """Return the rule by which the world's runs begin, if they share their start."""
     return world.shared_start if supports(world, SupportsBranching) else None

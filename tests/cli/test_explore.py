@@ -24,7 +24,7 @@ LOCK = f"{EXAMPLE}:TARGET"
 # Installed programs, of which one run takes seconds
 SERVERS = {
     "etcd", "etcd_kv", "maelstrom", "mariadb", "market", "mysql", "nats_cluster", "postgres",
-    "postgres_failover", "redis",
+    "postgres_failover", "redis", "patroni", "apache_spark",
     "zookeeper",
 }  # fmt: skip
 TARGETS = sorted({one.name for one in entry_points(group="demi.targets")} - SERVERS)

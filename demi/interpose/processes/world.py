@@ -72,11 +72,7 @@ _DELIVERY = int(DELIVERY_SECONDS * 1e9)
 
 
 def processes(world: World) -> ProcessWorld | None:
-    """Return the `ProcessWorld` behind a world, in its current state, or None if it has none."""
-    from demi.interpose.processes.checkpoints.branching import BranchingWorld  # which imports this
-
-    if isinstance(world, BranchingWorld):
-        return world.unwrap()
+    """Return a world as a `ProcessWorld`, or None if it is of another kind."""
     return world if isinstance(world, ProcessWorld) else None
 
 
@@ -187,14 +183,6 @@ class ProcessWorld(ProcessInspection):
             host.reseed(seed)
             if host.machine is not None:
                 host.machine.packet = ENDLESS if self.net.whole else PACKET
-
-    def with_branching(self) -> World:
-        """See `OffersBranching`."""
-        from demi.interpose.processes.checkpoints.branching import (
-            BranchingWorld,  # which imports this
-        )
-
-        return BranchingWorld(self) if self.capabilities.exact else self
 
     def count_system_calls(self) -> int:
         """See `SupportsBranching`."""

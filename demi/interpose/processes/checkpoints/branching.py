@@ -24,7 +24,7 @@ from demi.core.errors import DivergenceError, UsageError
 from demi.core.events import FIRST_EXTERNAL, Event, External
 from demi.core.invariant import View, Violation, is_quiescent
 from demi.core.locations import Suspension
-from demi.core.world import PlaceVisit, RunDiagnostics, Step
+from demi.core.world import PlaceVisit, RunDiagnostics, Step, World
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
@@ -159,17 +159,22 @@ class BranchingWorld:
         finally:
             self._is_cold = was_cold
 
-    def unwrap(self) -> ProcessWorld:
+    def _unwrap(self) -> ProcessWorld:
         """Return the real world in its current state. The rest of this run gets no checkpoints."""
         self._catch_up()
         self._stop_recording()
         return self._world
 
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Let `isinstance` take this for the `ProcessWorld` whose members it forwards."""
+        return ProcessWorld
+
     def __getattr__(self, name: str) -> Any:
         if name.startswith("__"):
             raise AttributeError(name)
         getattr(self._world, name)  # A missing attribute is no reason to catch up.
-        return getattr(self.unwrap(), name)
+        return getattr(self._unwrap(), name)
 
     # ---- operations
 
@@ -235,7 +240,7 @@ class BranchingWorld:
         self._apply(("by_turns", *interruptions), "by_turns", tuple(interruptions))
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
-        self.unwrap().record_places(visits)
+        self._unwrap().record_places(visits)
 
     def follow(self, rules: Rules) -> None:
         self._world.follow(rules)
@@ -547,6 +552,14 @@ class BranchingWorld:
                 is_same = earlier is not None and earlier.states[node] == state
                 states[node] = earlier.states[node] if earlier and is_same else _copy_of(state)
         return _Observation(states, view.touched, frozenset(view.finished_nodes()))
+
+
+def with_branching(world: World) -> World:
+    """Return the world to drive: a `BranchingWorld` around it if that is possible, or else itself."""
+    # A subclass may have state or answers of which the wrapper knows nothing.
+    if type(world) is ProcessWorld and world.capabilities.exact:
+        return BranchingWorld(world)
+    return world
 
 
 class _Observation(NamedTuple):
