@@ -72,7 +72,12 @@ def _driver() -> Server:
 
 target = processes(
     "apache_spark",
-    {"master": _master, "w1": lambda: _worker("w1"), "w2": lambda: _worker("w2"), "driver": _driver},
+    {
+        "master": _master,
+        "w1": lambda: _worker("w1"),
+        "w2": lambda: _worker("w2"),
+        "driver": _driver,
+    },
     timers="ordered",
     prefix=[put("driver", "count", {"numbers": 10}), Wait(seconds=5)],
     items=(1, 3),

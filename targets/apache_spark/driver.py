@@ -18,9 +18,11 @@ settings = {
     "spark.executor.memory": "512m",
     "spark.ui.enabled": "false",
 }
-context = pyspark.SparkContext(sys.argv[1], "count", conf=pyspark.SparkConf().setAll(settings.items()))
+context = pyspark.SparkContext(
+    sys.argv[1], "count", conf=pyspark.SparkConf().setAll(settings.items())
+)
 for line in sys.stdin:
-    numbers = context._jsc.sc().range(0, json.loads(line)["numbers"], 1, PARTITIONS).toJavaRDD()  # noqa: SLF001
+    numbers = context._jsc.sc().range(0, json.loads(line)["numbers"], 1, PARTITIONS).toJavaRDD()
     try:
         answer = {"ok": numbers.union(numbers).distinct(PARTITIONS).count()}
     except Exception as error:

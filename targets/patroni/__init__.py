@@ -1,6 +1,6 @@
 """Patroni with etcd: two PostgreSQL servers with automatic failover, and clients that use psql.
 
-With asynchronous replication, which is Patroni's default, a failover loses the rows that the primary had
+Every run ends with a crash of the primary and a read. With asynchronous replication, which is Patroni's default, a failover loses the rows that the primary had
 acknowledged but not yet sent to its replica. With `--set synchronous=true`, Patroni only promotes a replica
 that has all of them.
 """
@@ -11,9 +11,11 @@ import json
 from os.path import dirname, realpath
 from typing import Any
 
+from demi.authoring.faults import crash, cut
 from demi.authoring.faults import input as put
+from demi.authoring.inputs import Draw
 from demi.authoring.programs import processes
-from demi.core.events import Wait
+from demi.core.events import External, Wait
 from demi.core.target import Bug
 from demi.interpose.processes.program import Server
 from demi.servers.installed import require_program
@@ -83,7 +85,7 @@ def _member(name: str, bootstrap: dict[str, Any] | None) -> Server:
 
 
 def _first_member(synchronous: bool) -> Server:
-    cluster = {"ttl": 20, "loop_wait": 4, "retry_timeout": 5, "synchronous_mode": synchronous}
+    cluster = {"ttl": 14, "loop_wait": 4, "retry_timeout": 5, "synchronous_mode": synchronous}
     initdb = ["no-sync", {"wal-segsize": "1"}, {"locale": "C"}]
     return _member("p1", {"dcs": cluster, "initdb": initdb, "post_init": "sh create_table.sh"})
 
@@ -107,21 +109,31 @@ target = processes(
             "nothing_lost",
         )
     ],
-    items=(3, 6),
+    items=(2, 5),
     spacing=(0, 20),
-    steps=1500,
-    postfix=[Wait(seconds=25), put("c2", "read")],
+    steps=1000,
+    postfix=[Wait(seconds=5), crash("p1"), Wait(seconds=10), put("c2", "read")],
 )
-target.fault("cut", "p1", "p2")
-target.fault("crash_stop", "p1")
 target.fault("crash", "p1", "p2", weight=0.5)
 target.history(nothing_lost)
+
+
+@target.external
+def link_breaks(draw: Draw) -> External:
+    """The two servers lose their connection for good, while both still reach etcd."""
+    return cut("p1", "p2")
 
 
 @target.input("c1", weight=2, value=[*"abcdefghijklmnopqrstuvwxyz"])
 def add(value: str) -> list[str]:
     """Insert a row on the primary."""
-    return [_postgres_program("psql"), "-Xq", _PRIMARY, "-c", f"insert into items values ('{value}')"]
+    return [
+        _postgres_program("psql"),
+        "-Xq",
+        _PRIMARY,
+        "-c",
+        f"insert into items values ('{value}')",
+    ]
 
 
 @target.input("c2", weight=1e-9)  # It is only wanted at the end of a run.
