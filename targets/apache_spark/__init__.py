@@ -1,8 +1,8 @@
 """Apache Spark itself, in standalone mode: a master, two workers with their executors, and a driver.
 
-Workers crash while jobs with a shuffle run, and every job that ends must have the right result. Spark is found
-by `SPARK_HOME` or as the package `pyspark`, and needs Java. The target `spark` is a small model of the older
-Spark that the DEMi paper studied.
+Workers crash while jobs with a shuffle run, and every job that ends must have the right result. Spark is
+found by `SPARK_HOME` or as the package `pyspark`, and needs Java. The target `spark` is a small model of
+the older Spark that the DEMi paper studied.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Patroni with etcd: two PostgreSQL servers with automatic failover, and clients that use psql.
 
-Every run ends with a crash of the primary and a read. With asynchronous replication, which is Patroni's default, a failover loses the rows that the primary had
-acknowledged but not yet sent to its replica. With `--set synchronous=true`, Patroni only promotes a replica
-that has all of them.
+Every run ends with a crash of the primary and a read. With asynchronous replication, which is Patroni's
+default, a failover loses the rows that the primary had acknowledged but not yet sent to its replica. With
+`--set synchronous=true`, Patroni only promotes a replica that has all of them.
 """
 
 from __future__ import annotations
