@@ -37,7 +37,7 @@ class Serial:
     judge: RunChecker | None = None
     told: Observation = lambda view: None
     name: str = "Serial"
-    doc: str = "some sequential order of the same requests gives the same responses and state"
+    doc: str = "some order of the same requests, one after the other, gives the same answers and state"
     local: bool = False
     at_rest: ClassVar[bool] = True
 
