@@ -37,7 +37,9 @@ class Serial:
     judge: RunChecker | None = None
     told: Observation = lambda view: None
     name: str = "Serial"
-    doc: str = "some order of the same requests, one after the other, gives the same answers and state"
+    doc: str = (
+        "some order of the same requests, one after the other, gives the same answers and state"
+    )
     local: bool = False
     at_rest: ClassVar[bool] = True
 

@@ -1,14 +1,9 @@
-"""The protocol `World`: what a scheduler knows of a system under test, whatever intercepts it.
+"""The runtimes that intercept a system under test and present it to the scheduler as a `World`.
 
-If every step waits for permission and touches one node, then replaying, searching and
-minimizing need no knowledge of what the system is.  A step that is not enabled is *reported*, never
-raised: minimizing depends on it.
-
-`actors`, `asyncio`, `threads`, `processes` and `black_box` are the ways of intercepting; `network` and
-`framing` serve all of them.
-What a world has to report that decides nothing (fallbacks taken, names that no node has) is kept by the
-world, reported once after all runs, and never enters a trace: `Notices`.
-Not here: choosing and naming events (`demi/scheduler`).
+`actors`, `asyncio`, `threads`, `processes` and `black_box` each run one kind of system; `network` and
+`framing` serve all of them. Every step waits for the scheduler and affects one node, so replay, search
+and minimization need no knowledge of the system. A step that is not enabled is reported, never raised.
+Warnings go to `Notices`, and never enter a trace.
 """
 
 from typing import TYPE_CHECKING

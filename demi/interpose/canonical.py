@@ -1,14 +1,8 @@
-"""State by content: text that is the same in every process, and copies that no later step changes.
+"""Copy node states, and serialize them to canonical text that is the same in every process.
 
-Most of a node's state did not change since it was last written out or saved, so the text of
-a part that cannot change is kept by identity, what cannot change is shared, and only the mutable containers
-on the way are copied; both cost what changed.
-
-Aliases inside one node are kept.  A class may define `snapshot()` and `restore(saved)` instead; `restore` is
-called on an object made without `__init__`.  Objects that hold the outside world (files, locks, threads,
-generators) are refused by name, and so are functions that close over what changes.
-
-Not here: JSON for people (`payload.py`), when to save.
+Immutable parts are shared and their text is cached, so both operations cost only what has changed.
+Aliasing within a node is preserved. A class may define `snapshot()` and `restore(saved)` instead.
+Files, locks, threads, generators and closures over mutable values cannot be copied, and raise an error.
 """
 
 from __future__ import annotations
@@ -34,9 +28,9 @@ _REMEDY = "define snapshot() and restore(saved) on the node, or keep it out of i
 
 
 def copy_state(value: Any, freezer: Freezer, memo: Memo, path: str) -> Any:
-    """An independent copy of a state value that shares what is immutable.
+    """Deep-copy a state value, sharing its immutable parts.
 
-    path: where we are, for the error.  Raises ContractError for what cannot be copied.
+    Raises ContractError, naming `path`, for a value that cannot be copied.
     """
     kind = type(value)
     if kind in ATOMS or (kind is tuple and freezer.immutable(value)) or isinstance(value, _SHARED):
@@ -54,22 +48,25 @@ def copy_state(value: Any, freezer: Freezer, memo: Memo, path: str) -> Any:
         if key in memo:  # one of its parts led back to it
             return memo[key]
         copied: Any = (
-            kind.__new__(kind, *parts) if hasattr(value, "_fields") else _same(kind, parts)
+            kind.__new__(kind, *parts)
+            if hasattr(value, "_fields")
+            else _rebuild_immutable(kind, parts)
         )
     else:
-        copied = _shell(value, kind, path)
+        copied = _empty_instance(value, kind, path)
     memo[key] = copied
     _fill(copied, value, kind, freezer, memo, path)
     return copied
 
 
-def _same(kind: type, parts: list[Any]) -> Any:
+def _rebuild_immutable(kind: type, parts: list[Any]) -> Any:
+    """Create a tuple or frozenset of the class `kind` from copied parts."""
     base: Any = tuple if issubclass(kind, tuple) else frozenset
     return base.__new__(kind, parts)
 
 
-def _shell(value: Any, kind: type, path: str) -> Any:
-    """An empty object of the same class."""
+def _empty_instance(value: Any, kind: type, path: str) -> Any:
+    """Create an empty object of the same class as `value`. Raises ContractError if that is impossible."""
     for base in _CONTAINERS:
         if issubclass(kind, base):
             made: Any = cast(Any, base).__new__(kind)
@@ -88,9 +85,10 @@ def _shell(value: Any, kind: type, path: str) -> Any:
 
 
 def _fill(copied: Any, value: Any, kind: type, freezer: Freezer, memo: Memo, path: str) -> None:
-    """Copy the contents, then the fields; base methods, since a class may have its own."""
+    """Copy a value's contents and fields into an empty instance, bypassing overridden methods."""
 
     def copy(part: Any, where: str) -> Any:
+        """Copy one part, extending the path for error messages."""
         return part if type(part) in ATOMS else copy_state(part, freezer, memo, path + where)
 
     if isinstance(value, dict):
@@ -114,6 +112,7 @@ def _fill(copied: Any, value: Any, kind: type, freezer: Freezer, memo: Memo, pat
 def _fill_fields(
     copied: Any, value: Any, kind: type, freezer: Freezer, memo: Memo, path: str
 ) -> None:
+    """Copy an object's attributes and slots into another instance."""
     fields = getattr(value, "__dict__", None)
     if fields:
         mine = copied.__dict__
@@ -128,7 +127,7 @@ def _fill_fields(
 
 
 def _copy_function(value: Any, freezer: Freezer, memo: Memo, path: str) -> Any:
-    """A method follows the object it is bound to; a function is shared if nothing in it can change."""
+    """Rebind a method to the copy of its object, or share a function whose closure is immutable."""
     owner = getattr(value, "__self__", None)
     if owner is not None and not isinstance(owner, ModuleType):
         kept = copy_state(owner, freezer, memo, f"{path}.__self__")
@@ -152,7 +151,7 @@ def _copy_function(value: Any, freezer: Freezer, memo: Memo, path: str) -> Any:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Saved:
-    """A snapshot of one user node: a copy that is never run, or what its own hook returned."""
+    """A snapshot of a node: a private copy of it or, if `hooked`, the result of its `snapshot()`."""
 
     cls: type
     state: Any
@@ -160,12 +159,12 @@ class Saved:
 
 
 def has_hooks(cls: type) -> bool:
-    """Does a node class save and restore itself?  Both methods, so that a field may be called one."""
+    """Return whether a node class defines both `snapshot` and `restore`."""
     return callable(getattr(cls, "snapshot", None)) and callable(getattr(cls, "restore", None))
 
 
 def save_object(node: Any, freezer: Freezer) -> Saved:
-    """A snapshot that no later step changes.  Raises ContractError for what cannot be copied."""
+    """Return an immutable snapshot of a node. Raises ContractError if it cannot be copied."""
     cls = type(node)
     if has_hooks(cls):
         return Saved(cls, node.snapshot(), True)
@@ -173,7 +172,7 @@ def save_object(node: Any, freezer: Freezer) -> Saved:
 
 
 def load_object(saved: Saved, freezer: Freezer) -> Any:
-    """A new node in the saved state."""
+    """Create a new node object from a snapshot."""
     if saved.hooked:
         node: Any = object.__new__(saved.cls)
         node.restore(saved.state)
@@ -182,6 +181,7 @@ def load_object(saved: Saved, freezer: Freezer) -> Any:
 
 
 def _copy_node(node: Any, cls: type, freezer: Freezer) -> Any:
+    """Copy a node object field by field, without calling its constructor."""
     copied: Any = object.__new__(cls)
     _fill_fields(copied, node, cls, freezer, {id(node): copied}, cls.__qualname__)
     return copied
@@ -196,11 +196,14 @@ _PATH_MAX = 150  # well below what Python's own stack allows
 
 @dataclass(slots=True)
 class Written:
-    """A node as it was last written out: its parts, their texts, and the whole.
+    """The cached canonical text of one node.
 
-    kind: its class.  hooked: the parts are those of its own snapshot, which never change, whatever their
-    type.  head: what stands before the parts.  fluid: places of parts that may change in place.
-    digest: of the whole; "" while nobody has asked.
+    Attributes:
+        kind: Its class.
+        hooked: Whether the parts come from its own `snapshot()`, and so never change.
+        head: The text before the parts.
+        fluid: The indexes of parts that may be modified in place.
+        digest: The hash of `whole`, or "" if not yet computed.
     """
 
     kind: type
@@ -217,7 +220,7 @@ _NOTHING = object()
 
 
 class Canon:
-    """Writes states out, remembering the parts that cannot change."""
+    """Serializes node states to canonical text, caching the text of immutable parts."""
 
     __slots__ = ("_freezer", "_kept", "_layouts", "_nodes")
 
@@ -228,10 +231,7 @@ class Canon:
         self._layouts: dict[tuple[Any, ...], tuple[str, tuple[str, ...]]] = {}
 
     def node(self, actor: Any, node: int) -> Written:
-        """A user node written out: its snapshot if it makes one, else its fields.
-
-        node: its index; what did not change since this node was last written out costs nothing.
-        """
+        """Serialize the node with this index, reusing the text of its unchanged parts."""
         last, parts = self.snapshot(actor, node)
         if parts is None:
             head, parts = self._fields(actor, last.kind)
@@ -240,9 +240,8 @@ class Canon:
         return self.written(last, parts)
 
     def snapshot(self, actor: Any, node: int) -> tuple[Written, tuple[Any, ...] | None]:
-        """The node as it was last written out, and the parts that it consists of now, for `written`.
-
-        None: it does not save itself, so its parts may change.
+        """Return a node's cache entry and its `snapshot()` parts, or None for those if it has no
+        such method.
         """
         last = self._nodes.get(node)
         if last is None or last.kind is not type(actor):
@@ -254,7 +253,7 @@ class Canon:
         return last, parts if type(parts) is tuple else (parts,)
 
     def written(self, last: Written, parts: tuple[Any, ...]) -> Written:
-        """A node written out that consists of these parts."""
+        """Update a node's cached text for its current parts, and return the cache entry."""
         before = last.parts
         if len(parts) != len(before):
             last.texts = [""] * len(parts)
@@ -270,7 +269,7 @@ class Canon:
         return last
 
     def _fields(self, actor: Any, kind: type) -> tuple[str, tuple[Any, ...]]:
-        """What stands before the fields, and their values, sorted by name."""
+        """Return the text that names a node's class and fields, and the values sorted by field name."""
         if slots_of(kind):
             fields = fields_of(actor)
             joined = ",".join([name for name, _ in fields])
@@ -286,7 +285,7 @@ class Canon:
         return known[0], tuple([values[name] for name in known[1]])
 
     def _write(self, last: Written, before: tuple[Any, ...]) -> None:
-        """Write out the parts that are not the same as before."""
+        """Serialize the parts that differ from `before`, and rebuild the whole text."""
         texts, fluid, place = last.texts, [], -1
         for part in last.parts:
             place += 1
@@ -312,17 +311,16 @@ class Canon:
         last.digest = ""
 
     def _keep(self, part: Any, text: str) -> None:
-        """Remember the text of a part that cannot change, where writing it takes long."""
+        """Cache the text of an immutable part by its identity."""
         if len(self._kept) >= _KEPT_MAX:
             self._kept.clear()
         self._kept[id(part)] = (part, text)
 
 
 def canonical(value: Any) -> str:
-    """Canonical text of a value: equal values give equal text in every process.
+    """Return a text that is equal for equal values in every process.
 
-    What contains itself is written as a step back (`^2`: the one that holds the one that holds this).
-    Objects without fields of their own are written by class name.
+    A cyclic reference is written as the number of levels up, such as `^2`.
     """
     try:
         return _text(value)
@@ -334,6 +332,7 @@ def canonical(value: Any) -> str:
 
 
 def _text(value: Any) -> str:
+    """Return the canonical text of a value, with shortcuts for common atoms and no check for cycles."""
     kind = type(value)
     if kind is int or kind is str or kind is bool or value is None:
         return repr(value)
@@ -345,7 +344,7 @@ def _text(value: Any) -> str:
 
 
 def _compound(value: Any, kind: type, text: Callable[[Any], str]) -> str:
-    """What is not one of the commonest atoms; `text` writes its parts."""
+    """Return the canonical text of a container or object, using `text` for its parts."""
     if kind is tuple:
         return f"({','.join([text(part) for part in value])})"
     if kind is dict and len(value) == 1:
@@ -376,9 +375,10 @@ def _compound(value: Any, kind: type, text: Callable[[Any], str]) -> str:
 
 
 def renamed(value: Any, names: Mapping[str, str]) -> str:
-    """Canonical text after renaming every string that is one of `names`; dicts and sets sorted anew."""
+    """Return the canonical text of a value, with each string in `names` replaced."""
 
     def text(part: Any) -> str:
+        """Return the canonical text of one part, with node names replaced."""
         kind = type(part)
         if kind is str:
             return repr(names.get(part, part))
@@ -391,13 +391,13 @@ def renamed(value: Any, names: Mapping[str, str]) -> str:
 
 
 class _Careful:
-    """The same text, with a guard against what contains itself."""
+    """Computes canonical text for values that may contain reference cycles."""
 
     def __init__(self) -> None:
         self._left = _PARTS_MAX
 
     def text(self, value: Any, path: tuple[int, ...]) -> str:
-        """path: ids of the values this one is inside of."""
+        """Return the canonical text of a value that is nested inside the objects with the ids in `path`."""
         if type(value) is int:
             return repr(value) if value.bit_length() < 10_000 else hex(value)
         if id(value) in path:
@@ -405,7 +405,7 @@ class _Careful:
         self._left -= 1
         if self._left < 0 or len(path) > _PATH_MAX:
             raise ContractError(
-                "a node's state or message refers to itself in too many ways to be written out",
+                "a node's state or message has too many reference cycles to be serialized",
                 remedy="break the cycles, or define snapshot() and restore(saved) on the node",
             )
         inner = (*path, id(value))

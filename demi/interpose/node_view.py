@@ -121,4 +121,5 @@ class CachingView(View):
         return self._moment(whole)
 
     def forget(self, node: int) -> None:
+        """Discard the cached observation of a node."""
         self._cache[node] = UNREAD

@@ -1,11 +1,9 @@
-"""Payloads: messages frozen at the send, their JSON form and their canonical bytes.
+"""Isolate message payloads between nodes, and convert them to JSON.
 
-A deeply immutable message needs no copy, so checking immutability once per object is
-all that isolation between nodes costs; anything mutable is serialized at the send and a fresh copy is
-delivered, with a second serialization at the delivery to catch a sender that kept changing it.
-
-Canonical bytes are equal in every process (sets sorted, no `id`, no `hash`).  Not here: reading
-payloads from files; `pickle` is only ever applied to objects made in this process.
+A deeply immutable message is shared without a copy, and each object is checked only once. A mutable
+message is pickled when it is sent and the receiver gets a fresh copy. It is pickled again at delivery
+to detect a sender that kept modifying it. `pickle` is only ever applied to objects created in this
+process, never to files.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ _VERIFIED_MAX = 4096  # objects remembered as immutable; cleared when full, so m
 
 
 class Freezer:
-    """Decides whether a message may be shared as it is; remembers what it has verified."""
+    """Decides whether a message is deeply immutable and can be shared; caches verified objects."""
 
     __slots__ = ("_bare", "_last", "_verified")
 
@@ -39,7 +37,7 @@ class Freezer:
         self._last: object = None  # a broadcast sends one object several times
 
     def immutable(self, value: Any) -> bool:
-        """True when nothing reachable from `value` can change."""
+        """Return whether nothing reachable from `value` can change."""
         if value is self._last:
             return True
         kind = type(value)
@@ -58,6 +56,7 @@ class Freezer:
         return True
 
     def _remembered(self, value: Any) -> bool:
+        """Return whether a value is deeply immutable, using and updating the cache."""
         verified = self._verified
         key = id(value)
         if key in verified:
@@ -70,6 +69,7 @@ class Freezer:
         return True
 
     def _parts_immutable(self, value: Any) -> bool:
+        """Return whether a value is of an immutable type and all its parts are immutable."""
         kind = type(value)
         if isinstance(value, (tuple, frozenset)):
             if getattr(value, "__dict__", None):
@@ -88,22 +88,27 @@ class Freezer:
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False)
 class Serialized:
-    """A mutable message in flight: its bytes at the send, and the sender's object to compare with."""
+    """A mutable message in flight.
+
+    Attributes:
+        data: Its pickled form at the time it was sent.
+        original: The sender's object, kept to detect later mutation.
+    """
 
     data: bytes
     original: Any
 
     def open(self) -> Any:
-        """A fresh copy for the receiver."""
+        """Return a fresh copy of the message for the receiver."""
         return pickle.loads(self.data)
 
     def unchanged(self) -> bool:
-        """False when the sender mutated the message after sending it."""
+        """Return False if the sender has mutated the message since sending it."""
         return pickle.dumps(self.original, 5) == self.data
 
 
 def serialize(value: Any, what: str) -> Serialized:
-    """Freeze a mutable message.  Raises ContractError when it cannot be serialized."""
+    """Pickle a mutable message; raise ContractError if that is impossible."""
     try:
         return Serialized(pickle.dumps(value, 5), value)
     except Exception as error:
@@ -121,7 +126,7 @@ _NEVER_NAN = frozenset(ATOMS - {float, complex})
 
 
 def holds_nan(value: Any) -> bool:
-    """Does an immutable message hold a NaN?  Such a one is not even equal to itself when it is rebuilt."""
+    """Return whether an immutable message contains a NaN, which makes it unequal to a copy of itself."""
     kind = type(value)
     if kind in _NEVER_NAN:
         return False
@@ -135,7 +140,7 @@ def holds_nan(value: Any) -> bool:
 
 
 def label_of(message: Any) -> str:
-    """The message type in event names: a leading string of a tuple, a `type` key, or the class name."""
+    """Return a message's type for event ids: a tuple's leading string, a `type` key, or its class name."""
     if type(message) is tuple and message and isinstance(message[0], str):
         return _clean(message[0])
     kind = type(message)
@@ -149,12 +154,13 @@ def label_of(message: Any) -> str:
 
 
 def _clean(word: str) -> str:
+    """Shorten a word and replace the characters that an event label may not contain."""
     kept = "".join(c if c.isprintable() and c not in "#" else "_" for c in word[:40])
     return kept or "message"
 
 
 class Opaque:
-    """Base of what demi hands to a node (its context, its stream): no part of the node's state."""
+    """The base class of objects that demi gives to a node and that are not part of the node's state."""
 
     __slots__ = ()
 
@@ -163,7 +169,7 @@ _SLOTS: dict[type, tuple[str, ...]] = {}
 
 
 def slots_of(kind: type) -> tuple[str, ...]:
-    """The attribute names of a class's slots, private ones as they are stored."""
+    """Return the attribute names of a class's slots, with private names mangled."""
     known = _SLOTS.get(kind)
     if known is None:
         known = _SLOTS[kind] = tuple(_slots_of(kind))
@@ -171,6 +177,7 @@ def slots_of(kind: type) -> tuple[str, ...]:
 
 
 def _slots_of(kind: type) -> Iterator[str]:
+    """Yield the slot names of a class and its bases; `slots_of` caches the result."""
     for base in kind.__mro__:
         slots = base.__dict__.get("__slots__", ())
         for name in (slots,) if isinstance(slots, str) else slots:
@@ -185,10 +192,10 @@ _LOWEST, _WIDE = -(2**63), 2**63
 
 
 def to_json(value: Any, path: tuple[int, ...] = ()) -> Any:
-    """JSON form of any value, for people and traces: records by field name, sets sorted.
+    """Convert any value to JSON for display and traces; records become objects and sets sorted lists.
 
-    path: ids of the values this one is inside of.  What contains itself, and what is nested deeper
-    than DEPTH_MAX, is written by its class name.
+    `path` holds the ids of the enclosing values. A value that contains itself or is nested deeper than
+    DEPTH_MAX is written as its class name.
     """
     kind = type(value)
     if kind in _AS_IT_IS:
@@ -211,7 +218,7 @@ def to_json(value: Any, path: tuple[int, ...] = ()) -> Any:
 
 
 def _record(names: tuple[str, ...], value: tuple[Any, ...]) -> dict[str, Any]:
-    """A NamedTuple, as most messages are; most of its parts stay as they are."""
+    """Convert a NamedTuple to a JSON object, with a fast path for plain fields."""
     for part in value:
         if type(part) is int:
             if _LOWEST <= part < _WIDE:
@@ -224,11 +231,12 @@ def _record(names: tuple[str, ...], value: tuple[Any, ...]) -> dict[str, Any]:
 
 
 def _int_text(value: int) -> str:
-    """Decimal, or hexadecimal where Python refuses to write that many digits."""
+    """Format a large integer in decimal, or in hexadecimal beyond Python's digit limit."""
     return str(value) if value.bit_length() < 10_000 else hex(value)
 
 
 def _compound_json(value: Any, path: tuple[int, ...]) -> Any:
+    """Convert an enum, record, collection or subclass of a basic type to JSON."""
     if isinstance(value, Enum):
         return value.name
     if isinstance(value, tuple) and hasattr(value, "_fields"):
@@ -260,5 +268,5 @@ def _compound_json(value: Any, path: tuple[int, ...]) -> Any:
 
 
 def kind_name(value: Any) -> str:
-    """The qualified class name: stable where `repr` would show an address."""
+    """Return the qualified class name of a value, which unlike `repr` contains no address."""
     return type(value).__qualname__

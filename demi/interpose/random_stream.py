@@ -13,7 +13,10 @@ _FEW = 32  # words, which are computed one by one
 
 
 class Stream(Opaque, random.Random):
-    """A node's own random stream: SplitMix64, so its whole state is one int (cheap to checkpoint)."""
+    """A node's random number generator.
+
+    It uses SplitMix64, whose whole state is one integer and is cheap to checkpoint.
+    """
 
     _MASK = (1 << 64) - 1
     _STEP = 0x9E3779B97F4A7C15
@@ -23,10 +26,10 @@ class Stream(Opaque, random.Random):
         self.gauss_next = None  # all that `random.Random` does here, besides seeding itself
 
     def seed(self, *_args: Any, **_kwargs: Any) -> None:
-        """Seeding is demi's: a node that reseeds would leave its stream."""
+        """Do nothing: demi sets the seed, and reseeding would break determinism."""
 
     def getrandbits(self, k: int) -> int:
-        """k random bits."""
+        """Return an integer with `k` random bits."""
         if k <= 64:
             return self._next() & ((1 << k) - 1) if k else 0
         count = (k + 63) // 64
@@ -36,21 +39,24 @@ class Stream(Opaque, random.Random):
         return int.from_bytes(b"".join(words), "little") & ((1 << k) - 1)
 
     def set_aside(self, size: int) -> Stream:
-        """A stream that gives the next `size` bytes, a multiple of 8; this one goes on behind them."""
+        """Split off a generator for the next `size` bytes (a multiple of 8), and skip them in this one."""
         aside = Stream(self.state)
         self.state = (self.state + size // 8 * self._STEP) & self._MASK
         return aside
 
     def random(self) -> float:
-        """A float in [0, 1) with 53 random bits."""
+        """Return a float in [0, 1) with 53 random bits."""
         return (self._next() >> 11) * (1.0 / (1 << 53))
 
     def gauss(self, mu: float = 0.0, sigma: float = 1.0) -> float:
-        """Normal distribution; the inherited one keeps half of each draw outside `state`."""
+        """Draw from a normal distribution; unlike the inherited method, keep no state outside `state`."""
         return self.normalvariate(mu, sigma)
 
     def _words(self, count: int) -> bytes:
-        """What so many calls of `_next` give, computed at once: each has 128 bits of a large number."""
+        """Return the next `count` 64-bit outputs as bytes.
+
+        They are computed in parallel, each in its own 128-bit lane of one large integer.
+        """
         ones, numbers, mask = _lanes(count)
         z = (numbers * self._STEP + ones * self.state) & mask
         self.state = (self.state + count * self._STEP) & self._MASK
@@ -60,6 +66,7 @@ class Stream(Opaque, random.Random):
         return memoryview(z.to_bytes(16 * count, "little")).cast("Q")[::2].tobytes()
 
     def _next(self) -> int:
+        """Advance the generator and return its next 64-bit output."""
         self.state = (self.state + self._STEP) & self._MASK
         z = self.state
         z = ((z ^ (z >> 30)) * 0xBF58476D1CE4E5B9) & self._MASK
@@ -69,12 +76,12 @@ class Stream(Opaque, random.Random):
 
 @lru_cache(8)
 def _lanes(count: int) -> tuple[int, int, int]:
-    """In each 128 bits of a number: 1; 1, 2, 3 and so on; and 64 bits that are set."""
+    """Return three integers of `count` 128-bit lanes: all ones, 1, 2, 3, ..., and 64-bit masks."""
     ones = int.from_bytes((b"\1" + bytes(15)) * count, "little")
     numbers = b"".join(n.to_bytes(16, "little") for n in range(1, count + 1))
     return ones, int.from_bytes(numbers, "little"), ones * ((1 << 64) - 1)
 
 
 def stream_seed(seed: int, name: str) -> int:
-    """The seed of one node's stream: removing another node's draws never shifts it."""
+    """Derive a node's seed from the run's seed and the node's name, independently of other nodes."""
     return (crc32(name.encode()) << 32) ^ (seed * 0x9E3779B97F4A7C15)

@@ -1,8 +1,8 @@
-"""A model of a service: what it may answer to a request, and what it is then, in a few lines of Python.
+"""Define service models, which stand in for a service, and check them against the real one.
 
-Who calls a service sees its answers and nothing else, so a service can be replaced by a
-function from a state and a request to the outcomes that are possible; a search then needs no messages inside
-it, and chooses among the outcomes.
+Callers of a service see only its responses. A service can therefore be replaced by a function from a
+state and a request to the possible outcomes, and a search chooses among those outcomes instead of
+exploring the service's internal messages:
 
     payments = demi.ServiceModel(Paid())
 
@@ -11,14 +11,13 @@ it, and chooses among the outcomes.
         yield 200, {"paid": request["order"]}, Paid((*paid.charged, request["order"]))
         yield 402, None, paid
 
-*Does the model cover the service?*  `ModelCovers` watches the real service: each of its answers must be one
-that the model allows, in some order of the requests that were open at the same time.  That is the trace
-inclusion of Lynch and Vaandrager (Information and Computation, 1995) for what was seen, by the subset
-construction: the states in which the model may be, one answer after another.  Configurations are as in
-just-in-time linearizability (Lowe, 2017).  It says nothing about requests that nobody sent.
+`ModelCovers` checks that each response of the real service is one that the model allows, in some order
+of the concurrent requests. This is trace inclusion (Lynch and Vaandrager, Information and Computation,
+1995) on the observed runs, using the subset construction with configurations as in just-in-time
+linearizability (Lowe, 2017). It says nothing about requests that were never sent.
 
-Not here: a model in the place of a service (`asyncio/modeled.py`), what was found with one and holds without
-(`demi/scheduler/confirm.py`).
+`asyncio/modeled.py` runs a model in place of a service, and `demi/scheduler/confirm.py` checks whether
+a violation found with a model also occurs without it.
 """
 
 from __future__ import annotations
@@ -43,18 +42,18 @@ F = TypeVar("F", bound=Handler)
 
 @dataclass(frozen=True, slots=True)
 class Some:
-    """Any value in a body; the model itself answers with this one."""
+    """A wildcard in a modelled response body; the model itself responds with `example`."""
 
     example: Any
 
 
 def some(example: Any) -> Any:
-    """In the body of an outcome: any value is allowed there, and the model answers with `example`."""
+    """Mark a value in an outcome's body as a wildcard; the model itself responds with `example`."""
     return Some(example)
 
 
 def _plain(body: Any, any_value: Any = None) -> Any:
-    """A body with `any_value`, or else the example, in the place of what may be anything."""
+    """Replace each wildcard in a body with `any_value`, or with its example if that is None."""
     if isinstance(body, Some):
         return body.example if any_value is None else any_value
     if isinstance(body, dict):
@@ -65,9 +64,12 @@ def _plain(body: Any, any_value: Any = None) -> Any:
 
 
 class ModelOutcome(NamedTuple):
-    """One possible answer.  body: JSON, in which `some(example)` is any value; None for any.
+    """One possible response of a service model.
 
-    state: what the service is afterwards.
+    Attributes:
+        status: The HTTP status.
+        body: JSON in which `some(example)` matches any value; None matches any body.
+        state: The service's state afterwards.
     """
 
     status: int
@@ -76,14 +78,15 @@ class ModelOutcome(NamedTuple):
 
     @property
     def example(self) -> Any:
-        """The body that the model answers with."""
+        """The body that the model responds with, with examples in place of wildcards."""
         return _plain(self.body)
 
 
 class ServiceModel:
-    """What a service may answer.  start: its state at the beginning, an immutable value.
+    """A model of the responses that a service may give.
 
-    Invariants see the state in the place of what the service shows, so its fields are best called the same.
+    `start` is its initial state, which must be immutable. Invariants see the model's state in place of
+    the service's, so its fields should have the same names.
     """
 
     def __init__(self, start: Any = None) -> None:
@@ -91,18 +94,20 @@ class ServiceModel:
             hash(start)
         except TypeError:
             raise TargetError(
-                f"the state of a model is an immutable value, not {start!r}"[:200],
+                f"the state of a model must be immutable, but it is {start!r}"[:200],
                 where=user_line(),
-                remedy="use a tuple, a NamedTuple or a frozenset; an outcome gives the next one",
+                remedy="use a tuple, a NamedTuple or a frozenset, and give the next state in each outcome",
             ) from None
         self.start = start
         self._handlers: list[tuple[str, Handler]] = []
 
     def answers(self, which: str) -> Callable[[F], F]:
-        """The decorated function of (state, request) yields `(status, body, next state)` for each outcome.
+        """Return a decorator that registers a handler for requests such as `POST /charge` or `GET
+        /items/*`.
 
-        which: requests, as in `POST /charge` or `GET /items/*`.  A body of None stands for any; the model
-        itself then answers without one.  Raises TargetError for a text that names no requests.
+        The handler takes (state, request) and yields `(status, body, next state)` for each possible
+        outcome. A body of None matches any body, and the model then responds without one. Raises
+        TargetError if `which` is not a valid request pattern.
         """
         Calls(())(which)  # refused now
 
@@ -113,18 +118,18 @@ class ServiceModel:
         return declare
 
     def outcomes(self, state: Any, call: Call) -> list[ModelOutcome]:
-        """What may happen to a request.  Raises TargetError for a model that raises, or has no answer."""
+        """Return the possible outcomes of a request; raise TargetError if the model fails or has none."""
         found = self.allowed(state, call)
         if found is None:
             raise TargetError(
-                f"the model of {call.server} has no answer to {call.label}",
+                f"the model of {call.server} has no handler for {call.label}",
                 where=_place(self._handlers[0][1]) if self._handlers else "",
                 remedy=f'add a function with @....answers("{call.label}")',
             )
         return found
 
     def allowed(self, state: Any, call: Call) -> list[ModelOutcome] | None:
-        """`outcomes`; None where no function answers such requests."""
+        """Return the possible outcomes of a request, or None if no handler matches it."""
         for which, handler in self._handlers:
             if Calls.named(call, which):
                 found = self._checked(handler, state, call)
@@ -137,6 +142,7 @@ class ServiceModel:
         return None
 
     def _checked(self, handler: Handler, state: Any, call: Call) -> list[ModelOutcome]:
+        """Call a handler and return its distinct outcomes; raise TargetError if it fails."""
         try:
             made = handler(state, call)
             every = [made] if isinstance(made, tuple) else [*made]
@@ -148,29 +154,30 @@ class ServiceModel:
             raise TargetError(
                 f"the model of {call.server} failed at {call.label}: {type(error).__name__}: {error}",
                 where=_place(handler),
-                remedy="it yields (status, body, next state), and states are immutable values",
+                remedy="the handler must yield (status, body, next state), and states must be immutable",
             ) from error
         return list({repr(one): one for one in found}.values()) if len(found) > 1 else found
 
 
 def _place(handler: Handler) -> str:
+    """Return the file and line where a handler is defined, or ""."""
     code = getattr(handler, "__code__", None)
     return line_of(code.co_filename, code.co_firstlineno) if code is not None else ""
 
 
 Open = tuple[str, ...]
-"""Ids of calls that have arrived at the service and have no answer."""
+"""The ids of the calls that have reached the service and have no response yet."""
 Done = frozenset[tuple[str, int, str]]
-"""Of open calls what a configuration has decided: id, status and body."""
+"""The (id, status, body) of each open call whose outcome a configuration has already decided."""
 Configuration = tuple[Any, Done]
 
 
 @dataclass(frozen=True, slots=True)
 class ModelCovers:
-    """Every answer of a service is one that its model allows.
+    """An invariant: every response of a service is one that its model allows.
 
-    The memory: how much of the calls was seen, the configurations in which the model may be, and the open
-    calls; None for configurations that became too many.
+    Its memory holds how much of the call log was checked, the configurations that the model may be in,
+    and the open calls. Checking stops if there are too many configurations.
     """
 
     service: str
@@ -183,7 +190,7 @@ class ModelCovers:
         return f"the model of {self.service} allows all that {self.service} does"
 
     def premise(self, view: View) -> bool:
-        """Was the service called?"""
+        """Return whether the service was called at all."""
         return len(view.calls(self.service)) > 0
 
     def start(self) -> Memory:
@@ -220,7 +227,7 @@ class ModelCovers:
         self, configurations: Iterable[Configuration], opened: Open, call: Call, calls: CallTree,
         answer: Any,
     ) -> frozenset[Configuration]:  # fmt: skip
-        """The configurations that explain an answer: its call was decided so, before or now."""
+        """Return the configurations that are consistent with the response `answer` to `call`."""
         status, body = calls.answer_of(answer)
         left = set()
         for state, done in self._reachable(configurations, opened, calls):
@@ -232,7 +239,7 @@ class ModelCovers:
     def _reachable(
         self, configurations: Iterable[Configuration], opened: Open, calls: CallTree
     ) -> set[Configuration]:
-        """Open calls may be decided in any order."""
+        """Return all configurations reachable by deciding open calls in any order."""
         seen = set(configurations)
         waiting = list(seen)
         while waiting and len(seen) <= CONFIGURATIONS_MAX:
@@ -251,7 +258,7 @@ class ModelCovers:
     def _too_small(
         self, configurations: Iterable[Configuration], opened: Open, call: Call, calls: CallTree
     ) -> Detail:
-        """What the service did, and what the model allows instead."""
+        """Describe a response that the model does not allow, and what it allows instead."""
         allowed = sorted({
             f"{one[1]} {_shown(one[2])}".strip()
             for _, done in self._reachable(configurations, opened, calls)
@@ -266,7 +273,7 @@ class ModelCovers:
 
 
 def _without(opened: Open, call: str) -> Open:
-    """Less one of them: a request may have come twice."""
+    """Remove one occurrence of a call id from `opened`; a duplicated request appears twice."""
     at = opened.index(call)
     return (*opened[:at], *opened[at + 1 :])
 
@@ -275,23 +282,25 @@ ANY = "any value"
 
 
 def _text(body: Any) -> str:
-    """A body as JSON, to be compared; "" for none, which in a model allows any."""
+    """Encode a body as JSON for comparison; None becomes "", which in a model matches any body."""
     return "" if body is None else msgspec.json.encode(to_json(_plain(body, {ANY: ANY}))).decode()
 
 
 def _shown(body: str) -> str:
+    """Format an encoded body for a report, with wildcards shown as `any value`."""
     return repr(json.loads(body)).replace(repr({ANY: ANY}), ANY) if body else ""
 
 
 @lru_cache(maxsize=10_000)
 def _fits(allowed: str, real: str) -> bool:
-    """Does a model's body allow this one?"""
+    """Return whether a model's encoded body matches the encoded body of a real response."""
     if allowed in ("", real):
         return True
     return ANY in allowed and _alike(json.loads(allowed), json.loads(real or "null"))
 
 
 def _alike(allowed: Any, real: Any) -> bool:
+    """Return whether two JSON values are equal, treating wildcards in `allowed` as matching anything."""
     if allowed == {ANY: ANY}:
         return True
     if isinstance(allowed, dict) and isinstance(real, dict):
@@ -302,11 +311,11 @@ def _alike(allowed: Any, real: Any) -> bool:
 
 
 MODELED = "modeled"
-"""The setting that names the services that are replaced by their models, with commas, or `all`."""
+"""The setting that lists the services to replace with their models, comma-separated, or `all`."""
 
 
 def chosen(models: Mapping[str, ServiceModel], named: str) -> Mapping[str, ServiceModel]:
-    """The models that the setting asks for.  Raises TargetError for a service without one."""
+    """Return the models that the `modeled` setting names; raise TargetError for an unknown one."""
     if named == "all":
         return models
     names = [name.strip() for name in named.split(",") if name.strip()]
@@ -319,5 +328,5 @@ def chosen(models: Mapping[str, ServiceModel], named: str) -> Mapping[str, Servi
 
 
 def without_models(config: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """The configuration with the real services; None where they are real already.  See `Target.real`."""
+    """Return the configuration with real services instead of models, or None if it has no models."""
     return {**config, MODELED: ""} if config.get(MODELED) else None

@@ -126,4 +126,4 @@ def test_a_clock_that_was_bound_too_early_is_told_before_any_run(demi: Demi) -> 
     early = "class Stamp:\n    now = time.time\n\n\nasync def idle"
     done = demi("fuzz", demi.write("bad.py", text.replace("async def idle", early)))
     assert done.code == 2
-    assert "Stamp.now is a real clock" in done.err
+    assert "Stamp.now refers to a real clock" in done.err

@@ -103,7 +103,7 @@ def test_a_program_that_catches_what_stops_it_ends_its_worker(demi: Demi) -> Non
     done = demi("fuzz", target, "-n", 2, "--seed", 4, "-j", 2)
     assert done.code == 1, done.text
     assert "stubborn.go:" in done.err
-    assert "except BaseException must raise again" in done.err
+    assert "re-raise in `except BaseException`" in done.err
     assert "VIOLATED crash/ProcessDied" in done.out
 
 

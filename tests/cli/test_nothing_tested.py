@@ -129,7 +129,7 @@ def test_a_service_at_127_0_0_1_is_the_cause_that_comes_first(demi: Demi) -> Non
     text = SERVICES.replace('"0.0.0.0", PORT', '"127.0.0.1", 80').replace("PATH", "/items")
     done = demi.here("fuzz", demi.write("t.py", text), "--seed", 1, "-n", 2, "-j", 1)
     said = " ".join(done.out.split())
-    assert done.code == 5 and "): api listens at 127.0.0.1:80, which no other node" in said
+    assert done.code == 5 and "): api listens on 127.0.0.1:80, which other nodes" in said
     assert "remedy let it listen at 0.0.0.0" in said
 
 

@@ -105,7 +105,7 @@ def test_messages_of_real_programs_wait_for_their_order(world: BlackBoxWorld) ->
 
 def test_what_the_outside_cannot_do_is_refused(world: BlackBoxWorld) -> None:
     world.reset(0)
-    with pytest.raises(TargetError, match="a black box has no power_loss"):
+    with pytest.raises(TargetError, match="power_loss is not possible in black-box"):
         world.offer([demi.power_loss("server")])
 
 

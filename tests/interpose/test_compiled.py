@@ -51,6 +51,6 @@ def test_grpcio_is_refused_where_it_is_called(tmp_path: Path, text: str, place: 
     )  # fmt: skip
     said = done.stdout + done.stderr
     assert done.returncode == 2, said
-    assert "grpcio is refused" in said and "next demi init process" in " ".join(said.split())
+    assert "grpcio is not supported" in said and "next demi init process" in " ".join(said.split())
     (where,) = [line for line in said.splitlines() if line.startswith("where")]
     assert where.endswith(place)

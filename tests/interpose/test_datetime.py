@@ -95,5 +95,5 @@ def test_a_method_that_was_taken_from_the_type_before_is_named(
     (tmp_path / "stamping_service.py").write_text(text)
     monkeypatch.syspath_prepend(tmp_path)
     stamp = importlib.import_module("stamping_service").stamp
-    with pytest.raises(ContractError, match="a default of stamp is a real clock"):
+    with pytest.raises(ContractError, match="a default of stamp refers to a real clock"):
         AsyncioWorld({"a": Service(stamp)})

@@ -76,7 +76,8 @@ def test_a_framing_that_fails_is_reported_once_and_chunks_go_on() -> None:
     assert framed.feed(b"\x04\x00\x00\x02\x00\x00\x00\x00")[0].label == "chunk"
     assert framed.feed(b"\x00" * 16)[0].label == "chunk"
     assert said == [
-        "framing given up, events are chunks from here on: a header 0400000200000000 announces 2 bytes"
+        "the stream could not be split into messages, so each write is one event from now on: "
+        "a header 0400000200000000 announces 2 bytes"
     ]
 
 

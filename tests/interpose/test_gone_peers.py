@@ -292,7 +292,7 @@ def test_who_listens_at_127_0_0_1_is_reached_by_its_own_node_only(
     world.reset(0)
     names, said = play(world)
     assert names == ["n1>n0:connect", "n0>n1:refused"]
-    why = "n0 listens at 127.0.0.1:7070, which no other node reaches"
+    why = "n0 listens on 127.0.0.1:7070, which other nodes cannot reach"
     assert said == [why, "ConnectionRefusedError"]
 
 

@@ -139,7 +139,7 @@ def test_a_paused_node_takes_no_step(make: Any) -> None:
 
 
 def test_seconds_of_a_pause_need_a_clock_for_each_node(make: Any) -> None:
-    with pytest.raises(TargetError, match="needs free timers"):
+    with pytest.raises(TargetError, match="needs the `free` timer policy"):
         make("ordered").offer((demi.pause("lease", seconds=1),))
 
 

@@ -223,7 +223,7 @@ def test_canonical_text_of_a_tangle_is_refused_instead_of_taking_for_ever() -> N
     things = [Thing() for _ in range(20)]
     for thing in things:
         thing.all = list(things)
-    with pytest.raises(ContractError, match="too many ways"):
+    with pytest.raises(ContractError, match="too many reference cycles"):
         canonical(things)
 
 

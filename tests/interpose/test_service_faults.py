@@ -161,6 +161,6 @@ def test_wrong_faults_are_refused_in_words(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="a number from 200 to 599"):
         demi.wrong_status(*PAIR, status=7)
     world = threads(tmp_path)
-    with pytest.raises(TargetError, match="needs the two nodes of a request"):
+    with pytest.raises(TargetError, match="needs two different nodes"):
         world.offer([demi.refuse("client", "nobody")])
     world.close()

@@ -152,7 +152,7 @@ def test_a_model_makes_the_search_smaller_by_a_factor_of_four() -> None:
 
 
 def test_wrong_models_are_named_with_their_place() -> None:
-    with pytest.raises(TargetError, match="immutable value"):
+    with pytest.raises(TargetError, match="must be immutable"):
         demi.ServiceModel({"left": 1})
     silent = demi.ServiceModel()
 
@@ -160,7 +160,7 @@ def test_wrong_models_are_named_with_their_place() -> None:
     def release(state: None, request: demi.Call) -> Any:
         raise KeyError("order")
 
-    for which, why in (("reserve", "has no answer to POST /reserve"), ("release", "KeyError")):
+    for which, why in (("reserve", "has no handler for POST /reserve"), ("release", "KeyError")):
         if which == "release":
 
             @silent.answers("POST /reserve")

@@ -188,5 +188,5 @@ def test_a_timer_that_could_not_be_named_in_a_trace_is_refused(name: Any) -> Non
 
 def test_two_timers_that_would_share_a_slot_are_refused() -> None:
     """These two words have the same CRC-32: one would silently replace the other."""
-    with pytest.raises(ContractError, match="share a slot"):
+    with pytest.raises(ContractError, match="have the same hash"):
         world_of("free", a=Alarm(("set", "plumless", 1.0), ("set", "buckeroo", 1.0)))

@@ -276,7 +276,7 @@ def test_two_worlds_do_not_meet(drive: Driver) -> None:
         (External(Kind.INJECT, ("n1",), "query"), "no input 'query'"),
         (External(Kind.DROP, ("n1", "n2")), "no drop"),
         (External(Kind.START, ("n1",)), "use a restart"),
-        (External(Kind.CUT, ("n1", "n1")), "two different ends"),
+        (External(Kind.CUT, ("n1", "n1")), "must be different nodes"),
         (External(Kind.CRASH, ("n9",)), "no node 'n9'"),
     ],
 )

@@ -40,12 +40,14 @@ def _separate_thread_locals(original: object) -> None:
 
 
 def _patch_version_4(module: Any) -> None:
+    """Patch anyio 4 to run its worker-thread functions in simulated threads."""
     backend = module.AsyncIOBackend
     real = backend.run_sync_in_worker_thread
 
     async def run_sync(
         func: Any, args: Any, abandon: bool = False, limiter: Any = None, **options: Any
     ) -> Any:
+        """Replace anyio 4's `run_sync_in_worker_thread`; outside a host, call the original."""
         host = HOST.get()
         if host is None:
             return await real(
@@ -56,6 +58,7 @@ def _patch_version_4(module: Any) -> None:
         loop = module.get_running_loop()
 
         def claim(scope: Any) -> AbstractContextManager[object]:
+            """Return a context manager that marks the current thread as an anyio worker."""
             _thread_locals.current_cancel_scope = scope
             worker: AbstractContextManager[object] = module.claim_worker_thread(backend, loop)
             return worker
@@ -66,11 +69,13 @@ def _patch_version_4(module: Any) -> None:
 
 
 def _patch_version_3(module: Any) -> None:
+    """Patch anyio 3 to run its worker-thread functions in simulated threads."""
     real = module.run_sync_in_worker_thread
 
     async def run_sync(
         func: Any, *args: Any, cancellable: bool = False, limiter: Any = None
     ) -> Any:
+        """Replace anyio 3's `run_sync_in_worker_thread`; outside a host, call the original."""
         host = HOST.get()
         if host is None:
             return await real(func, *args, cancellable=cancellable, limiter=limiter)
@@ -78,6 +83,7 @@ def _patch_version_3(module: Any) -> None:
         loop = module.get_running_loop()
 
         def claim(scope: Any) -> AbstractContextManager[object]:
+            """Return a context manager that marks the current thread as an anyio worker."""
             _thread_locals.loop = loop
             worker: AbstractContextManager[object] = module.claim_worker_thread("asyncio")
             return worker
@@ -112,6 +118,7 @@ async def _run_in_thread(
             worker_scope = scope if abandon_on_cancel else scope._parent_scope or scope
 
             def work() -> Any:
+                """Call the function as an anyio worker thread, outside any async library."""
                 if "sniffio" in sys.modules:
                     sys.modules["sniffio"].current_async_library_cvar.set(None)
                 with claim(worker_scope):

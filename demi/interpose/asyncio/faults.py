@@ -30,6 +30,7 @@ class HostFaults(ConnectionFaults):
     refused: ClassVar[Mapping[Kind, str]] = {}
 
     def _kill(self, node: int) -> None:
+        """Crash a host's process, keeping what it has written to its files."""
         self._world.stop(node, "process")
 
 
@@ -53,12 +54,15 @@ class FaultyHosts(ServiceLifecycle):
         return found
 
     def sever(self, a: int, b: int, one_way: bool) -> None:
+        """Cut the link between two hosts, in one or both directions."""
         self.wires.cut(a, b, one_way)
 
     def mend(self, a: int, b: int, one_way: bool) -> None:
+        """Heal the link between two hosts, in one or both directions."""
         self.wires.heal(a, b, one_way)
 
     def inject(self, node: int, external: External) -> None:
+        """Apply an external event to a host: a crash, a clock fault, an interruption or an input."""
         label = external.label
         if label in CRASHES:
             self.stop(node, CRASHES[label])
@@ -80,9 +84,11 @@ class FaultyHosts(ServiceLifecycle):
             self.input_now(node, external)
 
     def work(self, node: int, function: Callable[[], Any]) -> None:
+        """Call a function on a host, and run that host until it is quiescent."""
         self.run(node, function)
 
     def later(self, node: int, seconds: float, function: Callable[[], Any]) -> None:
+        """Arm a timer that calls `function` on a host after `seconds`, extending the run if needed."""
         host = self.hosts[node]
         assert host is not None
         until = host.clock.now + seconds

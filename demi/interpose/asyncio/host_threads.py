@@ -80,6 +80,7 @@ class ThreadTimers(Timers):
         return timer
 
     def _forget(self, timer: LoopTimer) -> None:
+        """Remove a timer or a thread's resume event from the queues."""
         if timer.event in self.runnable:
             self.runnable.remove(timer.event)
             if timer.event in self.preempted:
@@ -88,6 +89,7 @@ class ThreadTimers(Timers):
             super()._forget(timer)
 
     def drop_host(self, index: int) -> None:
+        """Cancel all timers and runnable threads of a crashed host."""
         for event in sorted(self.runnable):
             if event[1] == index:
                 self.disarm(self.armed[event])
@@ -263,6 +265,7 @@ class HostThreads:
         future = (asyncio._get_running_loop() or host.loop).create_future()
 
         def work() -> None:
+            """Run the function, and store its result or exception in the future."""
             if future.done():  # it was cancelled while it was queued
                 return
             try:
@@ -291,10 +294,12 @@ class HostThreads:
             self._make_worker(host, pool, job).resume()
 
     def _make_worker(self, host: Host, pool: WorkerPool, job: Job) -> HostThread:
+        """Create the thread for a pool's job, reusing an idle thread's identity if there is one."""
         is_new = not pool.idle
         thread_id, work = self._new_id() if is_new else pool.idle.pop(), job.work
 
         def run() -> None:
+            """Run the job, then start the pool's next job or release this worker."""
             if is_new and pool.initializer is not None:
                 pool.initializer()
             work()
@@ -315,10 +320,12 @@ class HostThreads:
         self._make_thread(host, job, self._new_id()).resume()
 
     def _new_id(self) -> ThreadId:
+        """Allocate the identity of a new thread."""
         self._count += 1
         return ThreadId(LOOP_IDENT + self._count, next(_process_keys))
 
     def _make_thread(self, host: Host, job: Job, thread_id: ThreadId) -> HostThread:
+        """Create and register a simulated thread for a job, without starting it."""
         thread = HostThread(job.work)
         thread.host, thread.name = host, job.name
         thread.ident, thread.key = thread_id

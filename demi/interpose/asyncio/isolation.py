@@ -73,6 +73,7 @@ class KeptModule(SourceFileLoader):
         self._code: Any = None
 
     def get_code(self, fullname: str) -> CodeType | None:
+        """Return the module's code object, compiling it only the first time."""
         if self._code is None:
             self._code = super().get_code(fullname)
         found: CodeType | None = self._code
@@ -141,6 +142,7 @@ class Modules:
         notices.add(*self._used_twice(users))
 
     def _loaded(self) -> dict[str, ModuleType]:
+        """Return the currently loaded modules of the isolated packages."""
         tops = self._tops
         return {
             name: module
@@ -229,8 +231,8 @@ class Modules:
 
 
 _USE_OWN_COPY = (
-    "take host.module({0!r}) in the functions of nodes and inputs instead of the import, or leave it out of"
-    " isolate"
+    "in nodes and inputs, use host.module({0!r}) instead of the import, or remove the "
+    "package from isolate"
 )
 
 
@@ -267,6 +269,7 @@ def function(host: Host, place: str) -> Any:
 
 
 def _receive_output(text: str) -> None:
+    """Add text written to stdout or stderr to the running host's log."""
     if (host := HOST.get()) is not None:
         host.says(text)
 
@@ -275,6 +278,7 @@ _STREAMS = NodeStream("stdout", _receive_output), NodeStream("stderr", _receive_
 
 
 def _terminal(descriptor: int) -> NodeBytes | None:
+    """Return the stream that stands for descriptor 1 or 2 while a host runs, or else None."""
     return NodeBytes(_STREAMS[0]) if descriptor in (1, 2) and HOST.get() is not None else None
 
 
@@ -289,6 +293,7 @@ class HostGuard(EscapeGuard):
         super().__init__(reading, kinds, notices)
 
     def refuse(self, kind: str, what: str, remedy: str = "") -> str:
+        """Refuse an escape from the simulation or, if it is allowed, note it in the host's log."""
         notice = super().refuse(kind, what, remedy)
         host = HOST.get()
         if host is not None:
@@ -296,6 +301,7 @@ class HostGuard(EscapeGuard):
         return notice
 
     def note(self, error: EscapeError) -> None:
+        """Record an escape, so that it ends the run even if the program catches it."""
         super().note(error)
         host = HOST.get()
         if host is not None:
@@ -311,10 +317,12 @@ class Logs(logging.Handler):
         self._root.addHandler(self)
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Add a log record to the running host's step."""
         host = HOST.get()
         if host is not None and not host.loop.dead:
             host.note(f"{record.name}: {record.getMessage()}"[:LINE_MAX])
 
     def close(self) -> None:
+        """Detach this handler from the root logger."""
         self._root.removeHandler(self)
         super().close()

@@ -23,15 +23,18 @@ from demi.interpose.asyncio.host import HOST
 
 
 def _bcrypt(module: Any) -> None:
+    """Patch bcrypt to use its lowest cost inside hosts."""
     real = module.gensalt
 
     def gensalt(rounds: int = 12, prefix: bytes = b"2b") -> Any:
+        """Generate a bcrypt salt, with the minimum number of rounds inside a host."""
         return real(rounds if HOST.get() is None else 4, prefix)
 
     module.gensalt = gensalt
 
 
 def _passlib(module: Any) -> None:
+    """Lower the default rounds of passlib's hash schemes to their minimum."""
     for kind in vars(module).values():
         if isinstance(kind, type) and "default_rounds" in vars(kind):
             rounds: Any = kind
@@ -39,10 +42,12 @@ def _passlib(module: Any) -> None:
 
 
 def _argon2(module: Any) -> None:
+    """Patch argon2 to use its lowest cost inside hosts."""
     real = module.PasswordHasher.__init__
 
     @functools.wraps(real)
     def init(self: Any, *args: Any, **options: Any) -> None:
+        """Initialize a `PasswordHasher`, with minimal cost parameters inside a host."""
         if HOST.get() is not None:
             args, options = (), {**options, "time_cost": 1, "memory_cost": 8, "parallelism": 1}
         real(self, *args, **options)
@@ -51,9 +56,11 @@ def _argon2(module: Any) -> None:
 
 
 def _werkzeug(module: Any) -> None:
+    """Patch Werkzeug to hash passwords with a single iteration."""
     real = module.generate_password_hash
 
     def generate_password_hash(password: str, method: str = "scrypt", salt_length: int = 16) -> str:
+        """Hash a password, with a single PBKDF2 iteration inside a host."""
         if HOST.get() is not None:
             method = "pbkdf2:sha256:1"
         hashed: str = real(password, method, salt_length)
@@ -65,6 +72,7 @@ def _werkzeug(module: Any) -> None:
 
 
 def _django(module: Any) -> None:
+    """Lower the cost of Django's password hashers to their minimum."""
     module.PBKDF2PasswordHasher.iterations = 1
     argon2 = module.Argon2PasswordHasher
     argon2.time_cost, argon2.memory_cost, argon2.parallelism = 1, 8, 1
@@ -80,7 +88,10 @@ def _django_cache(module: Any) -> None:
     stores: WeakKeyDictionary[Any, dict[tuple[int, int, str], Any]] = WeakKeyDictionary()
 
     def per_run(name: str) -> property:
+        """Return a property that gives each run and host its own value of a cache attribute."""
+
         def get(cache: Any) -> Any:
+            """Return the running host's copy of the attribute. Reading the lock is a preemption point."""
             host, shared = HOST.get(), vars(cache)[name]
             if host is None or host.loop.dead or host.loop.wires.rules.shared_django_cache:
                 return shared
@@ -97,7 +108,10 @@ def _django_cache(module: Any) -> None:
 
 
 def _sqlalchemy(module: Any) -> None:
+    """Make SQLAlchemy iterate over a mapper's properties in a deterministic order."""
+
     def _prop_set(self: Any) -> Any:
+        """Return a mapper's properties as an ordered set."""
         return module.util.OrderedSet(vars(self)["_props"].values())
 
     module.Mapper._prop_set = module.HasMemoized.memoized_attribute(_prop_set)

@@ -114,6 +114,7 @@ class Modeled:
         return response
 
     def _involve(self, index: int) -> None:
+        """Record that the current step also affects the node with this index."""
         step = self._net.step
         if index not in step.involved:
             step.involved = (*step.involved, index)

@@ -38,6 +38,7 @@ def numeric(name: Any, anywhere: str) -> str:
 
 
 def _host_index(name: str, hosts: Mapping[str, int]) -> int | None:
+    """Return the index of the host with this name or address, or None."""
     index = hosts[name] if name in hosts else index_of(name)
     return index if index is not None and index < len(hosts) else None
 
@@ -46,7 +47,9 @@ def resolve(name: Any) -> int:
     """Return the index of the host that a name or address stands for. Raise socket.gaierror."""
     host = HOST.get()
     if host is None:
-        raise ContractError("a name is resolved outside any host", where=call_site())
+        raise ContractError(
+            "a host name was resolved while no simulated host was running", where=call_site()
+        )
     if isinstance(name, bytes):
         name = name.decode()
     if name in _LOOPBACK or name == host.name:

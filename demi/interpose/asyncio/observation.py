@@ -48,6 +48,7 @@ class ServicesView(CachingView):
         self.asked: set[str] = set()
 
     def __getitem__(self, name: str) -> NodeView:
+        """Return a node by name, and remember if it had no state to show."""
         node = super().__getitem__(name)
         if not node:
             self.asked.add(name)
@@ -55,6 +56,7 @@ class ServicesView(CachingView):
 
     @property
     def calls(self) -> CallTree:
+        """The calls between services so far."""
         return self._calls.now()
 
     def starts(self, node: int) -> None:
@@ -62,6 +64,7 @@ class ServicesView(CachingView):
         self._cache[node] = None
 
     def quiescent(self) -> bool:
+        """Return whether nothing can happen, counting delayed messages and timers beyond the time limit."""
         return super().quiescent() and not (self._net.delayed or self._timers.cut_off())
 
 
@@ -97,6 +100,7 @@ class Reading(Lifecycle):
     _contents: dict[Event, tuple[str, str]]
 
     def observe(self) -> ServicesView:
+        """Return the view of the services that invariants read."""
         return self._view
 
     def packet(self, event: Event) -> WirePacket:
@@ -109,6 +113,7 @@ class Reading(Lifecycle):
         return packet
 
     def label(self, event: Event) -> str:
+        """Return an event's short name: its message label, timer name or input label."""
         packet: WirePacket | None = self.net.flight.get(event)
         if packet is not None:
             return packet.label
@@ -118,6 +123,7 @@ class Reading(Lifecycle):
         return self.timers.names[event[2]] if kind == TIMER else self.external(event).label
 
     def fingerprint(self, event: Event) -> object:
+        """Return a pending message's label and normalized content, or None for other events."""
         if event[0] != DELIVER:
             return None
         known = self._contents.get(event)
@@ -127,6 +133,7 @@ class Reading(Lifecycle):
         return known
 
     def payload(self, event: Event) -> Any:
+        """Return the JSON form of an event's message or arguments, with the id of its call."""
         if event[0] == DELIVER:
             packet = self.net.flight.get(event) or self.packet(event)
             if packet.op not in (DATA, OUTCOME, DATAGRAM):
@@ -138,9 +145,11 @@ class Reading(Lifecycle):
         return None if event[0] == TIMER else self.external(event).args
 
     def in_flight(self, dst: int, src: int) -> Sequence[Event]:
+        """Return the messages in flight from `src` to `dst`, oldest first."""
         return self.net.channel(dst, src)
 
     def channels(self) -> Sequence[tuple[int, int]]:
+        """Return (receiver, sender) of every channel with a message in flight."""
         return self.net.channels()
 
     def unseen_errors(self) -> list[str]:
@@ -157,6 +166,7 @@ class Reading(Lifecycle):
         return [f"a task ended with {type(e).__name__}: {e}; nothing awaits it" for e in errors]
 
     def node_digest(self, node: int) -> str:
+        """Return a short hash of one host's state and message history."""
         host = self.hosts[node]
         if host is None:
             return f"{crc32(self._node_text(node).encode()):08x}"
@@ -166,6 +176,7 @@ class Reading(Lifecycle):
         return f"{found:08x}"
 
     def _node_text(self, node: int) -> str:
+        """Return the text that represents one host in the world's digest."""
         host, disk = self.hosts[node], self._disks[node]
         if host is None:
             return f"down|{disk.text() if disk.files else ''}"
@@ -192,6 +203,7 @@ class Reading(Lifecycle):
         return text
 
     def digest(self) -> bytes:
+        """Return a digest of the hosts, messages in flight, timers and faults."""
         flight = [
             (dst, src, [self.fingerprint(event) for event in self.in_flight(dst, src)])
             for dst, src in self.channels()

@@ -71,12 +71,14 @@ class OutsideLink:
         self._queue(self._peer.feed(data))
 
     def _queue(self, reply: bytes) -> None:
+        """Buffer the peer's reply, and add the event by which it will arrive."""
         self._reply += reply
         if self._timer is None and (self._reply or self._peer.closed):
             host = self._sock.host
             self._timer = host.loop.timers.arm_thread(host, f"{self.name}.reply", self._arrive)
 
     def _arrive(self) -> None:
+        """Deliver the peer's reply to the socket, and wake its reader."""
         self.deliver()
         self._sock.host.loop.changed(self._sock)
 

@@ -1,10 +1,8 @@
-"""Programs whose threads may be stopped at their calls, which is where CPython lets another thread go on.
+"""Compile modules with preemption points at the places where CPython can switch threads.
 
-Since Python 3.10 the interpreter looks for other threads only where a function of Python
-begins, where a call into C has ended, and where a loop goes round.  So a module is compiled with a call of
-our own at these places, and `if left: left -= 1` stays one piece, as it is with the GIL.
-
-Not here: whether the thread that runs stops there (`workers.py`).
+Since Python 3.10, the interpreter switches threads only when a Python function begins, when a call into
+C returns, and when a loop repeats. So `if left: left -= 1` stays atomic, as it is under the GIL.
+`host_threads.py` decides whether a thread actually stops.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from demi.interpose.asyncio.isolation import KeptModule
 _CALLED, _LOOKS, _BEGINS = "__demi_called__", "__demi_looks__", "__demi_begins__"
 _LEAVES = "__demi_leaves__"
 _PLAIN = {"len", "isinstance", "type", "super", "locals", "vars", "dir", "eval", "exec", "globals"}
-"""Names of functions after which the interpreter does not look, or which look at their caller."""
+"""Built-in functions that get no preemption point, because CPython has none or they inspect their caller."""
 _OTHER_SCOPES = (
     ast.Lambda,
     ast.ListComp,
@@ -31,9 +29,9 @@ _OTHER_SCOPES = (
 
 
 def _looks(function: Any) -> bool:
-    """Does the interpreter look for other threads when a call of this has ended?
+    """Return whether CPython can switch threads when a call of this function returns.
 
-    One of the program's own functions was left without a look, and so is `append`.
+    It cannot after one of the program's own functions, or after `append`.
     """
     plain = function.__func__ if isinstance(function, MethodType) else function
     if isinstance(plain, FunctionType) and _BEGINS in plain.__globals__:
@@ -42,19 +40,18 @@ def _looks(function: Any) -> bool:
 
 
 def _called(looks: bool, result: Any) -> Any:
-    """A call has ended."""
+    """Offer a preemption point after a call, if `looks` is set, and return the call's result."""
     return call_ended(result) if looks else result
 
 
 def _begins() -> None:
-    """A function begins, or a loop goes round."""
+    """Offer a preemption point at the start of a function or the end of a loop iteration."""
     call_ended(None)
 
 
 class _Leaving:
-    """A context manager whose `__exit__` the interpreter calls, as any other function, when a block ends.
-
-    After an exception it does not look for other threads.
+    """A wrapper that adds a preemption point after a context manager's `__exit__`, unless there was
+    an error.
     """
 
     __slots__ = ("_manager",)
@@ -71,19 +68,20 @@ class _Leaving:
 
 
 def _leaves(manager: Any) -> Any:
-    """What `with` gets instead of a context manager; the program's own ones have looks inside."""
+    """Wrap a context manager whose `__exit__` needs a preemption point; return others unchanged."""
     leave = getattr(type(manager), "__exit__", None)
     return manager if leave is None or not _looks(leave) else _Leaving(manager)
 
 
 class _Stops(ast.NodeTransformer):
-    """Puts our calls into functions that threads may run: those without `async`."""
+    """An AST transformer that inserts preemption points into synchronous functions."""
 
     def __init__(self) -> None:
         self._inside = False
         self._count = 0
 
     def visit(self, node: ast.AST) -> Any:
+        """Visit a node, without instrumenting lambdas, comprehensions and class bodies."""
         outside = self._inside
         if isinstance(node, _OTHER_SCOPES):
             self._inside = False
@@ -92,39 +90,46 @@ class _Stops(ast.NodeTransformer):
         return made
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.AST:
+        """Instrument a function's body, and add a preemption point at its start."""
         self._body(node, True)
         at = int(ast.get_docstring(node, clean=False) is not None)
         node.body.insert(at, _placed(_look(), node.body[-1]))
         return node
 
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.AST:
+        """Visit an async function's body without instrumenting it."""
         return self._body(node, False)
 
     def _body(self, node: ast.FunctionDef | ast.AsyncFunctionDef, inside: bool) -> ast.AST:
-        """Only that: an annotation may have no names of ours, and is often not evaluated."""
+        """Visit only a function's body, leaving its annotations and defaults untouched."""
         outside, self._inside = self._inside, inside
         node.body = [self.visit(one) for one in node.body]
         self._inside = outside
         return node
 
     def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.AST:
+        """Visit the value of an annotated assignment, but not its annotation."""
         if node.value is not None:
             node.value = self.visit(node.value)
         return node
 
     def visit_For(self, node: ast.For) -> ast.AST:
+        """Add a preemption point at the end of each iteration of a `for` loop."""
         return self._loop(node)
 
     def visit_While(self, node: ast.While) -> ast.AST:
+        """Add a preemption point at the end of each iteration of a `while` loop."""
         return self._loop(node)
 
     def _loop(self, node: ast.For | ast.While) -> ast.AST:
+        """Instrument a loop, and append a preemption point to its body."""
         self.generic_visit(node)
         if self._inside:
             node.body.append(_placed(_look(), node.body[-1]))
         return node
 
     def visit_With(self, node: ast.With) -> ast.AST:
+        """Wrap each context manager of a `with` statement in a preemption point for its exit."""
         self.generic_visit(node)
         if self._inside:
             for item in node.items:
@@ -133,6 +138,7 @@ class _Stops(ast.NodeTransformer):
         return node
 
     def visit_Call(self, node: ast.Call) -> ast.AST:
+        """Rewrite a call so that a preemption point follows its return."""
         self.generic_visit(node)
         if not self._inside or (isinstance(node.func, ast.Name) and node.func.id in _PLAIN):
             return node
@@ -150,25 +156,28 @@ class _Stops(ast.NodeTransformer):
 
 
 def _look() -> ast.stmt:
+    """Return the statement that calls the preemption hook."""
     return ast.Expr(ast.Call(ast.Name(_BEGINS, ast.Load()), [], []))
 
 
 def _placed(made: Any, where: ast.AST) -> Any:
+    """Give a generated AST node the source position of `where`."""
     ast.copy_location(made, where)
     return ast.fix_missing_locations(made)
 
 
 def compiled(source: bytes, path: str) -> CodeType:
-    """The code of a module, with our calls."""
+    """Compile a module's source with preemption points inserted."""
     tree = _Stops().visit(ast.parse(source, path))
     code: CodeType = compile(tree, path, "exec", dont_inherit=True)
     return code
 
 
 class StoppableModule(KeptModule):
-    """A module of a host whose threads may stop at calls."""
+    """A loader for modules that are compiled with preemption points."""
 
     def get_code(self, fullname: str) -> CodeType:
+        """Return the module's instrumented code, compiling it only the first time."""
         if self._code is None:
             path = self.get_filename(fullname)
             self._code = compiled(self.get_data(path), path)
@@ -176,5 +185,6 @@ class StoppableModule(KeptModule):
         return found
 
     def exec_module(self, module: ModuleType) -> None:
+        """Add the preemption hooks to a module's globals, and execute it."""
         vars(module).update({_CALLED: _called, _LOOKS: _looks, _BEGINS: _begins, _LEAVES: _leaves})
         super().exec_module(module)

@@ -61,6 +61,7 @@ class SocketReadiness:
         return found
 
     def _add_reader(self, fd: Any, *callback: Any) -> Ready:
+        """Register a callback for when a simulated socket is readable."""
         return self.reads(self._watched(fd, "add_reader"), callback)
 
     def reads(self, sock: Any, callback: tuple[Any, ...]) -> Ready:
@@ -73,6 +74,7 @@ class SocketReadiness:
         return handle
 
     def _add_writer(self, fd: Any, *callback: Any) -> Ready:
+        """Register a callback for when a simulated socket is writable."""
         sock = self._watched(fd, "add_writer")
         if sock.writer is not None:
             sock.writer.cancel()
@@ -82,6 +84,7 @@ class SocketReadiness:
         return handle
 
     def _remove_reader(self, fd: Any) -> bool:
+        """Cancel a socket's read callback, and return whether it had one."""
         sock = self._watched(fd, "")
         if sock is None or sock.reader is None:
             return False
@@ -90,6 +93,7 @@ class SocketReadiness:
         return True
 
     def _remove_writer(self, fd: Any) -> bool:
+        """Cancel a socket's write callback, and return whether it had one."""
         sock = self._watched(fd, "")
         if sock is None or sock.writer is None:
             return False
@@ -115,12 +119,14 @@ class SocketReadiness:
             self.call_now(writer.context, self._writes, sock, writer)
 
     def _reads(self, sock: Any, reader: Ready) -> None:
+        """Run a socket's read callback, and schedule it again while the socket stays readable."""
         if sock.reader is reader and reader.call is not _CANCELLED and sock.bits & READABLE:
             call(*reader.call)
             if sock.reader is reader and sock.bits & READABLE:
                 self.ready.append(Ready((self._reads, sock, reader), reader.context))
 
     def _writes(self, sock: Any, writer: Ready) -> None:
+        """Run a socket's write callback, and schedule it again while the socket stays writable."""
         if sock.writer is writer and writer.call is not _CANCELLED and sock.bits & WRITABLE:
             call(*writer.call)
             if sock.writer is writer and sock.bits & WRITABLE:

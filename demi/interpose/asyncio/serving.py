@@ -46,6 +46,7 @@ def kind_of(app: Any) -> str:
 
 
 async def _enter_aiohttp_request(request: Any, handler: Any) -> Any:
+    """Attribute the handler's work to the request named in its header; an aiohttp middleware."""
     enter_request(request.headers.get(REQUEST_HEADER))
     return await handler(request)
 
@@ -65,6 +66,7 @@ async def serve(host: Host, app: Any) -> None:
         answer = partial(_call_asgi, await _start_lifespan(host, app))
 
     async def connected(reader: Any, writer: Any) -> None:
+        """Serve HTTP/1.1 requests on one connection until the client closes it."""
         while True:
             try:
                 head = await reader.readuntil(b"\r\n\r\n")
@@ -92,6 +94,7 @@ Reply = tuple[int, list[tuple[str, str]], bytes]
 
 
 def _encode_response(status: int, headers: list[tuple[str, str]], data: bytes) -> bytes:
+    """Encode an HTTP/1.1 response. An HTML error page is reduced to its title."""
     # A debug page contains memory addresses, so only its title is kept.
     if status >= FAILED[0] and (title := _TITLE.search(data)):
         data = b" ".join(title[1].split())
@@ -130,6 +133,7 @@ async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
     pending_events = [{"type": "lifespan.startup"}]
 
     async def receive() -> Any:
+        """Give the application its lifespan start-up event, and then wait forever."""
         return (
             pending_events.pop()
             if pending_events
@@ -137,6 +141,7 @@ async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
         )
 
     async def run_lifespan() -> None:
+        """Run the ASGI lifespan, and report when it returns or raises."""
         try:
             await app(
                 {"type": "lifespan", "asgi": {"version": "3.0"}, "state": state},
@@ -157,7 +162,10 @@ async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
             f"the application does not start: {lines[-1] if lines else 'its lifespan failed'}"[
                 :300
             ],
-            remedy="start it by itself first; it may need a variable or a file",
+            remedy=(
+                "check that the application starts without demi; it may need an environment "
+                "variable or a file"
+            ),
         )
     return state
 
@@ -165,6 +173,7 @@ async def _start_lifespan(host: Host, app: Any) -> dict[str, Any]:
 async def _call_asgi(
     state: Mapping[str, Any], app: Any, method: str, target: str, headers: Any, body: bytes
 ) -> Reply:
+    """Send one request to an ASGI application, and return its status, headers and body."""
     path, _, query = target.partition("?")
     scope = {
         "type": "http",
@@ -187,6 +196,7 @@ async def _call_asgi(
     done = asyncio.get_running_loop().create_future()
 
     async def receive() -> Any:
+        """Give the application the request body, and then wait forever."""
         return (
             pending_events.pop()
             if pending_events
@@ -194,6 +204,7 @@ async def _call_asgi(
         )
 
     async def send(message: Mapping[str, Any]) -> None:
+        """Collect the application's response, and signal when it is complete."""
         if message["type"] == "http.response.start":
             start.update(message)
         elif message["type"] == "http.response.body":
@@ -202,6 +213,7 @@ async def _call_asgi(
                 done.set_result(None)
 
     async def run_request() -> None:
+        """Run the application for this request, and log any exception."""
         try:
             await app(scope, receive, send)
         except Exception as error:
@@ -224,6 +236,7 @@ async def _call_asgi(
 
 
 async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: bytes) -> Reply:
+    """Send one request to a WSGI application in a simulated thread, and return its response."""
     path, _, query = target.partition("?")
     environ = {
         "REQUEST_METHOD": method,
@@ -248,11 +261,13 @@ async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: byt
         environ[key if key in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{key}"] = value
 
     def call() -> Reply:
+        """Call the WSGI application, and collect its response; an exception gives a 500."""
         started: list[Any] = []
 
         def start_response(
             status: str, headers: Any, exc_info: Any = None
         ) -> Callable[[bytes], Any]:
+            """Record the status and headers, as WSGI's `start_response`."""
             started[:] = [int(status.split()[0]), list(headers)]
             return written.append
 

@@ -89,11 +89,13 @@ def _make_folder() -> str:
 
 
 def _is_usable(folder: str) -> bool:
+    """Return whether a folder still exists directly in the current temporary directory."""
     # A confined child has a temporary folder of its own, and may not write to that of its parent.
     return os.path.isdir(folder) and os.path.dirname(folder) == tempfile.gettempdir()
 
 
 def _remove_if_owner(folder: str, owner_pid: int) -> None:
+    """Delete a folder, unless this process is a fork of the one that created it."""
     if os.getpid() == owner_pid:
         shutil.rmtree(folder, ignore_errors=True)
 
@@ -201,6 +203,8 @@ class DatabaseStore:
 
 
 class _Copy(NamedTuple):
+    """A run's copy of one database file, with its initial content and whether it was opened."""
+
     path: str
     initial: InitialDatabase | None
     opened: bool

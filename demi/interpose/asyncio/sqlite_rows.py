@@ -40,11 +40,13 @@ def _query(connection: Connection, sql: str, *values: Any) -> tuple[list[str], l
         return [column[0] for column in cursor.description or ()], cursor.fetchall()
 
 
-def _quoted(name: str) -> str:
+def _quote_identifier(name: str) -> str:
+    """Quote a name as an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
 
 
 def _as_rows(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> list[Row]:
+    """Convert result rows to dictionaries by column, with blobs in hexadecimal."""
     return [
         {
             column: value.hex() if isinstance(value, bytes) else value
@@ -75,7 +77,7 @@ class InitialDatabase:
         large = {}
         with closing(open_for_reading(self.path)) as connection:
             for name, definition in _definitions(connection).items():
-                sql = f"SELECT 1 FROM {_quoted(name)} LIMIT 1 OFFSET {SMALL_TABLE_ROWS}"
+                sql = f"SELECT 1 FROM {_quote_identifier(name)} LIMIT 1 OFFSET {SMALL_TABLE_ROWS}"
                 if not _is_virtual(definition) and _query(connection, sql)[1]:
                     large[name] = definition
         return large
@@ -110,6 +112,7 @@ class InitialDatabase:
 
 
 def _is_virtual(definition: tuple[str, int]) -> bool:
+    """Return whether a table is virtual, that is, has no root page."""
     return not definition[1]
 
 
@@ -131,7 +134,10 @@ def read_tables(
             yield from _changed_rows(connection, name)
         elif not (_is_virtual(definition) and any(t.startswith(f"{name}_") for t in large)):
             try:
-                yield name, _as_rows(*_query(connection, f"SELECT * FROM main.{_quoted(name)}"))
+                yield (
+                    name,
+                    _as_rows(*_query(connection, f"SELECT * FROM main.{_quote_identifier(name)}")),
+                )
             except sqlite3.OperationalError:
                 # The module of a virtual table may be loaded in the program's connections only.
                 # Its data is in shadow tables, which are read like any other.
@@ -141,15 +147,20 @@ def read_tables(
 
 def _changed_rows(connection: Connection, name: str) -> Iterator[tuple[str, list[Row]]]:
     """Yield the rows that a table has gained, and those that it has lost. An update is both."""
-    table = _quoted(name)
+    table = _quote_identifier(name)
     columns, _ = _query(connection, f"SELECT * FROM main.{table} LIMIT 0")
     _, keys = _query(connection, "SELECT name FROM pragma_table_info(?, 'main') WHERE pk", name)
     # The key lets SQLite find the counterpart of a row through an index.
-    same_key = [f"a.{key} IS b.{key}" for key in [_quoted(key) for (key,) in keys] or ["_rowid_"]]
-    same_values = [f"a.{column} IS b.{column} COLLATE BINARY" for column in map(_quoted, columns)]
+    same_key = [
+        f"a.{key} IS b.{key}" for key in [_quote_identifier(key) for (key,) in keys] or ["_rowid_"]
+    ]
+    same_values = [
+        f"a.{column} IS b.{column} COLLATE BINARY" for column in map(_quote_identifier, columns)
+    ]
     same = " AND ".join([*same_key, *same_values])
 
     def only_in(schema: str, other: str) -> Counter[Any]:
+        """Return the rows that the table has in `schema` but not in `other`."""
         sql = (
             f"SELECT * FROM {schema}.{table} a "
             f"WHERE NOT EXISTS (SELECT 1 FROM {other}.{table} b WHERE {same})"

@@ -52,7 +52,8 @@ def _tokens(sql: str) -> list[re.Match[str]]:
     return tokens
 
 
-def _unquoted(token: str) -> str:
+def _unquote(token: str) -> str:
+    """Remove the quotes or brackets from an SQL identifier or string."""
     quote = token[0]
     if quote == "[":
         return token[1:-1]
@@ -66,7 +67,7 @@ def takes_write_lock(begin: str) -> bool:
 
 def is_busy_timeout(pragma: str) -> bool:
     """Return whether a PRAGMA statement reads or sets `busy_timeout`."""
-    words = [_unquoted(token[1]).lower() for token in _tokens(pragma)]
+    words = [_unquote(token[1]).lower() for token in _tokens(pragma)]
     return words[1:2] == ["busy_timeout"] or words[2:4] == [".", "busy_timeout"]
 
 
@@ -102,5 +103,5 @@ def redirect_file(sql: str) -> str | None:
     name = sql[first:last]
     if attaches and end == start + 1 and _IDENTIFIER.fullmatch(name):
         # ATTACH reads a lone identifier as a string, but the argument of a function is a column.
-        name = "'" + _unquoted(name).replace("'", "''") + "'"
+        name = "'" + _unquote(name).replace("'", "''") + "'"
     return f"{sql[:first]} {REDIRECT_FUNCTION}({name}, {int(attaches)}) {sql[last:]}"

@@ -43,6 +43,7 @@ def _dispatch(
     """Return a function that calls `simulated(host, ...)` while a host runs, and `real` otherwise."""
 
     def replacement(*args: Any, **kwargs: Any) -> Any:
+        """Call the simulated function if a host is running, and otherwise the real one."""
         host = HOST.get()
         return real(*args, **kwargs) if host is None else simulated(host, *args, **kwargs)
 
@@ -51,6 +52,7 @@ def _dispatch(
 
 
 def _exit(host: Host, code: int = 0) -> None:
+    """Replace `os._exit`: fail the host instead of ending demi's process."""
     raise Stuck(
         "OsExit", f"called os._exit({code}); a host is stopped by returning, raising or a crash"
     )
@@ -62,9 +64,10 @@ def _signal(host: Host, number: Any, handler: Any) -> Any:
 
 
 def _signals_itself(host: Host, number: int) -> None:
+    """Refuse a signal that a host sends to its own process."""
     raise refusal(
-        f"signal {int(number)} to itself: a host gets no signals",
-        "let it return or raise; a crash stops it from outside",
+        f"a host sent signal {int(number)} to itself, but hosts cannot receive signals",
+        "return or raise instead; to stop a host from outside, use a crash fault",
     )
 
 
@@ -72,7 +75,7 @@ def _alarm(host: Host, seconds: float) -> int:
     """Allow an alarm to be cancelled, but not to be set."""
     if seconds:
         raise refusal(
-            "an alarm: a host gets no signals",
+            "a host set an alarm, but hosts cannot receive signals",
             "use asyncio.timeout or loop.call_later in the service",
         )
     return 0
@@ -88,6 +91,7 @@ def _set_timer(
 
 
 def _kill(host: Host, process: int, number: int) -> None:
+    """Replace `os.kill`: refuse signals to this process, and pass on the others."""
     if process != os.getpid():
         _REAL_KILL(process, number)
     elif number:
@@ -95,7 +99,10 @@ def _kill(host: Host, process: int, number: int) -> None:
 
 
 def _refused(what: str, remedy: str) -> Callable[..., Any]:
+    """Return a replacement function that refuses to run, with this explanation."""
+
     def refuse(host: Host, *args: Any, **options: Any) -> Any:
+        """Raise the error for an unsupported function."""
         raise refusal(what, remedy)
 
     return refuse
@@ -107,19 +114,24 @@ def _at_exit(host: Host, function: Any, *args: Any, **kwargs: Any) -> Any:
 
 
 def _run(host: Host, main: Any, **options: Any) -> Any:
+    """Replace `asyncio.run`, which is allowed only in a simulated thread."""
     if host_threads.running() is not None:
         return _REAL_RUN(main, **options)
     main.close()
-    raise refusal("asyncio.run() inside a host: the loop runs already", _USE_MAIN)
+    raise refusal(
+        "asyncio.run() was called inside a host, whose event loop is already running", _USE_MAIN
+    )
 
 
 def _new_event_loop(host: Host) -> ThreadLoop:
+    """Create an event loop for a simulated thread. It is refused if hosts have no threads."""
     if host.loop.threads is None:
-        raise refusal("another event loop inside a host", _USE_MAIN)
+        raise refusal("a host without threads cannot create another event loop", _USE_MAIN)
     return ThreadLoop(host)
 
 
 def _all_tasks(host: Host, loop: Any = None) -> set[asyncio.Task[Any]]:
+    """Replace `asyncio.all_tasks`: return only this host's unfinished tasks."""
     loop = loop or asyncio._get_running_loop() or host.loop
     return {task for task in host.tasks if not task.done() and task.get_loop() is loop}
 
@@ -136,6 +148,7 @@ _RANDOM_FUNCTIONS = (
 
 
 def _without_host(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Adapt a function to the replacement signature by ignoring the host argument."""
     return lambda host, *args: function(*args)
 
 
@@ -164,11 +177,13 @@ def _stream_of(host: Host) -> Stream:
 
 
 def _urandom(host: Host, size: int) -> bytes:
+    """Replace `os.urandom` with bytes from the host's seeded stream."""
     stream = _stream_of(host)
     return host.entropy(size) if stream is host.random else stream.randbytes(size)
 
 
 def _draw(name: str) -> Callable[..., Any]:
+    """Return a replacement for `random.NAME` that uses the host's seeded stream."""
     return lambda host, *args, **kwargs: getattr(_stream_of(host), name)(*args, **kwargs)
 
 
@@ -176,6 +191,7 @@ class HeldRandom(random.Random):
     """The replacement of `random.Random`, which takes its default seed from the running host."""
 
     def seed(self, a: Any = None, version: int = 2) -> None:
+        """Seed the generator, by default from the running host's stream."""
         host = HOST.get()
         if a is None and host is not None:
             a = _stream_of(host).getrandbits(64)
@@ -183,6 +199,7 @@ class HeldRandom(random.Random):
 
 
 def _wall() -> float | None:
+    """Return the running host's wall-clock time, or None outside hosts."""
     host = HOST.get()
     return None if host is None else host.wall()
 
@@ -193,6 +210,7 @@ tls.register(HOST.get)
 
 
 def _uuid1(host: Host, node: Any = None, clock_seq: Any = None) -> uuid.UUID:
+    """Replace `uuid.uuid1` with a value from the host's seeded stream."""
     return uuid.UUID(bytes=host.entropy(16), version=1)
 
 
@@ -201,6 +219,7 @@ def _table() -> list[tuple[Any, str, Any]]:
     rows: list[tuple[Any, str, Any]] = []
 
     def add(module: Any, name: str, simulated: Callable[..., Any]) -> None:
+        """Add a patch that calls `simulated` in place of `module.name` while a host runs."""
         rows.append((module, name, _dispatch(name, getattr(module, name), simulated)))
 
     for name, clock in _CLOCKS.items():
@@ -278,7 +297,7 @@ def bound_deeper(roots: Iterable[str]) -> None:
         module, where = found[0]
         more = f", and {len(found) - 1} more" if len(found) > 1 else ""
         raise EscapeError(
-            f"bound too early: {where} is a real clock or draw{more}",
+            f"bound too early: {where} refers to a real clock or random generator{more}",
             where=module.removeprefix("demi_target_"),
             remedy="look it up where it is used, or name the program as text ('module:main')"
             " so that demi imports it",
@@ -286,6 +305,7 @@ def bound_deeper(roots: Iterable[str]) -> None:
 
 
 def _deep_bindings(module: Any, real: set[int]) -> Iterator[str]:
+    """Yield each default argument or class attribute in a module that holds a real clock or generator."""
     for key, value in sorted(vars(module).items()):
         # `isinstance` would wake a lazy proxy.
         if issubclass(type(value), FunctionType) and value.__module__ == module.__name__:

@@ -53,9 +53,11 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
 
     @property
     def dead(self) -> bool:  # type: ignore[override]
+        """Whether the run is over."""
         return self._host.loop.dead
 
     def call_soon(self, *call: Any, context: Any = None, callback: Any = None) -> Any:
+        """Queue a callback, and wake the thread that runs this loop."""
         handle = super().call_soon(*call, context=context, callback=callback)
         host_threads.wake(self._waiting, "loop")
         return handle
@@ -63,28 +65,36 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
     call_soon_threadsafe = call_soon
 
     def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> Any:
+        """Arm a timer that queues `callback` after `delay` virtual seconds."""
         due = self._host.clock.now + delay
         return self._arm(timer_name(callback), due, (callback, *args), context)
 
     def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:
+        """Arm a timer that queues `callback` at the loop time `when`."""
         return self._arm(timer_name(callback), when - self._host.ahead, (callback, *args), context)
 
     def _arm(self, name: str, due: float, call: tuple[Any, ...], context: Any) -> _TimerHandle:
+        """Arm a host timer for a callback of this loop, and return its handle."""
         host, callback = self._host, Ready(call, context or contextvars.copy_context())
         host_of(callback.context)
         timer = self.timers.arm(host, name, due, self._fire, (callback,), host.context.copy())
         return _TimerHandle(timer, callback)
 
     def _fire(self, callback: Ready) -> None:
+        """Queue a due timer's callback, and resume the thread that runs this loop."""
         self.ready.append(callback)
         for thread in self._waiting[:1]:
             thread.time_out(self._waiting)
 
     def run_forever(self) -> None:
+        """Run callbacks in the current simulated thread until `stop` is called."""
         if self._closed:
             raise RuntimeError("Event loop is closed")
         if host_threads.running() is None:
-            raise refusal("a second event loop on the thread of the first", "await the coroutine")
+            raise refusal(
+                "a second event loop cannot run on the thread of the host's own loop",
+                "await the coroutine",
+            )
         if self._running or asyncio._get_running_loop() is not None:
             raise RuntimeError("Cannot run the event loop while another loop is running")
         self._running = True
@@ -113,6 +123,7 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
         return task.result()
 
     def _stop_after(self, task: object) -> None:
+        """Stop the loop; this is the done-callback of `run_until_complete`."""
         self.stop()
 
     def stop(self) -> None:
@@ -129,6 +140,7 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
 
 
 def _get_event_loop() -> Any:
+    """Replace `asyncio.get_event_loop`, giving each simulated thread its own default loop."""
     thread = host_threads.running()
     if thread is None or asyncio._get_running_loop() is not None:
         return _real_get_event_loop()
@@ -138,6 +150,7 @@ def _get_event_loop() -> Any:
 
 
 def _set_event_loop(loop: Any) -> None:
+    """Replace `asyncio.set_event_loop`, setting the default loop of the simulated thread."""
     thread = host_threads.running()
     if thread is not None:
         thread.default_loop = loop

@@ -61,6 +61,7 @@ class HostLock(BaseLock):
     __slots__ = ()
 
     def _wait_until_free(self, timeout: float) -> bool:
+        """Wait until the lock is released, and return False on a timeout."""
         while self._held:
             if running() is None:
                 if not _block_event_loop(timeout, "a lock"):
@@ -70,9 +71,11 @@ class HostLock(BaseLock):
         return True
 
     def _wake_waiting(self) -> None:
+        """Make the threads that wait for this lock runnable."""
         host_threads.wake(self._waiting, "lock")
 
     def _run_is_over(self) -> bool:
+        """Return whether the current host's run has ended."""
         host = HOST.get()
         return host is not None and host.loop.dead
 
@@ -86,9 +89,11 @@ class HostRLock(BaseRLock):
         super().__init__(HostLock())
 
     def _current_thread(self) -> int:
+        """Return the identity of the running simulated thread."""
         return _thread_key() or host_threads.identity()
 
     def release(self, *error: object) -> None:
+        """Release the lock. Under older machine rules, a thread that does not own it may do so."""
         host = HOST.get()
         if self._count and host and not host.loop.dead and host.loop.wires.rules.lenient_primitives:
             self._owner = self._current_thread()
@@ -102,9 +107,11 @@ class _LockFactoryType(type):
     simulated: type
 
     def __call__(cls) -> Any:
+        """Create a simulated lock in a host with threads, and a real one otherwise."""
         return cls.real() if threads_of(HOST.get()) is None else cls.simulated()
 
     def __instancecheck__(cls, value: object) -> bool:
+        """Accept both simulated and real locks as instances."""
         return isinstance(value, (cls.simulated, type(cls.real())))
 
 
@@ -126,6 +133,7 @@ class RLock(metaclass=_LockFactoryType):
 
 
 def _current_thread() -> Any:
+    """Replace `threading.current_thread` with the simulated thread's `Thread` object."""
     thread = running()
     if thread is None:
         return threading.main_thread() if threads_of(HOST.get()) else _real_current_thread()
@@ -136,6 +144,7 @@ def _current_thread() -> Any:
 
 
 def _start(thread: Any) -> None:
+    """Replace `Thread.start`: in a host, run the thread as a simulated one."""
     host = HOST.get()
     threads = threads_of(host)
     if host is None or threads is None:
@@ -148,6 +157,7 @@ def _start(thread: Any) -> None:
     name = thread_name(getattr(thread, "_target", None) or type(thread).run).strip("_")
 
     def run() -> None:
+        """Run the thread's target, log its exception, and mark the thread as finished."""
         current = running()
         assert current is not None
         current.object, thread._ident = thread, current.ident
@@ -164,6 +174,7 @@ def _start(thread: Any) -> None:
 
 
 def _join(thread: Any, timeout: float | None = None) -> None:
+    """Replace `Thread.join`, waiting in virtual time for a simulated thread."""
     alive = getattr(thread, "_demi_alive", None)
     if alive is None:
         _real_join(thread, timeout)
@@ -172,6 +183,7 @@ def _join(thread: Any, timeout: float | None = None) -> None:
 
 
 def _is_alive(thread: Any) -> bool:
+    """Replace `Thread.is_alive` for simulated threads."""
     alive = getattr(thread, "_demi_alive", None)
     return _real_is_alive(thread) if alive is None else bool(alive.locked())
 
@@ -196,6 +208,7 @@ def pool_of(host: Host, executor: Executor) -> WorkerPool | None:
 
 
 def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Replace `ThreadPoolExecutor.submit`: in a host, run the job in a simulated pool."""
     host = HOST.get()
     pool = None if host is None else pool_of(host, executor)
     if host is None or pool is None:
@@ -203,6 +216,7 @@ def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs
     future: Future[Any] = Future()
 
     def work() -> None:
+        """Run the job unless it was cancelled, and complete its future."""
         if getattr(executor, "_demi_cancelled", False):
             future.cancel()
         if future.set_running_or_notify_cancel():
@@ -218,6 +232,7 @@ def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs
 
 
 def _shutdown(executor: Any, wait: bool = True, *, cancel_futures: bool = False) -> None:
+    """Replace `ThreadPoolExecutor.shutdown`, waiting for the simulated pool's jobs."""
     host = HOST.get()
     pool = None if host is None or executor._shutdown else pool_of(host, executor)
     _real_shutdown(executor, wait, cancel_futures=cancel_futures)

@@ -181,6 +181,7 @@ class Timers:
         )
 
     def _put(self, timer: LoopTimer) -> None:
+        """Insert a timer into its host's deadline queue, and record it in the current step."""
         event, step = timer.event, self.step
         self._count += 1
         self.armed[event] = timer
@@ -229,6 +230,7 @@ class Timers:
             step.cancelled = [*step.cancelled, timer.event]
 
     def _forget(self, timer: LoopTimer) -> None:
+        """Remove a timer from its host's deadline queue."""
         if self.turns and self.turns.get(timer.host.index) is timer:
             del self.turns[timer.host.index]
             return
@@ -239,6 +241,7 @@ class Timers:
         del due[position]
 
     def take(self, event: Event) -> LoopTimer:
+        """Remove and return the timer of an event that is about to fire."""
         timer = self.armed.pop(event)
         self._forget(timer)
         return timer
@@ -253,6 +256,7 @@ class Timers:
                 timer.due -= seconds
 
     def drop_host(self, index: int) -> None:
+        """Cancel all timers of a crashed host."""
         if index in self.turns:
             self.disarm(self.turns[index])
         for _, _, event in tuple(self._due[index]):
@@ -310,6 +314,7 @@ class Timers:
     def _by_deadline(
         self, clocks: Sequence[HostClock], deliveries: bool, since: float | None
     ) -> list[Event]:
+        """Return the timers that the `ordered` or `bounded` policy allows to fire."""
         word = self._policy.word
         if deliveries and word == "ordered":
             return []
@@ -330,12 +335,12 @@ class Timers:
         return [due[0][2] for due in self._due if due and due[0][0] == earliest]
 
     def next_due(self, host: int | None) -> Due | None:
-        """The earliest timer of a host, or of all."""
+        """Return the earliest timer of one host or, for None, of all hosts."""
         queues = self._due if host is None else [self._due[host]]
         return min((due[0] for due in queues if due), default=None)
 
     def waiting(self, clocks: Sequence[HostClock]) -> list[tuple[int, str, float]]:
-        """For digests: (host, name, seconds to go)."""
+        """Return the (host, name, seconds left) of all armed timers, sorted, for digests."""
         return sorted(
             (event[1], self.names[event[2]], round(timer.due - clocks[event[1]].now, 9))
             for event, timer in self.armed.items()
@@ -343,7 +348,7 @@ class Timers:
 
 
 def _resume() -> None:
-    """Nothing of its own: the host goes on with what is ready."""
+    """Do nothing: this is the callback of the event that resumes a preempted host."""
 
 
 def timer_name(callback: Any) -> str:
@@ -425,6 +430,7 @@ class Turns:
         self._stop = self.stops.pop(0) if self.stops else int(self.budget > 0)
 
     def _interrupted(self, event: Event) -> None:
+        """Account for an event that reaches the host while it is preempted."""
         host = self._host
         host.mix(b"after %d turns" % self.ran)
         if self.budget > 0:

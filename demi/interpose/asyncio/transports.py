@@ -26,6 +26,7 @@ class _Unnumbered(_selector_events.trsock.TransportSocket):  # type: ignore[misc
     __slots__ = ()
 
     def fileno(self) -> int:
+        """Return -1, since this socket has no descriptor."""
         return -1
 
 
@@ -49,17 +50,20 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
             self._extra["socket"] = _Unnumbered(sock)
 
     def set_protocol(self, protocol: Any) -> None:
+        """Replace the transport's protocol, and update the fast path for received data."""
         _Stream.set_protocol(self, protocol)
         self.buffered = isinstance(protocol, asyncio.BufferedProtocol)
         if self.end.reader is not None:
             self._update_fast_path()
 
     def _add_reader(self, fd: int, *call: Any) -> None:
+        """Start reading from the socket, unless the transport is closing or paused."""
         if not (self._closing or self._paused):
             self._loop.reads(self.end, call)
             self._update_fast_path()
 
     def close(self) -> None:
+        """Close the transport, by a shortcut if nothing is left to write."""
         end = self.end
         if self._closing or self._buffer or end.writer is not None:
             super().close()
@@ -72,6 +76,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         self._loop.call_soon(self._call_connection_lost, None)
 
     def _update_fast_path(self) -> None:
+        """Let received bytes go straight to the protocol, if it is reading and has no buffer of its own."""
         end = self.end
         end.plain = None if self.buffered or end.reader is None else self._pass_to_protocol
 
@@ -85,6 +90,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
             self._fatal_error(error, "Fatal error: protocol.data_received() call failed.")
 
     def write(self, data: Any) -> None:
+        """Write bytes straight to the simulated socket if they fit, or else through asyncio's buffer."""
         end = self.end
         if (
             type(data) is bytes
@@ -98,21 +104,25 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
             super().write(data)
 
     def _fatal_error(self, error: Any, message: str = "Fatal error on transport") -> None:
+        """Handle a fatal error as asyncio does, but let demi's own errors propagate."""
         if isinstance(error, DemiError):  # it ends the run, not the connection
             raise error
         super()._fatal_error(error, message)
 
     def _call_connection_lost(self, error: Any) -> None:
+        """Tell the protocol that the connection is lost, and break a reference cycle."""
         _Stream._call_connection_lost(self, error)
         self._read_ready_cb = None  # break a reference cycle
 
     # ---- the behaviour of machine version 1; see `Rules.silent`
 
     def abort(self) -> None:
+        """Close the connection immediately, discarding buffered data."""
         self.end.abrupt = self.silent
         super().abort()
 
     def _read_ready__on_eof(self) -> None:
+        """Handle end of file, in the way of the recorded machine version."""
         if not self.silent:
             super()._read_ready__on_eof()
         elif self._protocol.eof_received():
@@ -131,18 +141,22 @@ class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: i
         super().__init__(loop, sock, *args)
 
     def set_protocol(self, protocol: Any) -> None:
+        """Replace the transport's protocol, and update the fast path for received datagrams."""
         super().set_protocol(protocol)
         self._update_fast_path()
 
     def _add_reader(self, fd: int, *call: Any) -> None:
+        """Start reading from the socket, unless the transport is closing or paused."""
         if not (self._closing or self._paused):
             self._loop.reads(self.end, call)
             self._update_fast_path()
 
     def _update_fast_path(self) -> None:
+        """Let received datagrams go straight to the protocol while it is reading."""
         self.end.plain = None if self.end.reader is None else self._protocol.datagram_received
 
     def sendto(self, data: Any, addr: Any = None) -> None:
+        """Send a datagram straight through the simulated socket, or through asyncio in unusual cases."""
         end = self.end
         usual = type(data) is bytes and data and not (self._conn_lost or end.error)
         named = self._address is None if addr else self._address is not None

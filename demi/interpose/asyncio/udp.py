@@ -24,9 +24,11 @@ class ServiceDatagrams(DatagramSocket):
         self.outgoing = host.outgoing
 
     def wakes(self) -> None:
+        """Run the socket's callbacks, because a datagram has arrived."""
         self.host.loop.arrived(self)
 
     def close(self) -> None:
+        """Close the socket, and release its descriptor and callbacks."""
         if not self.gone:
             super().close()
             self.host.forgets(self)
@@ -38,6 +40,7 @@ class ServiceDatagrams(DatagramSocket):
         end.ports = end.host = end.wires = end.reader = end.writer = end.plain = None
 
     def hears(self, data: bytes, sender: Address) -> None:
+        """Receive a datagram, passing it straight to the protocol if nothing is buffered."""
         host, plain = self.host, self.plain
         host.digest = crc32(data, host.digest)  # `Host.mix`, inlined
         if plain is None or self.buffer:

@@ -242,6 +242,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
                 host.turns = Turns(host, interruptions[host.index])
 
     def _begin(self, event: Event) -> Step:
+        """Create the step for an event, and make it the current one."""
         step = Step(event)
         self.current = self.net.step = self.timers.step = step
         if not self.timers.turns:  # the step of a preempted host is not over yet
@@ -266,6 +267,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         ]
 
     def enabled(self) -> Sequence[Event]:
+        """Return the events that can happen next, excluding those of paused hosts."""
         events = self.events
         if self.paused:
             events = awake(events, self.paused)
@@ -281,6 +283,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         return self.timers.armed[event].due
 
     def allowed(self, event: Event) -> bool:
+        """Return whether an event is currently enabled."""
         events = self.enabled() if event[0] == TIMER or self.paused else self.events
         at = bisect_left(events, event)
         return at < len(events) and events[at] == event
@@ -329,6 +332,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         return step
 
     def _fire(self, event: Event) -> None:
+        """Fire a timer: advance its host's clock, and run its callback."""
         timer, clock = self.timers.take(event), self.clocks[event[1]]
         if self.loop.ran is not None:
             self.loop.ran.append(timer.context)
@@ -421,6 +425,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         )
 
     def _observed(self, host: Any) -> Any:
+        """Return a host's observed state, or None while it is still starting."""
         service = self._services[host.index]
         if service.model is not None:
             return host.state
@@ -461,7 +466,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
     # ---- external events
 
     def input(self, external: External) -> Any:
-        """Check an input.  Raises TargetError for one that the target does not have."""
+        """Return an input's arguments. Raises TargetError if the target has no such input."""
         label = external.label
         if label not in self._inputs and label not in RESERVED:
             known = ", ".join([*sorted(self._inputs), *RESERVED])

@@ -1,14 +1,11 @@
-"""A world of programs that run as they always do, in real time, with proxies between them.
+"""Run programs as black boxes, in real time, with proxies between them.
 
-Where no system call can be intercepted, messages still can, and nodes can be killed and
-suspended; so this is a `ProcessWorld` with another kernel under it, the real one, and the same target runs on
-both.
+This is the fallback where system calls cannot be intercepted. Messages can still be reordered, and
+nodes crashed, cut off or paused, so the same target works. Threads and clocks are real, so runs are not
+repeatable: a finding has a reproduction rate, and the minimizer decides by majority.
 
-What is lost is that a run repeats: threads and clocks are real.  So a finding is a rate of runs, the
-minimizer decides by majorities, and reports say that it is no proof.  Of the faults only those are here that
-the outside can do: crashes, cuts and pauses.
-
-`n1!clock#3` lets time pass until a program says something.  When none does for a while, the run is over.
+The event `n1!clock#3` lets time pass until a program does something. A run ends after a period of
+silence.
 """
 
 from typing import TYPE_CHECKING

@@ -1,10 +1,7 @@
-"""Ends what a process that was killed has left behind: `python keeper.py`, lines on its standard input.
+"""A helper process that kills leftover children when demi dies: `python keeper.py`.
 
-However a process dies, its pipes end, so whoever reads the other end learns of it.
-
-A line is the pid of a child that leads a process group, negative when that has ended; when the input ends,
-the others are killed with their groups and all their descendants.  Not here: a healthy end, which
-the parent sees to itself.
+Each line on its standard input is the pid of a process group leader, negated once that has ended. When
+the pipe closes, the remaining groups and their descendants are killed.
 """
 
 from __future__ import annotations
@@ -18,13 +15,13 @@ from typing import IO
 
 
 class Keeper:
-    """A keeper beside this process, started when it is first needed."""
+    """The parent's handle on a keeper process, which is started on first use."""
 
     def __init__(self) -> None:
         self._process: subprocess.Popen[bytes] | None = None
 
     def watch(self, pid: int) -> None:
-        """This child leads a group that must not outlive us."""
+        """Have the keeper kill this child's process group if this process dies."""
         if self._process is None:
             self._process = subprocess.Popen(
                 [sys.executable, "-I", __file__], stdin=subprocess.PIPE, start_new_session=True,
@@ -33,16 +30,18 @@ class Keeper:
         self._tell(pid)
 
     def forget(self, pid: int) -> None:
+        """Tell the keeper that a child has ended."""
         self._tell(-pid)
 
     def _tell(self, number: int) -> None:
+        """Write one pid line to the keeper."""
         if self._process is not None and self._process.stdin is not None:
             with contextlib.suppress(BrokenPipeError):
                 self._process.stdin.write(b"%d\n" % number)
                 self._process.stdin.flush()
 
     def close(self) -> None:
-        """There is nothing to keep any more."""
+        """Close the keeper's input, and wait for it to exit."""
         process, self._process = self._process, None
         if process is not None:
             assert process.stdin is not None
@@ -52,6 +51,7 @@ class Keeper:
 
 
 def _main(lines: IO[str]) -> None:
+    """Track the pids on the input, and kill those that remain when it ends."""
     watched: dict[int, None] = {}
     for line in lines:
         number = int(line)
@@ -64,6 +64,7 @@ def _main(lines: IO[str]) -> None:
 
 
 def _end(pid: int) -> None:
+    """Kill a process group and all descendants of its leader."""
     tree = []
     with contextlib.suppress(
         Exception

@@ -1,10 +1,8 @@
-"""Processes as the system shows them: trees, what their threads have run, ports that are free.
+"""Inspect and kill real process trees.
 
-A wake-up on one machine is synchronous (a thread that gets bytes is runnable before our
-`send` returns), so two equal looks at /proc with every thread asleep say that nothing is left to do.
-
-Where there is no /proc, quiet for a while is taken for that.  Not here: whose processes they are, what ends
-them when we are killed (`keeper.py`).
+On one machine, a thread that receives bytes is runnable before the `send` returns. Two equal snapshots
+of /proc with every thread asleep therefore mean that the processes are idle. Without /proc, a short
+silence is taken to mean the same.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ _PROC = Path("/proc")
 
 
 def look(pid: int) -> Any:
-    """What every thread of a tree has run so far, to compare with another look; None while one runs."""
+    """Return a snapshot of the CPU use of all threads in a process tree, or None while one is running."""
     if not _PROC.is_dir():
         time.sleep(QUIET_SECONDS)
         return "quiet"
@@ -49,18 +47,12 @@ def look(pid: int) -> Any:
 
 
 def pause(before: float, looked: object) -> float:
-    """How long to wait for the next look: longer each time while `look` says that programs work.
-
-    On a busy machine they work long, since looking takes their processor away.
-    """
+    """Return the delay before the next poll, which grows while the programs are busy."""
     return LOOK_SECONDS if looked is not None else min(1.5 * before, LOOK_SECONDS_MAX)
 
 
 class Patience:
-    """So many seconds for trees of processes, without those in which they wait for a processor.
-
-    On a busy machine a program that works would else be taken for one that hangs.
-    """
+    """A timeout for process trees that does not count their time waiting for a CPU."""
 
     def __init__(self, seconds: float, *leaders: int) -> None:
         self._leaders = leaders
@@ -69,7 +61,7 @@ class Patience:
         self._held: float | None = None
 
     def over(self) -> bool:
-        """Are they over?  Asked again and again."""
+        """Return whether the timeout has expired. Call this repeatedly."""
         now = time.monotonic()
         if now >= self._late and self._held is None:
             self._held = _held_up(self._leaders)
@@ -81,7 +73,7 @@ class Patience:
 
 
 def _held_up(leaders: Sequence[int]) -> float:
-    """The longest that a thread of their trees has waited for a processor so far, in seconds."""
+    """Return the longest time that any thread of these process trees has waited for a CPU."""
     longest, pids = 0, [f"{pid}" for pid in leaders]
     for process in pids:
         with contextlib.suppress(OSError):  # it ended, or there is no /proc
@@ -93,7 +85,7 @@ def _held_up(leaders: Sequence[int]) -> float:
 
 
 def _read(path: str) -> str:
-    """A small file of /proc.  `open` takes three times as long, and a look reads dozens of them."""
+    """Read a small file of /proc, three times faster than `open` would."""
     file = os.open(path, os.O_RDONLY)
     try:
         return os.read(file, 1 << 16).decode("utf-8", "replace")
@@ -102,7 +94,7 @@ def _read(path: str) -> str:
 
 
 def tree_of(pid: int) -> list[psutil.Process]:
-    """A process and its descendants, those that are left."""
+    """Return a process and its living descendants."""
     try:
         top = psutil.Process(pid)
         return [top, *top.children(recursive=True)]
@@ -133,7 +125,7 @@ def await_group(group: int) -> None:
 
 
 def free_port() -> int:
-    """A port that nobody listens on now."""
+    """Return a loopback TCP port that is currently free."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]

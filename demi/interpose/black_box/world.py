@@ -36,26 +36,30 @@ class BlackBoxWorld(ProcessWorld):
         self._stopped: set[int] = set()
 
     def _make_kernel(self) -> Any:
+        """Create the black-box machines in place of the ptrace supervisor."""
         return BoxMachines(self.names, self._address, self.notices.add)
 
     def _address(self, src: int, dst: int) -> str:
-        """Where src sees dst.  Each world on this machine has addresses of its own."""
+        """Return the loopback address at which node `src` sees node `dst`, unique to this world."""
         assert self._place is not None
         return f"127.{10 + int(self._place.path.name)}.{src + 1}.{dst + 1}"
 
     def addresses(self, node: int) -> Mapping[str, str]:
+        """Return the address at which a node sees each node, by name."""
         return {name: self._address(node, other) for other, name in enumerate(self.names)}
 
     # ---- programs
 
     def boot(self, node: int) -> None:
+        """Start a node's program, and put proxies in front of its ports."""
         super().boot(node)
         self.kernel.find_ports(self.kernel.hosts[node])
 
     def _prepare(self, node: int, folder: Path, fresh: bool) -> None:
-        """They see the machine as it is."""
+        """Do nothing: black boxes see the real machine."""
 
     def _start(self, node: int, words: Sequence[str]) -> Any:
+        """Start a command in a node's folder, as a real process."""
         host = self.kernel.hosts[node]
         assert self._place is not None
         folder = self._place.path / host.name
@@ -65,24 +69,28 @@ class BlackBoxWorld(ProcessWorld):
         return self.kernel.start(host, command, reads=host.main is None)
 
     def _give_input(self, host: Any, main: Any) -> None:
+        """Connect a node's input events to its main program's standard input."""
         host.stdin = BoxInput(main)
 
     def input(self, external: External) -> Any:
+        """Validate an input. Raises TargetError for faults that need interception."""
         if external.label in _IMPOSSIBLE:
             raise TargetError(
-                f"a black box has no {external.label}",
+                f"the fault {external.label} is not possible in black-box mode",
                 where=external.id,
-                remedy="it can crash, pause, and lose its connections",
+                remedy="use crashes, pauses or cuts, which work on black boxes",
             )
         return super().input(external)
 
     # ---- steps
 
     def reset(self, seed: int) -> Step:
+        """Start a new run."""
         self._stopped = set()
         return super().reset(seed)
 
     def take(self, event: Event) -> Step:
+        """Execute an event, and stop or continue the processes of nodes that were paused or resumed."""
         if event[0] != Kind.TIMER:
             for host in self.kernel.hosts:
                 host.restless = True
@@ -95,12 +103,14 @@ class BlackBoxWorld(ProcessWorld):
         return step
 
     def settle(self, node: int) -> None:
+        """Wait until a node is idle, and record the nodes whose programs have exited."""
         super().settle(node)
         for other, host in enumerate(self.kernel.hosts):
             if host.ended and host.up:
                 self._ended(other)
 
     def _time_passes(self, node: int) -> None:
+        """Let real time pass until a program sends or prints something, or silence sets in."""
         step = self.current
         happened = self.kernel.wait(SILENCE_SECONDS, lambda: bool(step.sent or self._log))
         for host in self.kernel.hosts:
@@ -111,6 +121,7 @@ class BlackBoxWorld(ProcessWorld):
                 self.settle(other)
 
     def close(self) -> None:
+        """Kill all programs, and release the world's resources."""
         super().close()
         self.kernel.close()
 
@@ -122,7 +133,7 @@ class BoxInput:
         self._pipe = program.child.stdin
 
     def out(self, data: bytes) -> None:
-        """Write to it; a program that has closed it is told nothing."""
+        """Write to the program's standard input, unless it has closed it."""
         try:
             if self._pipe is not None:
                 self._pipe.write(data)

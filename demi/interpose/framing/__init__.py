@@ -1,14 +1,9 @@
-"""Framing: bytes of a stream cut into labelled messages, so that an event is a message, not a chunk.
+"""Framing: split the bytes of a stream into labelled messages, so that each event is a whole message.
 
-What a scheduler may delay, reorder and name is a message, and where one ends is decided
-at the *send*, so a decoder per direction is all that a byte stream needs to look like a mailbox.
-
-A decoder is fed what was sent and gives back whole messages, in order; the concatenation of their bytes
-is exactly what went in.  Some contents depend on what was said before (compressed headers and frames), so who
-cuts a message is the one who can read it, and the bytes carry their reader along.  For the same reason the
-two decoders of a protocol are made together.
-
-Not here: which framing a connection has (`recognize.py`), JSON of other payloads (`payload.py`).
+Each direction of a connection has a decoder, which is fed at the time of sending. Its frames
+concatenate to exactly the bytes that went in. Some protocols are stateful, so both decoders are created
+together, and each message carries the function that decodes it. `recognize.py` chooses a connection's
+framing.
 """
 
 from typing import TYPE_CHECKING

@@ -1,8 +1,7 @@
-"""AMQP 0-9-1, which RabbitMQ speaks: a method is one message, with the content that it brings.
+"""The framing of AMQP 0-9-1 (RabbitMQ), in which a method and its content form one message.
 
-`basic.publish orders` labels a publication by its routing key, `queue.declare`, `basic.ack` and others are
-called as in the specification.  Source: AMQP 0-9-1, chapters 2 and 4, and RabbitMQ's extension `confirm`.
-Not here: TLS, AMQP 1.0, headers of messages.
+Labels are the method names of the specification, and a publication also has its routing key, as in
+`basic.publish orders`. TLS and AMQP 1.0 are not supported.
 """
 
 from __future__ import annotations
@@ -55,7 +54,9 @@ _ARGUMENTS = {
     "basic.ack": "number:Q several:?", "basic.nack": "number:Q several:?", "basic.reject": "number:Q",
     "connection.close": "code:H why", "channel.close": "code:H why",
 }  # fmt: skip
-"""Method -> its first arguments: texts, numbers by their format, and `-` for two bytes that mean nothing."""
+"""The leading arguments of each method: strings, numbers with a struct format, and `-` for two
+unused bytes.
+"""
 _WITH_CONTENT = frozenset(("basic.publish", "basic.return", "basic.deliver", "basic.get-ok"))
 
 
@@ -63,14 +64,16 @@ class Amqp(WireProtocol):
     """AMQP 0-9-1 without TLS."""
 
     def pair(self) -> Pair:
+        """Return new decoders for the client and server directions of a connection."""
         return Buffered(_cut), Buffered(_cut)
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes are AMQP's protocol header."""
         return not answers and data.startswith(_BEGIN)
 
 
 def _cut(buffer: bytearray) -> Iterator[Frame]:
-    """Methods that are complete.  Raises FramingError."""
+    """Remove and yield the complete methods at the start of the buffer. Raises FramingError."""
     while buffer:
         if buffer[:4] == b"AMQP"[: len(buffer)]:  # the version that one side speaks
             end = len(_BEGIN) if len(buffer) >= len(_BEGIN) else 0
@@ -84,7 +87,7 @@ def _cut(buffer: bytearray) -> Iterator[Frame]:
 
 
 def _frames(buffer: bytes | bytearray) -> Iterator[tuple[int, int, bytes, int]]:
-    """(type, channel, content, where it ends) of each frame that is complete.  Raises FramingError."""
+    """Yield (type, channel, content, end offset) for each complete AMQP frame. Raises FramingError."""
     at = 0
     while at + _HEAD <= len(buffer):
         kind, channel, size = struct.unpack_from(">BHI", buffer, at)
@@ -100,10 +103,7 @@ def _frames(buffer: bytes | bytearray) -> Iterator[tuple[int, int, bytes, int]]:
 
 
 def _end(buffer: bytes | bytearray) -> int:
-    """Where the first method ends, with its content; 0 while it is not there.
-
-    Frames of other channels may stand between; they belong to this message.
-    """
+    """Return where the first method and its content end, or 0 if they are incomplete."""
     left: dict[int, int] = {}  # channel -> bytes of content that are to come, and 1 for their size
     for kind, channel, content, end in _frames(buffer):
         if kind == _METHOD and _name(content) in _WITH_CONTENT:
@@ -118,11 +118,13 @@ def _end(buffer: bytes | bytearray) -> int:
 
 
 def _name(content: bytes) -> str:
+    """Return the name of the method in a frame, such as `queue.declare`."""
     numbers = struct.unpack_from(">HH", content)
     return _NAMES.get(numbers, "method {}.{}".format(*numbers))
 
 
 def _label(data: bytes) -> str:
+    """Return the event label of an AMQP message."""
     if data.startswith(b"AMQP"):
         return "begin"
     kind, _, content, _ = next(_frames(data))
@@ -136,6 +138,7 @@ def _label(data: bytes) -> str:
 
 
 def _arguments(name: str, content: bytes) -> dict[str, Any]:
+    """Decode the leading arguments of a method frame."""
     found: dict[str, Any] = {}
     at = 4
     for word in _ARGUMENTS.get(name, "").split():
@@ -153,7 +156,7 @@ def _arguments(name: str, content: bytes) -> dict[str, Any]:
 
 
 def _read(data: bytes) -> Any:
-    """The arguments of a method, and its content as text or JSON."""
+    """Decode a message for display: its method's arguments and its content."""
     if data.startswith(b"AMQP"):
         return ".".join(map(str, data[5:]))
     frames = list(_frames(data))

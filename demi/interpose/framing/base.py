@@ -37,10 +37,10 @@ class Decoder(Protocol):
     """Cuts one direction of one connection.  A fresh one per direction: it keeps what is incomplete."""
 
     def feed(self, data: bytes) -> list[Frame]:
-        """Messages completed by `data`, in order.  Raises FramingError."""
+        """Add bytes, and return the messages that they complete. Raises FramingError."""
 
     def rest(self) -> bytes:
-        """Bytes of a message that is not complete; empties the decoder."""
+        """Remove and return the bytes of the incomplete message, if any."""
 
     # A decoder may also have `pause`, see `Buffered`; without it, it is fed again what it gave as its rest.
 
@@ -55,21 +55,23 @@ _NOTHING_KNOWN: Mapping[bytes, Frame] = {}
 
 
 class Chunks:
-    """No framing known: what one send wrote is one message."""
+    """The decoder for unknown protocols, which treats each write as one message."""
 
     def feed(self, data: bytes) -> list[Frame]:
+        """Return the bytes of one write as a single frame."""
         return [Frame("chunk", bytes(data))] if data else []
 
     def whole(self, data: bytes) -> Frame | None:
-        """As of `Buffered`: each send is a message."""
+        """Return the frame for one write, or None if it is empty."""
         return quickly(Frame, ("chunk", data)) if data else None
 
     def rest(self) -> bytes:
+        """Return b"": this decoder never buffers."""
         return b""
 
 
 def _remember(known: dict[bytes, Frame], frame: Frame) -> None:
-    """A whole message that is not too long need not be looked at again."""
+    """Cache a short frame by its bytes, so that it need not be parsed again."""
     if len(frame.data) <= _KNOWN_SIZE:
         if len(known) >= _KNOWN_MAX:
             known.clear()
@@ -78,10 +80,12 @@ def _remember(known: dict[bytes, Frame], frame: Frame) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """A fixed-size header that says how long the message is.
+    """A framing whose messages start with a fixed-size header that gives their length.
 
-    size: bytes of the header.  total(header) -> bytes of the whole message, header included.
-    label(message) -> type.  Both depend on nothing else: what was a whole message once is looked up.
+    Attributes:
+        size: The header's size in bytes.
+        total: Returns the length of the whole message from its header. It must be a pure function.
+        label: Returns a message's type. It must be a pure function.
     """
 
     size: int
@@ -90,10 +94,11 @@ class Header:
     _known: dict[bytes, Frame] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __call__(self) -> Decoder:
+        """Create a decoder for one direction of a connection."""
         return Buffered(self._cut, self._whole, self._known)
 
     def _whole(self, data: bytes) -> Frame | None:
-        """The frame that `data` is, if it is exactly one: most sends are."""
+        """Return the frame if `data` is exactly one message, as most writes are, or else None."""
         size = len(data)
         if not self.size <= size <= FRAME_MAX or self.total(data[: self.size]) != size:
             return None
@@ -102,6 +107,7 @@ class Header:
         return frame
 
     def _cut(self, buffer: bytearray) -> Iterator[Frame]:
+        """Remove and yield the complete messages at the start of the buffer."""
         at, size, end = 0, self.size, len(buffer)
         try:
             while end - at >= size:
@@ -121,9 +127,9 @@ class Header:
 def length_prefixed(
     size: int = 4, *, order: Any = "big", label: Label | None = None, inclusive: bool = False
 ) -> MakeDecoder:
-    """Messages behind an integer of `size` bytes that counts what follows (inclusive: itself too).
+    """Return a framing for messages that start with their length as an integer of `size` bytes.
 
-    label is given the message without the prefix.
+    With `inclusive`, the length counts the prefix too. `label` receives the message without the prefix.
     """
     extra = 0 if inclusive else size
     name = label or (lambda body: "message")
@@ -135,7 +141,7 @@ def length_prefixed(
 
 
 def first_word(line: bytes) -> str:
-    """What a line begins with; of a JSON object its `type`, and `line` where it has none."""
+    """Return the default label of a line: its first word, or the `type` of a JSON object."""
     if line.startswith(b"{") and isinstance(said := json_or_text(line), dict):
         kind = said.get("type")
         return kind if isinstance(kind, str) and kind else "line"
@@ -145,18 +151,19 @@ def first_word(line: bytes) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Lines:
-    """Messages that end in `end`.  label is given the line without it; see `first_word` for the usual."""
+    """A framing for messages that are terminated by `end`. `label` names a line, given without its end."""
 
     end: bytes = b"\n"
     label: Label = first_word
     _known: dict[bytes, Frame] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __call__(self) -> Decoder:
+        """Create a decoder for one direction of a connection."""
         scan = ScanPosition()
         return Buffered(partial(self._cut, scan), self._whole, self._known, scan)
 
     def _whole(self, data: bytes) -> Frame | None:
-        """The frame that `data` is, if it is exactly one line."""
+        """Return the frame if `data` is exactly one line, or else None."""
         end = self.end
         if not data.endswith(end) or data.find(end) < len(data) - len(end):
             return None
@@ -166,6 +173,7 @@ class Lines:
         return frame
 
     def _cut(self, scan: ScanPosition, buffer: bytearray) -> Iterator[Frame]:
+        """Remove and yield the complete lines at the start of the buffer."""
         while (at := buffer.find(self.end, scan.offset)) >= 0:
             scan.offset = 0
             line = bytes(buffer[: at + len(self.end)])
@@ -177,7 +185,7 @@ class Lines:
 
 
 def whole_frames(cut: Iterator[Frame]) -> list[Frame]:
-    """Messages up to an error, which is raised where there are none: the next call meets it again."""
+    """Collect frames up to the first error, which is raised only if no frame precedes it."""
     frames: list[Frame] = []
     try:
         frames.extend(cut)
@@ -198,9 +206,12 @@ class ScanPosition:
 
 
 class Buffered:
-    """A decoder that keeps what is incomplete.
+    """A decoder that buffers incomplete messages.
 
-    whole(data): the frame that it is, if it is exactly one.  known: such frames, by their bytes.
+    Attributes:
+        cut: Removes and yields the complete frames of a buffer.
+        whole: A fast path that returns the frame if the bytes are exactly one message.
+        known: A cache of such frames by their bytes.
     """
 
     def __init__(
@@ -215,6 +226,7 @@ class Buffered:
         self._scan = scan or ScanPosition()
 
     def feed(self, data: bytes) -> list[Frame]:
+        """Add bytes, and return the messages that they complete."""
         frame = self.whole(data)
         if frame is not None:
             return [frame]
@@ -222,32 +234,33 @@ class Buffered:
         return whole_frames(self._cut(self._buffer))
 
     def whole(self, data: bytes) -> Frame | None:
-        """The frame that `data` is, if nothing is incomplete and it is exactly one."""
+        """Return the frame if nothing is buffered and `data` is exactly one message, or else None."""
         return None if self._buffer else self._whole(data)
 
     def rest(self) -> bytes:
+        """Remove and return the buffered bytes of the incomplete message."""
         left = bytes(self._buffer)
         self._buffer.clear()
         self._scan.offset = 0
         return left
 
     def pause(self, given: int) -> tuple[Frame, int]:
-        """The sender waits before the rest of its message: (what it has sent of it, bytes still kept).
+        """Return the unsent part of an incomplete message as a frame, and the size of the buffer.
 
-        given: bytes of the message that earlier calls gave already.
+        This is called when the sender pauses. `given` is how many bytes earlier calls have returned.
         """
         return Frame("part", bytes(self._buffer[given:])), len(self._buffer)
 
 
 def named(label: Label, message: bytes, report: Callable[[str], object] = lambda why: None) -> str:
-    """A label fit for an event id; a label function that fails names the message `message`.
-
-    report: is told why it failed.
-    """
+    """Label a message. If the label function fails, call `report` and return "message"."""
     try:
         text = label(message)
     except Exception as error:
-        report(f"messages without a name: their label function failed: {error}{raised_at(error)}")
+        report(
+            "some messages have no label, because their label function failed: "
+            f"{error}{raised_at(error)}"
+        )
         return "message"
     return fit(text)
 
@@ -258,7 +271,7 @@ _FIT_MAX = 10_000
 
 
 def fit(text: str) -> str:
-    """A text as a label of events."""
+    """Make a text usable as an event label: short, printable and without `#`."""
     if text in _FIT:
         return text
     kept = text[:LABEL_MAX].replace("#", "_") or "message"
@@ -275,10 +288,11 @@ _BLANKS = {ord(blank): " " for blank in "\r\n\t"}
 
 
 class FramedMessage(bytes):
-    """Bytes of one message.  read(data) -> what they say, as JSON.
+    """The bytes of one message, with the means to decode them.
 
-    call: where a connection has many calls at once, what a request and its answer share; who carries them
-    gives it an `id`.
+    Attributes:
+        read: Decodes the bytes to JSON.
+        call: On a multiplexed connection, an object that a request and its response share.
     """
 
     read: Read
@@ -290,14 +304,14 @@ class FramedMessage(bytes):
         return made
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Another process gets the bytes: they tell messages apart, and `read` may be a local function."""
+        """Pickle as plain bytes, since `read` may be a local function."""
         return bytes, (bytes(self),)
 
 
 def text_of(data: bytes, *, exact: bool = False) -> str:
-    """Text where it is text, else hexadecimal.
+    """Return bytes as text if they are printable, and otherwise in hexadecimal.
 
-    exact: the end of a line is kept, and a byte that is not UTF-8 makes all of it hexadecimal.
+    With `exact`, the line ending is kept and invalid UTF-8 also gives hexadecimal.
     """
     try:
         text = data.decode() if exact else data.decode("utf-8", "replace").rstrip("\r\n")
@@ -308,7 +322,7 @@ def text_of(data: bytes, *, exact: bool = False) -> str:
 
 
 def json_or_text(data: bytes) -> Any:
-    """JSON, else text, else hexadecimal."""
+    """Decode bytes as JSON if possible, or else as text, or else in hexadecimal."""
     try:
         return json.loads(data)
     except (ValueError, RecursionError):
@@ -322,10 +336,7 @@ VALUE_MAX = 1000  # characters or bytes of one value that are shown
 
 
 def value_of(data: bytes) -> str:
-    """A value inside a message: text where it is text, else hexadecimal; a long one is cut.
-
-    What is cut ends in its size and a checksum, so that different values read differently.
-    """
+    """Format a value of a message as text or hexadecimal. A long one is truncated, with a checksum."""
     try:
         text = data.decode()
         text = text if text.translate(_BLANKS).isprintable() else data.hex()
@@ -340,22 +351,23 @@ Pair = tuple[Decoder, Decoder]  # client to server, server to client
 
 
 class WireProtocol(ABC):
-    """A framing for a port, as in `framing={6379: demi.Resp()}`; recognized without being named."""
+    """A protocol that demi can detect, or that a target names as in `framing={6379: demi.Resp()}`."""
 
     @abstractmethod
     def pair(self) -> Pair:
-        """Fresh decoders of one connection."""
+        """Return new decoders for the client and server directions of a connection."""
 
     @abstractmethod
     def begins(self, data: bytes, answers: bool) -> bool:
-        """Is `data` how a connection begins?  answers: it is the server who speaks first."""
+        """Return whether `data` is how this protocol starts. `answers` means that the server sent it."""
 
     def __call__(self) -> Decoder:
+        """Return a new decoder for the client direction."""
         return self.pair()[0]
 
 
 class Readable:
-    """A decoder whose messages know how they read, made of one that only cuts them."""
+    """A decoder that wraps another one, and attaches the function `read` to each of its messages."""
 
     def __init__(self, decoder: Decoder, read: Read) -> None:
         self._decoder, self._read = decoder, read
@@ -364,5 +376,6 @@ class Readable:
             self.pause = decoder.pause
 
     def feed(self, data: bytes) -> list[Frame]:
+        """Add bytes, and return the completed frames with their decoding function attached."""
         read = self._read
         return [Frame(label, FramedMessage(part, read)) for label, part in self._decoder.feed(data)]

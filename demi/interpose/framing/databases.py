@@ -1,15 +1,12 @@
-"""Protocols of databases: RESP, which Redis speaks, and that of PostgreSQL.
+"""The framings of Redis (RESP 2 and 3) and of PostgreSQL (protocol 3).
 
-*RESP*: each command and each reply is one message.  A value says how long it is before it begins, whatever is
-nested in it, so a message ends where its outermost value does.  `SET` labels a command; its reply is `ok`,
-`error`, `integer`, `bulk`, `nil`, `array`... or, for what a subscriber is sent, `message`.  After `PSYNC` the
-server sends a snapshot (`rdb`), then commands.  Source: the Redis serialization protocol specification,
-versions 2 and 3.  Not here: streamed strings of RESP3.
+In RESP, each command and each reply is one message. A command is labelled by its name, such as `SET`,
+and a reply by its type, such as `ok` or `nil`. After `PSYNC`, the server sends a snapshot (`rdb`) and
+then commands. RESP3's streamed strings are not supported.
 
-*PostgreSQL*, version 3: a client ends what it asks with a message that wants an answer, and a server ends
-its answer with "ready for query", so a statement is one message, and so is all that answers it.  `SELECT`
-labels a statement by its first word, `ok SELECT` or `error` its answer.  Source: the chapter
-"Frontend/Backend Protocol" of PostgreSQL's manual.  Not here: TLS, binary values (shown as hexadecimal).
+In PostgreSQL, a statement is one message, and so is its whole response up to ReadyForQuery. The labels
+are like `SELECT` and `ok SELECT` or `error`. TLS is not supported, and binary values are shown in
+hexadecimal.
 """
 
 from __future__ import annotations
@@ -51,6 +48,7 @@ class Resp(WireProtocol):
     """Redis, versions 2 and 3 of its protocol."""
 
     def pair(self) -> Pair:
+        """Return new decoders for the commands and the replies of a connection."""
         commands, replies = _RespScan(), _RespScan()
         return (
             Buffered(partial(_commands, commands), scan=commands),
@@ -58,6 +56,7 @@ class Resp(WireProtocol):
         )
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes are a RESP command from a client."""
         if answers or data[:1] != b"*":
             return False
         size, _, rest = data[1:].partition(b"\r\n")
@@ -65,7 +64,7 @@ class Resp(WireProtocol):
 
 
 def _commands(scan: _RespScan, buffer: bytearray) -> Iterator[Frame]:
-    """Commands, inline ones too, as they are typed by hand."""
+    """Remove and yield the complete Redis commands in the buffer, including inline ones."""
     while buffer:
         end = scan.end_of_value(buffer) if buffer[0] == ord("*") else buffer.find(b"\n") + 1
         if not end:
@@ -76,13 +75,14 @@ def _commands(scan: _RespScan, buffer: bytearray) -> Iterator[Frame]:
 
 
 class _Replies:
-    """What a server sends.  replica: whom it is sent to, who is given a snapshot and then commands."""
+    """Splits what a Redis server sends into frames, including the snapshot and commands for a replica."""
 
     def __init__(self, scan: _RespScan) -> None:
         self._scan = scan
         self._snapshot = self._replica = False
 
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
+        """Remove and yield the complete replies at the start of the buffer."""
         while buffer:
             if self._snapshot and buffer[0] == ord("$"):
                 end = _snapshot_end(buffer)
@@ -107,7 +107,7 @@ class _Replies:
 
 
 def _snapshot_end(buffer: bytearray) -> int:
-    """Where a snapshot ends, which has no end of line behind it; 0 while it is not all there."""
+    """Return where a replication snapshot ends, or 0 while it is incomplete."""
     line = buffer.find(b"\r\n")
     if line < 0:
         return 0
@@ -122,6 +122,7 @@ def _snapshot_end(buffer: bytearray) -> int:
 
 
 def _size(buffer: bytes | bytearray, at: int, line: int) -> int:
+    """Parse the length in the RESP header line at `at`. Raises FramingError if it is invalid."""
     try:
         size = int(buffer[at + 1 : line])
     except ValueError:
@@ -176,14 +177,14 @@ class _RespScan(ScanPosition):
 
 
 def read(data: bytes) -> Any:
-    """A command as its words; a reply as text, number, null, list or object."""
+    """Decode a RESP message for display: a command as its words, and a reply as a JSON value."""
     if data[0] not in _LABELS and data[0] != ord("+"):
         return value_of(data).split()
     return _value(data, 0)[0]
 
 
 def _value(data: bytes, at: int) -> tuple[Any, int]:
-    """(the value at `at`, where it ends)."""
+    """Decode the RESP value at offset `at`, and return it with its end offset."""
     line = data.index(b"\r\n", at)
     kind, head, here = data[at], data[at + 1 : line], line + 2
     if kind in b"-":
@@ -208,11 +209,13 @@ def _value(data: bytes, at: int) -> tuple[Any, int]:
 
 
 def _command(data: bytes) -> str:
+    """Return the label of a Redis command: its name in upper case."""
     words = read(data)
     return str(words[0]).upper() if words else "line"
 
 
 def _reply(data: bytes) -> str:
+    """Return the label of a Redis reply, such as `ok`, `nil` or `bulk`."""
     kind = data[0]
     if kind == ord("+"):
         return value_of(data[1:-2].split(b" ", 1)[0]).lower()
@@ -236,16 +239,23 @@ class Postgres(WireProtocol):
     _as_version_2 = False  # see `Rules.naive_database_labels`
 
     def pair(self) -> Pair:
+        """Return new decoders for the client and server directions of a connection."""
         talk = _Talk(self._as_version_2)
         return _Direction(talk, False), _Direction(talk, True)
 
     def begins(self, data: bytes, answers: bool) -> bool:
+        """Return whether these first bytes are a PostgreSQL start-up message."""
         size, code = int.from_bytes(data[:4], "big"), _code(data, self._as_version_2)
         return not answers and code in _UNTYPED and 8 <= size <= len(data)
 
 
 class _Talk:
-    """What both directions know.  begun: the client has sent its startup; offers: of TLS, not answered."""
+    """The state that both directions of a PostgreSQL connection share.
+
+    Attributes:
+        begun: Whether the client has sent its start-up message.
+        offers: How many TLS or GSS requests await an answer.
+    """
 
     def __init__(self, as_version_2: bool) -> None:
         self.begun, self.offers, self.as_version_2 = False, 0, as_version_2
@@ -258,12 +268,14 @@ def _code(data: bytes | bytearray, only_3_0: bool) -> int:
 
 
 class _Direction(Buffered):
+    """The decoder for one direction of a PostgreSQL connection."""
+
     def __init__(self, talk: _Talk, answers: bool) -> None:
         super().__init__(self._messages)
         self._talk, self._answers = talk, answers
 
     def pause(self, given: int) -> tuple[Frame, int]:
-        """As `Buffered.pause`, with the name of what is there."""
+        """Return the unsent part of an incomplete message, labelled by what it contains so far."""
         data = bytes(self._buffer)
         try:
             label = named(self._label, data) if any(postgres_messages(data)) else "part"
@@ -272,6 +284,7 @@ class _Direction(Buffered):
         return Frame(label, data[given:]), len(data)
 
     def _messages(self, buffer: bytearray) -> Iterator[Frame]:
+        """Remove and yield the complete requests or responses at the start of the buffer."""
         while buffer:
             end, word = self._end(buffer)
             if not end:
@@ -279,13 +292,15 @@ class _Direction(Buffered):
             data = bytes(buffer[:end])
             del buffer[:end]
             if word:
-                yield Frame(word, FramedMessage(data, partial(_said, word)))
+                yield Frame(word, FramedMessage(data, partial(_fixed_text, word)))
             else:
-                read = _answered if self._answers else _asked
+                read = _read_response if self._answers else _asked
                 yield Frame(named(self._label, data), FramedMessage(data, read))
 
     def _end(self, buffer: bytearray) -> tuple[int, str]:
-        """(where the first message ends or 0, what it says where it has no type)."""
+        """Return where the first request or response ends (0 if incomplete), and its label if it is
+        untyped.
+        """
         talk = self._talk
         if self._answers and talk.offers:
             talk.offers -= 1
@@ -307,6 +322,7 @@ class _Direction(Buffered):
         return 0, ""
 
     def _label(self, data: bytes) -> str:
+        """Return the label of a request or response, such as `SELECT` or `ok SELECT`."""
         parts = {chr(kind): body for kind, body, _ in reversed(list(postgres_messages(data)))}
         if self._answers:
             if "E" in parts:
@@ -330,12 +346,13 @@ def without_leading_comments(sql: str) -> str:
     return _LEADING_COMMENTS.sub("", sql, count=1) or sql
 
 
-def _said(word: str, data: bytes) -> str:
+def _fixed_text(word: str, data: bytes) -> str:
+    """Decode an untyped start-up message as just its label."""
     return word
 
 
 def postgres_messages(buffer: bytes | bytearray, at: int = 0) -> Iterator[tuple[int, bytes, int]]:
-    """(type, content, where it ends) of each small message that is complete.  Raises FramingError."""
+    """Yield (type, body, end offset) for each complete protocol message. Raises FramingError."""
     while at + 5 <= len(buffer):
         size = int.from_bytes(buffer[at + 1 : at + 5], "big")
         if not 4 <= size <= FRAME_MAX or not 48 < buffer[at] < 123:
@@ -348,15 +365,17 @@ def postgres_messages(buffer: bytes | bytearray, at: int = 0) -> Iterator[tuple[
 
 
 def _text(data: bytes) -> str:
+    """Decode a NUL-terminated string."""
     return data.partition(b"\0")[0].decode("utf-8", "replace")
 
 
 def _types(data: bytes) -> str:
+    """Return the type letters of the protocol messages in `data`."""
     return "".join(chr(kind) for kind, _, _ in postgres_messages(data))
 
 
 def _asked(data: bytes) -> Any:
-    """The statement; without one, the types of the small messages."""
+    """Decode a request for display: its SQL, or else its message types."""
     for kind, body, _ in postgres_messages(data):
         if kind in b"QP":
             sql = _text(body if kind == ord("Q") else body.partition(b"\0")[2])
@@ -364,8 +383,8 @@ def _asked(data: bytes) -> Any:
     return _types(data)
 
 
-def _answered(data: bytes) -> Any:
-    """Rows, what was done, and an error's text; without any, the types of the small messages."""
+def _read_response(data: bytes) -> Any:
+    """Decode a response for display: its rows, command tag and error, or else its message types."""
     shown: dict[str, Any] = {}
     for kind, body, _ in postgres_messages(data):
         if kind == ord("D"):
@@ -379,6 +398,7 @@ def _answered(data: bytes) -> Any:
 
 
 def _row(body: bytes) -> list[str | None]:
+    """Decode the values of a DataRow message, with None for NULL."""
     row: list[str | None] = []
     at = 2
     while at + 4 <= len(body):

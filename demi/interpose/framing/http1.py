@@ -1,11 +1,8 @@
-"""HTTP/1.1 on the wire: whole requests and responses as single messages.
+"""The framing of HTTP/1.1 (RFC 9112, sections 6 and 7), with whole requests and responses as messages.
 
-Where a message ends follows from its head and, for a response, from the request it
-answers, so the two directions of a connection share an `Exchange` and each is cut at the send.
-
-`POST /reserve` labels a request, `200 POST /reserve` its response.  Where a sender waits before its
-message is complete (server-sent events, watches), what it has sent is `part of 200 GET /events`, and so is
-each piece that follows.  After an upgrade the frames are WebSocket's.  RFC 9112, sections 6 and 7.
+A response's length can depend on its request, so both directions share an `Exchange`. Labels look like
+`POST /reserve` and `200 POST /reserve`. A streamed response comes in pieces labelled like `part of 200
+GET /events`. After an upgrade, the frames are WebSocket's.
 """
 
 from __future__ import annotations
@@ -42,10 +39,12 @@ _DULL = frozenset({
 
 
 class Exchange:
-    """What the two directions of one connection know of each other.
+    """The state that both directions of an HTTP/1.1 connection share.
 
-    asked: requests not yet answered.  calls: they carry requests and responses, as far as is known.
-    extensions: of WebSocket, as agreed.
+    Attributes:
+        asked: The requests that have no response yet.
+        calls: Whether the connection is known to carry requests and responses.
+        extensions: The negotiated WebSocket extensions.
     """
 
     __slots__ = ("asked", "calls", "extensions", "upgraded")
@@ -56,13 +55,16 @@ class Exchange:
         self.extensions = b""
 
     def unask(self) -> None:
-        """The last request is answered on its way: its server will not."""
+        """Forget the last request, because a fault has answered it in place of the server."""
         if self.asked:
             self.asked.pop()
 
 
 class Direction:
-    """The messages of one direction.  responses: which of the two."""
+    """Split one direction of an HTTP/1.1 connection into messages.
+
+    `responses` is True for the direction from the server to the client.
+    """
 
     def __init__(self, exchange: Exchange, responses: bool) -> None:
         self._exchange = exchange
@@ -86,7 +88,10 @@ class Direction:
         return whole_frames(self._cut())
 
     def whole(self, data: bytes) -> Frame | None:
-        """As of `Buffered`: most messages are written at once."""
+        """Return `data` as a message if it is exactly one complete message, else None.
+
+        This is a fast path, because most messages are sent in a single write.
+        """
         if self._buffer or self._exchange.upgraded:
             return None
         if self._begun is not None:
@@ -98,11 +103,12 @@ class Direction:
         return quickly(Frame, (self._label(found[0], found[1]), found[2]))
 
     def _to_head(self) -> bool:
-        """Is the next message the answer to HEAD, which has no body whatever it says?"""
+        """Return whether the next message is a response to HEAD, which never has a body."""
         asked = self._exchange.asked
         return self._responses and len(asked) > 0 and asked[0][0] == "HEAD"
 
     def _inflater(self) -> Inflater | None:
+        """Return a decompressor if the WebSocket handshake agreed on permessage-deflate, else None."""
         agreed = self._exchange.extensions
         if b"permessage-deflate" not in agreed:
             return None
@@ -110,7 +116,7 @@ class Direction:
         return Inflater(side + b"_no_context_takeover" in agreed)
 
     def rest(self) -> bytes:
-        """Bytes of a message that is not complete."""
+        """Remove and return the buffered bytes of an incomplete message."""
         if self._frames is not None:
             return self._frames.rest()
         left = bytes(self._buffer)
@@ -119,7 +125,10 @@ class Direction:
         return left
 
     def pause(self, given: int) -> tuple[Frame, int]:
-        """As `Buffered.pause`.  A body that has begun is given piece by piece from here on."""
+        """Emit the incomplete message as a partial frame, like `Buffered.pause`.
+
+        Once part of a body has been emitted, the rest of it is emitted piece by piece.
+        """
         if self._frames is not None:
             return self._frames.pause(given)
         buffer, body = self._buffer, self._begun
@@ -135,6 +144,7 @@ class Direction:
         return Frame(label, FramedMessage(part, read) if not given else part), len(buffer)
 
     def _cut(self) -> Iterator[Frame]:
+        """Remove the complete messages from the buffer and yield them."""
         buffer = self._buffer
         while buffer:
             if self._begun is not None:
@@ -148,7 +158,9 @@ class Direction:
             found = _first(buffer, self._responses, self._to_head(), self._scan)
             if found is None:
                 if len(buffer) > HEAD_MAX and b"\r\n\r\n" not in buffer:
-                    raise FramingError(f"{len(buffer)} bytes without the end of a head")
+                    raise FramingError(
+                        f"no end of the HTTP headers was found in {len(buffer)} bytes"
+                    )
                 return
             start, status, size, headers = found
             data = bytes(buffer[:size])
@@ -164,6 +176,10 @@ class Direction:
                     yield from self.feed(left)
 
     def _label(self, start: Sequence[str], status: int) -> str:
+        """Return the label of a message, such as `GET /a` or `200 GET /a`.
+
+        Requests are remembered so that each response can be labelled with its request.
+        """
         asked = self._exchange.asked
         if not self._responses:
             method, path = start[0], start[1].split("?", 1)[0]
@@ -179,7 +195,10 @@ class Direction:
 def _first(
     data: bytes | bytearray, response: bool, to_head: bool, scan: ScanPosition
 ) -> tuple[Sequence[str], int, int, Headers] | None:
-    """(start line, status, size, headers) of the message that `data` begins with, if it is complete."""
+    """Parse the first HTTP message in `data` into (start line, status, size, headers).
+
+    Returns None while the message is incomplete.
+    """
     at = data.find(b"\r\n\r\n") + 4
     if at < 4:
         return None
@@ -202,7 +221,10 @@ def _first(
 def _one_message(
     data: bytes, response: bool, to_head: bool
 ) -> tuple[Sequence[str], int, FramedMessage] | None:
-    """(start line, status, itself) of bytes that are exactly one message, behind which HTTP goes on."""
+    """Return (start line, status, message) if `data` is exactly one HTTP message, else None.
+
+    A response that upgrades the connection to another protocol also gives None.
+    """
     try:
         found = _first(data, response, to_head, ScanPosition())
     except (FramingError, ValueError):  # `feed` says so
@@ -216,9 +238,11 @@ _known_message = lru_cache(maxsize=_KNOWN_MAX)(_one_message)
 
 
 class _Body:
-    """A body whose beginning was given before its end was there.  label: of its pieces.
+    """An HTTP body that is emitted in pieces because its sender paused in the middle of it.
 
-    left: bytes to come; None where it is chunked or ends with the connection.
+    Attributes:
+        label: The label of each piece.
+        over: Whether the last piece has been taken.
     """
 
     def __init__(self, label: str, headers: Headers) -> None:
@@ -229,12 +253,12 @@ class _Body:
         self.over = False
 
     def skip(self, buffer: bytearray) -> None:
-        """Forget what is complete of what was given."""
+        """Discard the complete pieces in `buffer`, which were already emitted with the headers."""
         while self.piece(buffer):
             pass
 
     def whole(self, data: bytes) -> Frame | None:
-        """The piece that it is, if it is exactly one chunk, and not the last."""
+        """Return `data` as a frame if it is exactly one chunk other than the last, else None."""
         if not self._chunked or not data:
             return None
         try:
@@ -244,7 +268,10 @@ class _Body:
         return quickly(Frame, (self.label, bytes(data))) if is_one else None
 
     def piece(self, buffer: bytearray) -> bytes:
-        """Take the next piece: a whole chunk, or else all that is there; empty when there is none."""
+        """Remove and return the next piece of the body, or empty bytes if there is none yet.
+
+        A piece is one whole chunk of a chunked body, and otherwise all the bytes available.
+        """
         if self._chunked:
             size, self.over = next_chunk(buffer, 0)
         else:
@@ -258,11 +285,15 @@ class _Body:
 
 
 def head_of(head: bytes) -> tuple[Sequence[str], Headers]:
-    """(the three words of the first line, headers by lower-case name).  Raises FramingError."""
+    """Parse an HTTP header block into (words of the start line, headers by lower-case name).
+
+    Raises FramingError if it is not HTTP/1.x.
+    """
     return _known_head(head) if len(head) <= _KNOWN_SIZE else _head_of(head)
 
 
 def _head_of(head: bytes) -> tuple[Sequence[str], Headers]:
+    """Parse an HTTP header block like `head_of`, without the cache."""
     lines = head.split(b"\r\n")
     start = lines[0].decode("latin-1").split(" ", 2)
     if len(start) < 2 or not any(word.startswith("HTTP/1.") for word in start):
@@ -287,7 +318,10 @@ def chunked_size(buffer: bytes | bytearray, start: int, scan: ScanPosition) -> i
 
 
 def next_chunk(buffer: bytes | bytearray, at: int) -> tuple[int, bool]:
-    """(size of the chunk at `at` with its length and end, is it the last one); 0 while it is incomplete."""
+    """Return (size, is last) for the chunk at offset `at`; the size is 0 while it is incomplete.
+
+    The size includes the length line and the trailing CRLF.
+    """
     line = buffer.find(b"\r\n", at)
     if line < 0:
         return 0, False
@@ -302,7 +336,7 @@ def next_chunk(buffer: bytes | bytearray, at: int) -> tuple[int, bool]:
 
 
 def dechunked(body: bytes) -> bytes:
-    """The content of a chunked body."""
+    """Decode a body that has chunked transfer encoding."""
     out, at = bytearray(), 0
     while (line := body.find(b"\r\n", at)) >= 0:
         size = int(body[at:line].split(b";")[0], 16)
@@ -314,9 +348,9 @@ def dechunked(body: bytes) -> bytes:
 
 
 def read(data: bytes) -> Any:
-    """A message for people: its first line, headers that say something, body as JSON or text."""
+    """Decode an HTTP message for display: its start line, relevant headers, and JSON or text body."""
     head, _, body = data.partition(b"\r\n\r\n")
-    shown, kept = _known_words(head) if len(head) <= _KNOWN_SIZE else _words_of(head)
+    shown, kept = _known_words(head) if len(head) <= _KNOWN_SIZE else _decode_head(head)
     shown = dict(shown)
     if kept:
         shown["headers"] = dict(kept)
@@ -327,8 +361,8 @@ def read(data: bytes) -> Any:
     return shown
 
 
-def _words_of(head: bytes) -> tuple[dict[str, Any], dict[str, str]]:
-    """What `read` says of a head: its first line, and its headers."""
+def _decode_head(head: bytes) -> tuple[dict[str, Any], dict[str, str]]:
+    """Decode an HTTP header block for display into (fields of the start line, relevant headers)."""
     start, headers = head_of(head)
     shown: dict[str, Any] = {}
     if start[0].startswith("HTTP/"):
@@ -342,11 +376,11 @@ def _words_of(head: bytes) -> tuple[dict[str, Any], dict[str, str]]:
     }
 
 
-_known_words = lru_cache(maxsize=_KNOWN_MAX)(_words_of)
+_known_words = lru_cache(maxsize=_KNOWN_MAX)(_decode_head)
 
 
 def answer(status: int, reason: str) -> bytes:
-    """A response made by somebody in between."""
+    """Build a plain-text HTTP response, such as a proxy sends when it reports an error."""
     return (
         f"HTTP/1.1 {status} {reason}\r\nContent-Type: text/plain\r\n"
         f"Content-Length: {len(reason)}\r\n\r\n{reason}"
@@ -354,13 +388,13 @@ def answer(status: int, reason: str) -> bytes:
 
 
 def with_status(data: bytes, status: int) -> bytes:
-    """A response with another status and all else as it is."""
+    """Return the HTTP response `data` with its status replaced."""
     line, end, rest = data.partition(b"\r\n")
     version = line.split(b" ", 1)[0]
     return b"%s %d %s%s%s" % (version, status, HTTPStatus(status).phrase.encode(), end, rest)
 
 
 def reply(status: int, body: bytes) -> bytes:
-    """A response with JSON."""
+    """Build an HTTP response with a JSON body."""
     head = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\nContent-Type: application/json\r\n"
     return f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body

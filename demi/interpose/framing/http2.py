@@ -1,15 +1,18 @@
-"""HTTP/2, and gRPC on it: a call and its answer are one message each, a streamed message is one of its own.
+"""Split HTTP/2 and gRPC streams into messages.
 
-The frames of a call are written in one go, so a message is all that was written up to the
-end of a call's half, to the next streamed message or to where the sender waits; settings, pings and window
-updates belong to what follows them and are messages only where nothing does.
+A request and its response are one message each, and so is each streamed gRPC message. A message
+consists of all frames up to the end of a request or response, the next streamed message, or the point
+where the sender waits. Settings, pings and window updates are attached to the message that follows
+them, and form a message only if nothing follows.
 
-`KV/Put` labels a request, `OK KV/Put` its answer by status; other requests are named as in HTTP/1.1. Headers
-are compressed with what was said before: without the package `hpack`, messages have the names of their
-frames.  Protocol buffers are read without their schema: field numbers and what their contents look like.
+A gRPC request is labelled like `KV/Put` and its response like `OK KV/Put`. Other requests are labelled
+as in HTTP/1.1. Decompressing headers requires the `hpack` package; without it, messages are labelled
+with their frame types. Protocol buffers are decoded without a schema, so fields are shown by number.
 
-Sources: RFC 9113; gRPC over HTTP2; the encoding of protocol buffers, version 3.  Not here: pushed responses,
-compressed gRPC messages; signs, floats and packed lists, which only a schema can tell from other values.
+Sources: RFC 9113, "gRPC over HTTP2", and the proto3 encoding.
+
+Not supported: server push, compressed gRPC messages, and the signed, floating-point and packed fields
+that only a schema can identify.
 """
 
 from __future__ import annotations
@@ -39,24 +42,28 @@ _FIXED = {1: 8, 5: 4}  # wire type -> bytes
 
 
 def read_protobuf(data: bytes) -> Any:
-    """Field number -> value, a list where it occurs several times; `value_of` for other bytes."""
+    """Decode a protocol buffer without its schema into a dict from field number to value.
+
+    A repeated field becomes a list. Bytes that are not a protocol buffer go to `value_of`.
+    """
     found = _fields(data, 0)
     return value_of(data) if found is None else found
 
 
 def _fields(data: bytes, depth: int) -> dict[str, Any] | None:
+    """Decode the fields of a protocol buffer, or return None if `data` is not one."""
     shown: dict[str, Any] = {}
     at = 0
     while at < len(data):
-        key, at = _number(data, at)
+        key, at = _read_varint(data, at)
         number, wire = key >> 3, key & 7
         if at < 0 or not number or depth > DEPTH_MAX:
             return None
         value: Any
         if wire == 0:
-            value, at = _number(data, at)
+            value, at = _read_varint(data, at)
         elif wire == 2:
-            size, at = _number(data, at)
+            size, at = _read_varint(data, at)
             value = (
                 _field_bytes(data[at : at + size], depth) if 0 <= at <= len(data) - size else None
             )
@@ -77,7 +84,7 @@ def _fields(data: bytes, depth: int) -> dict[str, Any] | None:
 
 
 def _field_bytes(data: bytes, depth: int) -> Any:
-    """A field's bytes: text, else a message, else as `value_of` has it."""
+    """Decode a length-delimited field as text, else as a nested message, else with `value_of`."""
     try:
         if data.decode().isprintable():
             return value_of(data)
@@ -87,8 +94,8 @@ def _field_bytes(data: bytes, depth: int) -> Any:
     return value_of(data) if found is None else found
 
 
-def _number(data: bytes, at: int) -> tuple[int, int]:
-    """(the variable-length integer at `at`, where it ends); the end is negative where there is none."""
+def _read_varint(data: bytes, at: int) -> tuple[int, int]:
+    """Read the varint at offset `at` and return (value, end offset); the end is -1 if it is invalid."""
     value = shift = 0
     while 0 <= at < len(data) and shift < 70:
         value |= (data[at] & 0x7F) << shift
@@ -104,9 +111,11 @@ _SHOWN = (":status", ":method", ":path")
 
 @dataclass(slots=True)
 class Http2Call:
-    """A request and its answer.  partial: by direction, bytes of a gRPC message whose end is to come.
+    """The state of one HTTP/2 stream: a request and its response.
 
-    id: given by who carries the messages, "" before.
+    Attributes:
+        partial: For each direction, the bytes of a gRPC message that is still incomplete.
+        id: The call id that the transport assigns; empty until then.
     """
 
     name: str
@@ -116,7 +125,11 @@ class Http2Call:
 
 
 class Half:
-    """What one message says of a call.  over: this direction of the call ends with it."""
+    """The request or response part of an HTTP/2 call that one message carries.
+
+    Attributes:
+        over: Whether this message ends its direction of the stream.
+    """
 
     def __init__(self, stream: int, answers: bool, calls: dict[int, Http2Call]) -> None:
         self.stream, self.over = stream, False
@@ -127,7 +140,7 @@ class Half:
         self._messages: list[bytes] = []
 
     def headers(self, headers: dict[str, str] | None) -> None:
-        """Headers or trailers; None where they cannot be read."""
+        """Record decoded headers or trailers; `headers` is None if they could not be decoded."""
         if headers is None:
             return
         self._headers |= headers
@@ -143,6 +156,7 @@ class Half:
             self._calls[self.stream] = self._call
 
     def data(self, body: bytes) -> None:
+        """Record the payload of a DATA frame, splitting it into gRPC messages for a gRPC call."""
         call = self._call
         if call is None or not call.grpc:
             self._body += body
@@ -155,17 +169,17 @@ class Half:
             call.partial[self._answers] = body
 
     def said_something(self) -> bool:
-        """Is what would follow another message of a stream?"""
+        """Return whether complete gRPC messages were read, so that more data starts a new one."""
         call = self._call
         return bool(self._messages) and call is not None and self._answers not in call.partial
 
     @property
     def call(self) -> Http2Call | None:
-        """None where the headers of the call were not read."""
+        """The call that this belongs to, or None if its headers could not be decoded."""
         return self._call
 
     def label(self) -> str:
-        """The call's name, with its status once that is said."""
+        """Return the name of the call, preceded by its status once that is known."""
         assert self._call is not None
         name, headers = self._call.name, self._headers
         if self._answers and self.over:
@@ -179,7 +193,10 @@ class Half:
         return name if headers or self._messages or not self.over else f"end {name}"
 
     def read(self, data: bytes) -> Any:
-        """What it says, whatever the bytes: they cannot be read on their own."""
+        """Return the decoded headers and body for display.
+
+        `data` is ignored, because compressed headers cannot be decoded in isolation.
+        """
         headers = self._headers
         shown: dict[str, Any] = {}
         if self._call is not None and self._call.grpc:
@@ -197,6 +214,7 @@ class Half:
 
 
 def _status(code: str) -> str:
+    """Return the name of a numeric gRPC status code."""
     return STATUS[int(code)] if code.isdigit() and int(code) < len(STATUS) else f"status {code}"
 
 
@@ -217,7 +235,7 @@ _END_STREAM, _ACK, _END_HEADERS, _PADDED, _PRIORITY = 0x1, 0x1, 0x4, 0x8, 0x20
 
 
 class Http2(WireProtocol):
-    """HTTP/2 without TLS, from its first byte."""
+    """The HTTP/2 wire protocol, without TLS and without an upgrade from HTTP/1.1."""
 
     def pair(self) -> Pair:
         calls: dict[int, Http2Call] = {}
@@ -231,7 +249,10 @@ class Http2(WireProtocol):
 
 
 class _Direction:
-    """The messages of one direction.  calls: those that are open, by the number of their stream."""
+    """Split one direction of an HTTP/2 connection into messages.
+
+    `calls` holds the open calls by stream id and is shared with the other direction.
+    """
 
     def __init__(self, calls: dict[int, Http2Call], answers: bool) -> None:
         self._calls, self._answers = calls, answers
@@ -253,20 +274,21 @@ class _Direction:
         return whole_frames(self._cut())
 
     def rest(self) -> bytes:
-        """Bytes of a message that is not complete."""
+        """Remove and return the buffered bytes of an incomplete message."""
         left = bytes(self._gathered + self._buffer)
         self._buffer.clear()
         self._take()
         return left
 
     def pause(self, given: int) -> tuple[Frame, int]:
-        """As `Buffered.pause`: frames that are complete are a message."""
+        """Emit the frames gathered so far as a message, like `Buffered.pause`."""
         data = bytes(self._gathered + self._buffer)[given:]
         if not self._gathered:
             return Frame("part", data), len(self._buffer)
         return self._message(data), len(self._buffer)
 
     def _cut(self) -> Iterator[Frame]:
+        """Consume the complete HTTP/2 frames in the buffer and yield the messages that they finish."""
         buffer = self._buffer
         if not self._begun and not self._begin():
             return
@@ -276,7 +298,7 @@ class _Direction:
                 return
             kind, flags = buffer[3], buffer[4]
             stream = int.from_bytes(buffer[5:HEAD], "big") & 0x7FFFFFFF
-            if self._gathered and self._apart(kind, stream, size):
+            if self._gathered and self._starts_message(kind, stream, size):
                 yield self._message(bytes(self._gathered))
             over = self._read(kind, flags, stream, bytes(buffer[HEAD:size]))
             self._gathered += buffer[:size]
@@ -285,7 +307,10 @@ class _Direction:
                 yield self._message(bytes(self._gathered))
 
     def _begin(self) -> bool:
-        """Is the beginning there?  Raises FramingError when it is another."""
+        """Check the connection preface, and return whether it has arrived in full.
+
+        Raises FramingError if the stream does not start like HTTP/2.
+        """
         buffer = self._buffer
         if self._answers:
             if len(buffer) >= HEAD and buffer[3] != SETTINGS:
@@ -299,8 +324,8 @@ class _Direction:
             self._begun = True
         return self._begun
 
-    def _apart(self, kind: int, stream: int, size: int) -> bool:
-        """Does a frame begin a message of its own?"""
+    def _starts_message(self, kind: int, stream: int, size: int) -> bool:
+        """Return whether a frame starts a new message instead of continuing the gathered one."""
         half = self._half
         if kind in (RESET, GOAWAY):
             return True
@@ -309,7 +334,7 @@ class _Direction:
         return half.stream != stream or (kind == DATA and size > HEAD and half.said_something())
 
     def _read(self, kind: int, flags: int, stream: int, body: bytes) -> bool:
-        """Take in what a frame says; True when it ends a message."""
+        """Process one HTTP/2 frame, and return True if it ends a message."""
         if kind in (DATA, HEADERS):
             if flags & _PADDED:
                 body = body[1 : len(body) - body[0]]
@@ -341,12 +366,16 @@ class _Direction:
         return ended or kind in (RESET, GOAWAY)
 
     def _decompressed(self, block: bytes) -> dict[str, str] | None:
+        """Decode an HPACK header block, or return None if `hpack` is not installed."""
         if self._headers is None:
             return None
         return {str(name): str(value) for name, value in self._headers.decode(block)}
 
     def _message(self, data: bytes) -> Frame:
-        """The message of the gathered frames.  It belongs to a call if it asks, or ends the answer."""
+        """Build a message from the gathered frames.
+
+        It is linked to its call if it is a request or the end of a response.
+        """
         half, call = self._half, self._reset if self._answers else None
         label, read = self._take()
         message = FramedMessage(data, read)
@@ -356,7 +385,7 @@ class _Direction:
         return Frame(label, message)
 
     def _take(self) -> tuple[str, Read]:
-        """(label and reader of what was gathered); from here on the next message is."""
+        """Return (label, decoder) for the gathered frames, and start gathering a new message."""
         half, names = self._half, "+".join(self._names) or "preface"
         self._half, self._names, self._reset = None, [], None
         self._gathered.clear()
@@ -366,7 +395,10 @@ class _Direction:
 
 
 def first_frame(data: bytes) -> int:
-    """Where the first frame of a call begins in a message; -1 where there is none, or it is not HTTP/2."""
+    """Return the offset of the first DATA or HEADERS frame in a message.
+
+    Returns -1 if there is none or the bytes are not whole HTTP/2 frames.
+    """
     at, found = len(PREFACE) if data.startswith(PREFACE) else 0, -1
     while len(data) - at >= HEAD:
         if found < 0 and data[at + 3] in (DATA, HEADERS):
@@ -376,7 +408,10 @@ def first_frame(data: bytes) -> int:
 
 
 def without_answer(data: bytes) -> FramedMessage:
-    """An answer behind a reset of its stream: its receiver only keeps up with the compression of headers."""
+    """Return a response preceded by a RST_STREAM frame, so that the client discards it.
+
+    The response is still sent to keep the client's HPACK table in sync.
+    """
     at = first_frame(data)
     reset = (4).to_bytes(3, "big") + bytes([RESET, 0]) + data[at + 5 : at + HEAD]
     reset += _INTERNAL_ERROR.to_bytes(4, "big")

@@ -1,21 +1,18 @@
-"""Protocols that carry messages between clients and nodes: WebSocket, NATS, MQTT and Maelstrom.
+"""Split WebSocket, NATS, MQTT and Maelstrom streams into messages.
 
-*WebSocket* (RFC 6455, section 5): each frame is one message.  The client's masks are random and mean
-nothing, so a frame is shown and matched by its content without its mask.  What is compressed
-(permessage-deflate, RFC 7692) is decompressed as it is sent, since it depends on all that was sent before
-it.
+WebSocket (RFC 6455, section 5): each frame is one message. Client masks are random, so frames are
+displayed and matched unmasked. Compressed frames (permessage-deflate, RFC 7692) are decompressed when
+they are sent, because each depends on all earlier ones.
 
-*NATS*: lines of text, some of them followed by a payload that they measure.  `PUB orders.new` labels what is
-published, `MSG orders.new` what is delivered; subjects that a client made up for itself are `_INBOX`.
-Source: the NATS client protocol.
+NATS (the NATS client protocol): each message is a line of text, for some verbs followed by a payload.
+Labels look like `PUB orders.new` and `MSG orders.new`. Reply subjects that a client generates are
+shortened to `_INBOX`.
 
-*MQTT* 3.1, 3.1.1 and 5: each control packet is one message.  The client's first packet names the version, on
-which the layout of all others depends, so the two directions share what it said.  `PUBLISH room/door` labels
-a publication, `PUBACK` its acknowledgement.  Source: the OASIS standards MQTT 3.1.1 and 5.0, chapters 2 and
-3.
+MQTT 3.1, 3.1.1 and 5 (OASIS standards, chapters 2 and 3): each control packet is one message, labelled
+like `PUBLISH room/door` or `PUBACK`. The packet layout depends on the version in the client's CONNECT,
+so both directions share it.
 
-*Maelstrom*: a JSON object a line, with the message's type in its body: `echo` labels `{"src": "c1", "dest":
-"n1", "body": {"type": "echo", ...}}`.  Source: Maelstrom's protocol document.
+Maelstrom (its protocol document): each line is a JSON object, labelled with the `type` in its `body`.
 """
 
 from __future__ import annotations
@@ -47,14 +44,20 @@ CONTENT_MAX = 1 << 20  # bytes of a decompressed message that are shown
 
 
 class Inflater:
-    """Decompresses one direction.  fresh: each message begins without what was said before."""
+    """Decompress the WebSocket messages of one direction (permessage-deflate).
+
+    If `fresh` is true, the compression context is reset after each message.
+    """
 
     def __init__(self, fresh: bool) -> None:
         self._fresh, self._compressed = fresh, False
         self._state = zlib.decompressobj(-zlib.MAX_WBITS)
 
     def content(self, data: bytes) -> bytes | None:
-        """The content of a frame; None where it is not compressed.  Raises zlib.error."""
+        """Return the decompressed payload of a frame, or None if it is not compressed.
+
+        Raises zlib.error for invalid data.
+        """
         opcode, last = data[0] & 0x0F, bool(data[0] & 0x80)
         if opcode:
             if opcode >= 8:  # these may stand between the frames of a message
@@ -72,13 +75,17 @@ class Inflater:
 
 
 class WebSocketFrames(Buffered):
-    """One direction of a connection after its upgrade.  inflater: where its messages may be compressed."""
+    """Split one direction of a WebSocket connection into frames.
+
+    `inflater` is given if the handshake agreed on compression.
+    """
 
     def __init__(self, inflater: Inflater | None = None) -> None:
         super().__init__(self._frames)
         self._inflater = inflater
 
     def _content(self, data: bytes) -> bytes | None:
+        """Return the decompressed payload of a frame, or None if it cannot be decompressed."""
         if self._inflater is not None:
             try:
                 return self._inflater.content(data)
@@ -87,6 +94,7 @@ class WebSocketFrames(Buffered):
         return None
 
     def _frames(self, buffer: bytearray) -> Iterator[Frame]:
+        """Remove the complete WebSocket frames from `buffer` and yield them."""
         while (layout := frame_layout(buffer)) is not None:
             at, size, _ = layout
             if len(buffer) < at + size:
@@ -99,7 +107,10 @@ class WebSocketFrames(Buffered):
 
 
 def frame_layout(buffer: bytes | bytearray) -> tuple[int, int, bytes] | None:
-    """(where the content starts, its size, the mask or b"") of a first frame; None if not all there."""
+    """Parse a WebSocket frame header into (payload offset, payload size, mask).
+
+    The mask is empty for an unmasked frame. Returns None while the header is incomplete.
+    """
     if len(buffer) < 2:
         return None
     size, at = buffer[1] & 0x7F, 2
@@ -117,7 +128,7 @@ def frame_layout(buffer: bytes | bytearray) -> tuple[int, int, bytes] | None:
 
 
 def frame_body(data: bytes) -> bytes:
-    """The content of a whole frame, without its mask."""
+    """Return the unmasked payload of a complete WebSocket frame."""
     layout = frame_layout(data)
     assert layout is not None  # the frame is complete
     at, size, mask = layout
@@ -126,7 +137,7 @@ def frame_body(data: bytes) -> bytes:
 
 
 def frame_label(data: bytes, content: bytes | None = None) -> str:
-    """`text`, `ping`, `close`...; the `type` of a JSON object where it has one."""
+    """Return the label of a WebSocket frame: the `type` of its JSON payload, else its opcode name."""
     kind = _OPCODES.get(data[0] & 0x0F, f"opcode{data[0] & 0x0F}")
     if kind == "text" and (content is not None or not data[0] & 0x40):
         said = read_frame(data, content)
@@ -136,7 +147,10 @@ def frame_label(data: bytes, content: bytes | None = None) -> str:
 
 
 def read_frame(data: bytes, content: bytes | None = None) -> Any:
-    """A frame's content for people: JSON, else text, else hexadecimal.  content: it, decompressed."""
+    """Decode a WebSocket frame for display as JSON, text or hexadecimal.
+
+    `content` is the decompressed payload, if the frame is compressed.
+    """
     if content is not None:
         return json_or_text(content)
     body = frame_body(data)
@@ -157,7 +171,7 @@ _PRIVATE = ("_INBOX", "$JS.ACK", "_R_")  # beginnings of subjects whose end is r
 
 
 class Nats(WireProtocol):
-    """NATS between clients and servers, and between servers."""
+    """The NATS wire protocol, between clients and servers and between servers."""
 
     def pair(self) -> Pair:
         return Buffered(_cut), Buffered(_cut)
@@ -167,12 +181,15 @@ class Nats(WireProtocol):
 
 
 def _cut(buffer: bytearray) -> Iterator[Frame]:
+    """Remove the complete NATS messages from `buffer` and yield them."""
     while (line := buffer.find(b"\r\n")) >= 0:
         words = bytes(buffer[:line]).split()
         end = line + 2
         if words and words[0].upper() in _PAYLOAD:
             if not words[-1].isdigit() or int(words[-1]) > FRAME_MAX:
-                raise FramingError(f"a payload without its size: {bytes(buffer[:60])!r}")
+                raise FramingError(
+                    f"a NATS message has no valid payload size: {bytes(buffer[:60])!r}"
+                )
             end += int(words[-1]) + 2
             if len(buffer) < end:
                 return
@@ -180,10 +197,11 @@ def _cut(buffer: bytearray) -> Iterator[Frame]:
         del buffer[:end]
         yield Frame(named(_nats_label, data), FramedMessage(data, _read_nats))
     if len(buffer) > LINE_MAX:
-        raise FramingError(f"{len(buffer)} bytes without an end of line")
+        raise FramingError(f"no end of line was found in {len(buffer)} bytes")
 
 
 def _nats_label(data: bytes) -> str:
+    """Return the label of a NATS message: its verb, and its subject if it has one."""
     words = data.partition(b"\r\n")[0].split()
     if not words:
         return "line"
@@ -200,7 +218,7 @@ def _nats_label(data: bytes) -> str:
 
 
 def _read_nats(data: bytes) -> Any:
-    """A line as its words; with a payload, both, and headers where there are some."""
+    """Decode a NATS message for display, with its payload and headers if it has any."""
     line, _, rest = data.partition(b"\r\n")
     verb, _, args = line.partition(b" ")
     if verb.upper() not in _PAYLOAD:
@@ -226,7 +244,7 @@ _NAMES = (b"\x00\x04MQTT", b"\x00\x06MQIsdp")
 
 
 class Mqtt(WireProtocol):
-    """MQTT between a client and its broker."""
+    """The MQTT wire protocol between a client and its broker."""
 
     def pair(self) -> Pair:
         talk = _Talk()
@@ -237,13 +255,13 @@ class Mqtt(WireProtocol):
 
 
 class _Talk:
-    """What both directions know.  version: 3, 4 or 5, as the client said."""
+    """The state that both directions of an MQTT connection share: the protocol version."""
 
     def __init__(self) -> None:
         self._version = 4
 
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
-        """Packets that are complete."""
+        """Remove the complete MQTT packets from `buffer` and yield them."""
         while (layout := _layout(buffer)) is not None:
             at, size = layout
             if len(buffer) < at + size:
@@ -258,7 +276,7 @@ class _Talk:
 
 
 def _layout(buffer: bytes | bytearray) -> tuple[int, int] | None:
-    """(where the packet's content starts, its size); None while that is not known."""
+    """Parse an MQTT fixed header into (content offset, content size); None while it is incomplete."""
     size = 0
     if buffer and not buffer[0] >> 4:
         raise FramingError(f"not MQTT: {bytes(buffer[:20]).hex()}")
@@ -268,16 +286,17 @@ def _layout(buffer: bytes | bytearray) -> tuple[int, int] | None:
         size |= (buffer[at] & 0x7F) << 7 * (at - 1)
         if not buffer[at] & 0x80:
             return at + 1, size
-    raise FramingError(f"not the size of an MQTT packet: {bytes(buffer[1:5]).hex()}")
+    raise FramingError(f"an MQTT packet has an invalid length: {bytes(buffer[1:5]).hex()}")
 
 
 def _text(data: bytes, at: int) -> tuple[bytes, int]:
-    """(the string at `at`, where it ends)."""
+    """Read the length-prefixed MQTT string at offset `at` and return (string, end offset)."""
     end = at + 2 + int.from_bytes(data[at : at + 2], "big")
     return data[at + 2 : end], end
 
 
 def _mqtt_label(data: bytes) -> str:
+    """Return the label of an MQTT packet: its type, and the topic of a PUBLISH."""
     kind = _TYPES[data[0] >> 4]
     if kind != "PUBLISH":
         return kind
@@ -287,7 +306,7 @@ def _mqtt_label(data: bytes) -> str:
 
 
 def _read_mqtt(data: bytes, version: int) -> Any:
-    """What a packet says, without the properties of version 5."""
+    """Decode an MQTT packet for display, leaving out MQTT 5 properties."""
     kind = _TYPES[data[0] >> 4]
     layout = _layout(data)
     assert layout is not None  # the packet is complete
@@ -322,6 +341,7 @@ def _read_mqtt(data: bytes, version: int) -> Any:
 
 
 def _past_properties(data: bytes, at: int, version: int) -> int:
+    """Return the offset after the MQTT 5 properties at `at`; older versions have none."""
     if version < 5:
         return at
     size = shift = 0
@@ -333,7 +353,7 @@ def _past_properties(data: bytes, at: int, version: int) -> int:
 
 
 class Maelstrom(WireProtocol):
-    """Lines of JSON with `src`, `dest` and `body`."""
+    """Maelstrom's wire protocol: one JSON object per line, with `src`, `dest` and `body`."""
 
     def pair(self) -> Pair:
         return Readable(_LINES(), json_or_text), Readable(_LINES(), json_or_text)
@@ -350,6 +370,7 @@ class Maelstrom(WireProtocol):
 
 
 def _type(line: bytes) -> str:
+    """Return the `type` in the body of a Maelstrom message."""
     return str(json.loads(line)["body"]["type"])
 
 

@@ -1,12 +1,13 @@
-"""MongoDB's protocol: a command is one message, and so is its answer.
+"""Split MongoDB's wire protocol into messages: one per command and one per reply.
 
-`insert` labels a command, and `ok insert` or `error` its answer.  An answer names the number of the request,
-so the two directions share what was asked.  Numbers of sessions, times of clusters and signatures are not
-shown: they say nothing of what happens.
+A command is labelled like `insert`, and its reply `ok insert` or `error`. A reply refers to its request
+by id, so both directions share the pending requests. Session ids, cluster times and signatures are left
+out of the display.
 
-Source: "MongoDB Wire Protocol" in MongoDB's manual, the BSON specification, version 1.1, and the description
-of Snappy's format, by which servers compress what they say to each other.  Not here: TLS, zstd, and commands
-from before MongoDB 3.6, but for the first one of a connection.
+Sources: "MongoDB Wire Protocol" in the MongoDB manual, the BSON specification 1.1, and the description
+of the Snappy format, which servers use between themselves.
+
+Not supported: TLS, zstd, and opcodes from before MongoDB 3.6 other than in the handshake.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ _BEGINNING = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Mongo(WireProtocol):
-    """MongoDB without TLS."""
+    """The MongoDB wire protocol, without TLS."""
 
     _as_version_2 = False  # see `Rules.naive_database_labels`
 
@@ -56,14 +57,14 @@ class Mongo(WireProtocol):
 
 
 class _Talk:
-    """What both directions know.  asked: number of a request -> its command."""
+    """The state that both directions of a MongoDB connection share: commands by request id."""
 
     def __init__(self, as_version_2: bool) -> None:
         self._as_version_2 = as_version_2
         self._asked: dict[int, str] = {}
 
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
-        """Messages that are complete.  Raises FramingError."""
+        """Remove the complete messages from `buffer` and yield them; raise FramingError if invalid."""
         while len(buffer) >= _HEAD:
             size, number, answered, code = struct.unpack_from("<4i", buffer)
             if code not in _CODES or not _HEAD < size <= FRAME_MAX:
@@ -75,8 +76,9 @@ class _Talk:
             yield Frame(self._label(data, number, answered), FramedMessage(data, _read))
 
     def _label(self, data: bytes, number: int, answered: int) -> str:
+        """Return the label of a message, and remember a request's command for labelling its reply."""
         try:
-            data, code = _plain(data)
+            data, code = _decompress(data)
             said = document(data, _body(data, code))[0]
         except _UNREADABLE:
             return "message"
@@ -90,15 +92,16 @@ class _Talk:
         if code == _MESSAGE and data[_HEAD] & _MORE:
             self._asked[number] = command
         unacknowledged = "writeConcernError" in said and not self._as_version_2
-        return "error" if unacknowledged or _wrong(said) else fit(f"ok {command}".rstrip())
+        return "error" if unacknowledged or _is_error(said) else fit(f"ok {command}".rstrip())
 
 
-def _wrong(said: dict[str, Any]) -> bool:
+def _is_error(said: dict[str, Any]) -> bool:
+    """Return whether a MongoDB reply reports a failed command or write errors."""
     return not said.get("ok", 1) or "writeErrors" in said
 
 
 def _body(data: bytes, code: int) -> int:
-    """Where the first document of a message is.  Raises ValueError where none can be read."""
+    """Return the offset of the first BSON document of a message; raise ValueError if there is none."""
     if code == _QUERY:  # flags, the name of a collection, two numbers
         return data.index(b"\0", _HEAD + 4) + 9
     if code == _REPLY:
@@ -110,19 +113,19 @@ def _body(data: bytes, code: int) -> int:
 
 
 def _read(data: bytes) -> Any:
-    """The command with the documents that it brings, or its answer."""
+    """Decode a MongoDB command with its documents, or a reply, for display."""
     try:
-        data, code = _plain(data)
+        data, code = _decompress(data)
         said = document(data, _body(data, code))[0]
         if code == _MESSAGE:
-            said |= _lists(data)
+            said |= _document_sequences(data)
     except _UNREADABLE:
         return data[_HEAD:].hex() if len(data) < 500 else f"{len(data)} bytes"
     return {name: value for name, value in said.items() if name not in _UNSAID}
 
 
-def _plain(data: bytes) -> tuple[bytes, int]:
-    """(the message as it was before it was compressed, its type)."""
+def _decompress(data: bytes) -> tuple[bytes, int]:
+    """Return (uncompressed message, original opcode) for a message that may be compressed."""
     (code,) = struct.unpack_from("<i", data, 12)
     if code != _COMPRESSED:
         return data, code
@@ -136,7 +139,7 @@ def _plain(data: bytes) -> tuple[bytes, int]:
 
 
 def unsnappy(data: bytes) -> bytes:
-    """What was compressed by Snappy: pieces of text, and copies of what came before."""
+    """Decompress data in the Snappy format."""
     at = next(at for at, byte in enumerate(data) if byte < 0x80) + 1  # behind the size
     found = bytearray()
     while at < len(data):
@@ -160,8 +163,8 @@ def unsnappy(data: bytes) -> bytes:
     return bytes(found)
 
 
-def _lists(data: bytes) -> dict[str, Any]:
-    """Documents that stand beside the command, by the name of their list."""
+def _document_sequences(data: bytes) -> dict[str, Any]:
+    """Return the document sequences of an OP_MSG message, by their identifier."""
     found: dict[str, Any] = {}
     at = _HEAD + 4
     end = len(data) - 4 * (data[_HEAD] & 1)  # a checksum
@@ -182,7 +185,10 @@ def _lists(data: bytes) -> dict[str, Any]:
 
 
 def document(data: bytes, at: int) -> tuple[dict[str, Any], int]:
-    """(the document at `at` as JSON, where it ends).  Raises ValueError, IndexError or struct.error."""
+    """Decode the BSON document at offset `at` and return (document, end offset).
+
+    Raises ValueError, IndexError or struct.error for invalid BSON.
+    """
     end = at + int.from_bytes(data[at : at + 4], "little")
     if not at + 5 <= end <= len(data):
         raise ValueError("not a document")
@@ -201,7 +207,7 @@ _NUMBERS = {0x01: "<d", 0x08: "<?", 0x09: "<q", 0x10: "<i", 0x11: "<II", 0x12: "
 
 
 def _value(kind: int, data: bytes, at: int) -> tuple[Any, int]:
-    """(a value of this type, where it ends)."""
+    """Decode the BSON value of type `kind` at offset `at` and return (value, end offset)."""
     if kind in _NUMBERS:
         found = struct.unpack_from(_NUMBERS[kind], data, at)
         end = at + struct.calcsize(_NUMBERS[kind])
@@ -226,6 +232,7 @@ def _value(kind: int, data: bytes, at: int) -> tuple[Any, int]:
 
 
 def _date(milliseconds: int) -> str:
+    """Format a BSON date, given in milliseconds since 1970, as ISO 8601."""
     try:
         return (_BEGINNING + timedelta(milliseconds=milliseconds)).isoformat()
     except OverflowError:

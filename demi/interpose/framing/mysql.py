@@ -1,11 +1,12 @@
-"""The protocol of MySQL and MariaDB: a statement is one message, and so is all that answers it.
+"""Split the MySQL and MariaDB protocol into messages: one per statement and one per response.
 
-`SELECT` labels a statement by its first word, and `ok SELECT` or `error` its answer, with its rows.  What an
-answer consists of depends on what was asked, so the two directions share that.
+A statement is labelled with its first word, such as `SELECT`, and its response `ok SELECT` or `error`.
+The layout of a response depends on the request, so both directions share the pending requests.
 
-Source: the chapter "Client/Server Protocol" of MySQL's internals manual, and MariaDB's "Client/Server
-Protocol" for columns that are described once.  Not here: TLS, compression, values of prepared
-statements (shown as hexadecimal).
+Sources: "Client/Server Protocol" in the MySQL internals manual, and MariaDB's "Client/Server Protocol"
+for cached column metadata.
+
+Not supported: TLS, compression, and the values of prepared statements (shown as hexadecimal).
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ _COMMANDS = {
 
 
 class MySql(WireProtocol):
-    """MySQL and MariaDB without TLS."""
+    """The wire protocol of MySQL and MariaDB, without TLS."""
 
     _as_version_2 = False  # see `Rules.naive_database_labels`
 
@@ -54,7 +55,7 @@ class MySql(WireProtocol):
         return Buffered(talk.asked), Buffered(talk.answered)
 
     def begins(self, data: bytes, answers: bool) -> bool:
-        """The server introduces itself, with version 10 of the protocol and its own."""
+        """Return whether `data` is a server greeting: protocol version 10, then the server version."""
         size = int.from_bytes(data[:3], "little")
         return (
             answers and data[3:5] == b"\0\x0a" and _HEAD + size <= len(data) and data[5:6].isdigit()
@@ -62,7 +63,11 @@ class MySql(WireProtocol):
 
 
 class _Request(NamedTuple):
-    """What a client waits for.  short: its answer has no end behind the columns."""
+    """A MySQL command that awaits its response.
+
+    Attributes:
+        short: Whether the response omits the EOF packet after the columns (CLIENT_DEPRECATE_EOF).
+    """
 
     command: int
     label: str
@@ -74,7 +79,7 @@ _LOGIN = _Request(_USER, "login", False)
 
 
 class _Talk:
-    """What both directions know.  waiting: requests without an answer, oldest first."""
+    """The state that both directions of a MySQL connection share: the unanswered requests."""
 
     def __init__(self, as_version_2: bool) -> None:
         self._as_version_2 = as_version_2
@@ -84,8 +89,11 @@ class _Talk:
         self._at = 0  # how far it came
 
     def asked(self, buffer: bytearray) -> Iterator[Frame]:
-        """What a client sends: first who it is, then its commands.  Raises FramingError."""
-        while end := _end(buffer, 0):
+        """Yield the complete client messages in `buffer`: first the login, then commands.
+
+        Raises FramingError if the client switches to TLS.
+        """
+        while end := _packet_end(buffer, 0):
             data = bytes(buffer[:end])
             if data[3]:  # only a command begins to count
                 label = "login" if len(self._waiting) == 1 else "data"
@@ -109,11 +117,11 @@ class _Talk:
             yield Frame(label, FramedMessage(data, _read_command))
 
     def answered(self, buffer: bytearray) -> Iterator[Frame]:
-        """What a server sends."""
+        """Remove the complete server responses from `buffer` and yield them."""
         while buffer:
             asked = self._waiting[0] if self._waiting else _ANY
             alone = asked is _ANY or asked.command in _ENDLESS or asked.command == _USER
-            end = _end(buffer, 0) if alone else self._answer_ends(buffer, asked)
+            end = _packet_end(buffer, 0) if alone else self._answer_ends(buffer, asked)
             if not end:
                 return
             data = bytes(buffer[:end])
@@ -131,11 +139,11 @@ class _Talk:
             yield Frame(fit(label), FramedMessage(data, partial(_read_answer, asked)))
 
     def _answer_ends(self, buffer: bytearray, asked: _Request) -> int:
-        """Where the answer to a request ends; 0 while it is not all there."""
+        """Return the end offset of the response to `asked`, or 0 while it is incomplete."""
         if self._walk is None:
             self._walk, self._at = _packets(asked), 0
             next(self._walk)
-        while end := _end(buffer, self._at):
+        while end := _packet_end(buffer, self._at):
             packet = _content(buffer, self._at, end)
             self._at = end
             try:
@@ -146,8 +154,8 @@ class _Talk:
         return 0
 
 
-def _end(buffer: bytes | bytearray, at: int) -> int:
-    """Where the packet that begins at `at` ends, with those that it goes on in; 0 while it is not there."""
+def _packet_end(buffer: bytes | bytearray, at: int) -> int:
+    """Return the end offset of the packet at `at` with its continuations; 0 while it is incomplete."""
     size = _FULL
     while size == _FULL:
         if at + _HEAD > len(buffer):
@@ -160,6 +168,7 @@ def _end(buffer: bytes | bytearray, at: int) -> int:
 
 
 def _content(buffer: bytes | bytearray, at: int, end: int) -> bytes:
+    """Return the payload of the packet between two offsets, without its packet headers."""
     if end - at <= _HEAD + _FULL:
         return bytes(buffer[at + _HEAD : end])
     return b"".join(
@@ -170,10 +179,11 @@ def _content(buffer: bytes | bytearray, at: int, end: int) -> bytes:
 
 
 _Walk = Generator[str, bytes, str]
-"""Is sent the packets of an answer, says what the last one was, and returns at the end of the answer."""
+"""A response parser: it is sent each packet, yields its kind, and returns at the end of the response."""
 
 
 def _packets(asked: _Request) -> _Walk:
+    """Parse the response to a request, one packet at a time; see `_Walk`."""
     command = asked.command
     packet = yield ""
     if command == _STATISTICS:
@@ -192,7 +202,11 @@ def _packets(asked: _Request) -> _Walk:
             while packet and packet[0] != _ERROR and (packet[0] != _END or len(packet) >= _FULL):
                 packet = yield "row"
             kind = "end"
-        if not packet or packet[0] == _FILE or (packet[0] != _ERROR and not _state(packet) & _MORE):
+        if (
+            not packet
+            or packet[0] == _FILE
+            or (packet[0] != _ERROR and not _status_flags(packet) & _MORE)
+        ):
             return kind
         if packet[0] != _ERROR:
             packet = yield kind
@@ -200,21 +214,24 @@ def _packets(asked: _Request) -> _Walk:
 
 
 def _columns(asked: _Request, packet: bytes) -> Generator[str, bytes, bytes]:
-    """The packet behind the columns of a result, which is empty where rows are asked for later."""
+    """Consume the column definitions of a result set and return the packet after them.
+
+    Returns empty bytes if a cursor was opened, in which case rows are fetched later.
+    """
     columns, at = _number(packet, 0)
     known = packet[at : at + 1] == b"\0"
     for _ in range(0 if known else columns):
         yield "column"
     if not asked.short:
         packet = yield "column"
-        if _state(packet) & _CURSOR:
+        if _status_flags(packet) & _CURSOR:
             return b""
     packet = yield "column"
     return packet
 
 
-def _state(packet: bytes) -> int:
-    """Of the server, at the end of a result.  An end of five bytes is of the older kind."""
+def _status_flags(packet: bytes) -> int:
+    """Return the server status flags of an OK or EOF packet; a five-byte packet is an EOF."""
     if packet[0] == _END and len(packet) == 5:
         return int.from_bytes(packet[3:5], "little")
     at = _number(packet, _number(packet, 1)[1])[1]
@@ -222,7 +239,7 @@ def _state(packet: bytes) -> int:
 
 
 def _number(packet: bytes, at: int) -> tuple[int, int]:
-    """(a number of one to nine bytes, where it ends)."""
+    """Read the length-encoded integer at offset `at` and return (value, end offset)."""
     wide = {0xFC: 2, 0xFD: 3, 0xFE: 8}.get(packet[at], 0)
     end = at + 1 + wide
     return int.from_bytes(packet[at + 1 : end], "little") if wide else packet[at], end
@@ -232,30 +249,31 @@ def _number(packet: bytes, at: int) -> tuple[int, int]:
 
 
 def _sql(data: bytes) -> str:
-    """The statement of a command, behind the number of its attributes, which is 0."""
+    """Return the SQL text of a command, skipping an empty list of query attributes."""
     return value_of(data[_HEAD + 1 :].removeprefix(b"\0\1"))
 
 
 def _read_command(data: bytes) -> Any:
+    """Decode a client command for display."""
     if data[_HEAD] in (_QUERY, _PREPARE):
         return {"sql": _sql(data)}
     return value_of(data[_HEAD + 1 :])
 
 
 def _login(data: bytes) -> Any:
-    """The version of the server, or the name of the user; nothing of what follows."""
+    """Decode a handshake packet for display: the server version or user name, never credentials."""
     if data[3] > 1 or (data[3] and len(data) < 40):
         return ""
     return value_of(data[36 if data[3] else 5 :].partition(b"\0")[0])
 
 
 def _read_answer(asked: _Request, data: bytes) -> Any:
-    """Rows, how many were changed, and an error's text."""
+    """Decode a response for display: its rows, the number of changed rows, or the error text."""
     shown: dict[str, Any] = {}
     walk, at = _packets(asked), 0
     next(walk)
     while at < len(data):
-        end = _end(data, at)
+        end = _packet_end(data, at)
         packet = _content(data, at, end)
         try:
             kind = walk.send(packet)
@@ -276,6 +294,7 @@ def _read_answer(asked: _Request, data: bytes) -> Any:
 
 
 def _row(packet: bytes) -> list[str | None]:
+    """Decode a text-protocol row into its values, with None for NULL."""
     row: list[str | None] = []
     at = 0
     while at < len(packet):

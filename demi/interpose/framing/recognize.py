@@ -1,10 +1,8 @@
-"""Which framing a connection has: given for its port, recognized by its first bytes, or chunks.
+"""Choose how to split a connection into messages.
 
-Whoever speaks first says in its first bytes what both directions are, and a connection
-that is not recognized is still complete: a message is what one write wrote.  The same is true after a decoder
-has failed, which is reported once.
-
-Every way of intercepting (`asyncio`, `threads`, `processes`) asks here.  Not here: the framings.
+The framing is either configured for the port or recognized from the first bytes that either side sends.
+If it is not recognized, each write is one message. The same fallback applies after a decoder fails,
+which is reported once. The asyncio, thread and process runtimes all use this module.
 """
 
 from __future__ import annotations
@@ -36,9 +34,9 @@ from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
 
 FIRST: tuple[WireProtocol, ...] = (Http2(), Resp(), Nats(), Mqtt(), Postgres(), Maelstrom())
-"""What was recognized on machine 1."""
+"""The protocols that machine version 1 recognized."""
 KNOWN: tuple[WireProtocol, ...] = (*FIRST, MySql(), Mongo(), Amqp())
-"""What is recognized besides HTTP/1.1; no two begin alike."""
+"""The protocols that are recognized besides HTTP/1.1; no two start with the same bytes."""
 
 _Framing = TypeVar("_Framing")
 
@@ -53,9 +51,12 @@ def as_version_2(framing: _Framing) -> _Framing:
 
 @dataclass(frozen=True, slots=True)
 class Framing:
-    """How the streams of a port are cut and read.  make: a decoder per direction; None for chunks.
+    """How the streams of a port are split into messages and decoded.
 
-    read(data) -> JSON for people and for matching; None shows text or hexadecimal.
+    Attributes:
+        make: Creates a decoder for each direction. With None, each write is one message.
+        read: Converts a message to JSON for display and matching. With None, messages are shown as text
+            or hexadecimal.
     """
 
     make: MakeDecoder | None = None
@@ -68,33 +69,44 @@ class Framing:
 
 @dataclass(frozen=True, slots=True)
 class Codec:
-    """What a datagram is called and how it reads."""
+    """How datagrams are labelled and decoded.
+
+    Attributes:
+        label: Returns the label of a datagram.
+        read: Converts a datagram to JSON for display and matching.
+    """
 
     label: Callable[[bytes], str]
     read: Read | None = None
 
 
 def check_formats(framing: object, codec: object = None) -> None:
-    """Raises TargetError for what is no framing or codec: within a run, the program would seem to fail."""
+    """Raise TargetError if `framing` or `codec` has the wrong type.
+
+    This is checked early because during a run the error would look like a bug in the program.
+    """
     for port, made in framing.items() if isinstance(framing, Mapping) else ():
         if not isinstance(port, int) or not callable(made):
             raise TargetError(
                 f"framing {port!r}: {made!r}"[:200],
                 where=user_line(),
-                remedy="framing is port -> decoder, as in {9000: demi.Lines()}",
+                remedy="`framing` must map each port to a decoder, as in {9000: demi.Lines()}",
             )
     if codec is not None and not isinstance(codec, Codec):
         raise TargetError(
             f"codec is a {type(codec).__name__}, not a demi.Codec",
             where=user_line(),
-            remedy="codec names datagrams by a function of their bytes: demi.Codec(label)",
+            remedy=(
+                "pass `demi.Codec(label)`, where `label` is a function that names a datagram "
+                "from its bytes"
+            ),
         )
 
 
 class _Connection:
-    """What both directions of a connection without a given framing have learnt.
+    """The protocol detection that both directions of a connection without a framing share.
 
-    unknown() is called when what is said first is none of the known protocols.
+    `unknown()` is called if the first bytes match none of the `known` protocols.
     """
 
     __slots__ = ("_found", "_known", "_unknown", "exchange")
@@ -105,12 +117,16 @@ class _Connection:
         self._found: Pair | None = None
 
     def decoder(self, data: bytes, answers: bool) -> Decoder:
-        """That of a direction which begins with `data`; whoever speaks first decides for both."""
+        """Return the decoder for a direction whose first bytes are `data`.
+
+        The side that sends first determines the protocol of both directions.
+        """
         if self._found is None:
             self._found = self._recognize(data, answers)
         return self._found[answers]
 
     def _recognize(self, data: bytes, answers: bool) -> Pair:
+        """Detect the protocol from the first bytes and return the decoders of both directions."""
         exchange = self.exchange
         if not answers and http1.START.match(data):
             exchange.calls = True
@@ -127,9 +143,9 @@ _UNSAID = Chunks()  # the decoder of a direction in which nothing was said yet
 
 
 class Framed:
-    """One direction with its decoder and its fallback to chunks.
+    """One direction of a stream, split into messages by a decoder.
 
-    report(why) is called once, when the decoder failed; from then on a message is what one send wrote.
+    If the decoder fails, `report(why)` is called once, and from then on each write is one message.
     """
 
     __slots__ = ("_ahead", "_at_once", "_decoder", "_known", "_report", "pending")
@@ -141,12 +157,13 @@ class Framed:
         self.pending = 0  # bytes of it that nobody was given
 
     def _use(self, decoder: Decoder) -> None:
+        """Switch to `decoder` and cache its optional fast paths."""
         self._decoder = decoder
         self._at_once: Whole | None = getattr(decoder, "whole", None)
         self._known: Mapping[bytes, Frame] = getattr(decoder, "known", _NONE_KNOWN)
 
     def whole(self, data: bytes) -> Frame | None:
-        """`data` as the message that it is, if nothing is incomplete and it is exactly one; else feed it."""
+        """Return `data` as a message if it is exactly one and nothing is buffered, else None."""
         if self.pending or self._ahead:
             return None
         frame = self._known.get(data)
@@ -158,12 +175,15 @@ class Framed:
             return None
 
     def feed(self, data: bytes) -> list[Frame]:
-        """Messages completed by `data`; with those of `part` and `rest` they are all bytes ever fed."""
+        """Add `data` to the stream and return the messages that it completes.
+
+        Together with the results of `part` and `rest`, these cover every byte that was fed.
+        """
         one = self.whole(data)
         return [one] if one is not None else self.goes_on(data)
 
     def goes_on(self, data: bytes) -> list[Frame]:
-        """`feed`, for what is known to be no whole message."""
+        """Do the same as `feed`, for data that is known not to be exactly one message."""
         try:
             frames = self._decoder.feed(data)
         except Exception as error:
@@ -171,12 +191,12 @@ class Framed:
         self.pending += len(data)
         if frames:
             if self._ahead:
-                frames = self._behind(frames)
+                frames = self._trim_emitted(frames)
             self.pending -= sum([len(frame.data) for frame in frames])
         return frames
 
-    def _behind(self, frames: list[Frame]) -> list[Frame]:
-        """What `part` has not given of messages: another decoder may see several where one was awaited."""
+    def _trim_emitted(self, frames: list[Frame]) -> list[Frame]:
+        """Remove from `frames` the leading bytes that `part` has already emitted."""
         found = []
         for label, data in frames:
             if self._ahead < len(data):
@@ -185,7 +205,7 @@ class Framed:
         return found
 
     def part(self) -> list[Frame]:
-        """What is incomplete, as a message of its own: whoever sends it waits before the rest of it."""
+        """Emit the incomplete message as a partial one, because its sender waits before sending more."""
         if not self.pending:
             return []
         pause = getattr(self._decoder, "pause", None)
@@ -199,28 +219,35 @@ class Framed:
         except Exception as error:
             return self._give_up(str(error) + raised_at(error))
         if known:
-            return self._give_up("a decoder changes its mind about bytes that it has seen")
+            return self._give_up(
+                "the decoder returned a message for bytes that it had treated as incomplete"
+            )
         part = left[self._ahead :]
         self._ahead, self.pending = len(left), 0
         return [Frame("part", part)]
 
     def rest(self) -> list[Frame]:
-        """What is incomplete, as one chunk: the stream ends here."""
+        """Return the incomplete remainder as one chunk, at the end of the stream."""
         left = self._decoder.rest()[self._ahead :]
         self._ahead = self.pending = 0
         return [Frame("chunk", left)] if left else []
 
     def _give_up(self, why: str) -> list[Frame]:
-        self._report(f"framing given up, events are chunks from here on: {why}")
+        """Report a decoder failure, fall back to one message per write, and return the buffered bytes."""
+        self._report(
+            f"the stream could not be split into messages, so each write is one event from now on: {why}"
+        )
         left = self.rest()
         self._use(Chunks())
         return left
 
 
 class RecognizedStream(Framed):
-    """One direction of a connection whose requests and responses belong together.
+    """One direction of a connection whose protocol can be detected from its first bytes.
 
-    exchange: what is known of them; None where the framing was given.  answers: which direction it is.
+    Attributes:
+        exchange: The HTTP state that pairs requests with responses; None if the framing was configured.
+        answers: True for the direction from the server to the client.
     """
 
     __slots__ = ("_connection", "answers", "exchange")
@@ -253,9 +280,10 @@ def streams(
     unknown: Callable[[], None] = lambda: None,
     known: Sequence[WireProtocol] = KNOWN,
 ) -> tuple[RecognizedStream, RecognizedStream]:
-    """Both directions of a connection; without `make` they are recognized.
+    """Create both directions of a connection; without `make`, the protocol is detected.
 
-    report(why): a framing was given up.  unknown(): what is said first is none of the known protocols.
+    `report(why)` is called if a decoder fails, and `unknown()` if the first bytes match none of the
+    `known` protocols.
     """
     asks: Decoder | _Connection
     answers: Decoder | _Connection
@@ -268,7 +296,7 @@ def streams(
 
 
 def shown(data: bytes) -> Any:
-    """A message for people: by its own reader, else HTTP by its parts, else `text_of`."""
+    """Decode a message for display: with its own reader if it has one, else as HTTP, else as text."""
     read = getattr(data, "read", None)
     if read is not None:
         return read(data)

@@ -1,11 +1,14 @@
-"""Network models by name: which of the messages in flight may arrive next.
+"""The simulated network: delivery orders, sockets, connections and their faults.
 
-fifo (`model.py`): the oldest message of every ordered pair (sender, receiver).  bag: every message.
-mailbox: the head of one inbox per receiver, in send order.  causal: a message whose causal predecessors
-to the same receiver have arrived; it carries what its sender knew to be under way, by matrix clocks
-(Birman, Schiper, Stephenson, TOCS 1991), so readiness is a comparison of counts.
+A network model decides which of the messages in flight may arrive next:
 
-Not here: cut links and nodes that are down (a message that reaches them is lost by the world).
+    fifo     the oldest message of each (sender, receiver) pair (model.py)
+    bag      any message
+    mailbox  the oldest message in each receiver's inbox
+    causal   any message whose causal predecessors to the same receiver have arrived
+
+Causal order uses matrix clocks (Birman, Schiper and Stephenson, TOCS 1991). Partitions and crashed
+nodes are handled by the world, which drops the messages that reach them.
 """
 
 from typing import TYPE_CHECKING

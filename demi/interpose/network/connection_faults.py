@@ -1,9 +1,7 @@
-"""What can happen to a message on its way, and who lets it: one class for all ways of intercepting.
+"""Apply faults to messages in flight, for all runtimes that use simulated connections.
 
-A connection is two lanes, so whatever happens to a message is a message taken out of a lane, and
-others put into it.
-
-Not here: which message it happens to, and when (`service_faults.py`).
+A connection is a pair of lanes, so every fault removes a message from a lane and possibly adds others.
+`service_faults.py` decides which message a fault applies to, and when.
 """
 
 from __future__ import annotations
@@ -26,38 +24,44 @@ from demi.machine.tcp import CONNECT, DATA, REFUSED
 
 
 class Connecting(Protocol):
-    """What is asked of a world of nodes that talk over connections."""
+    """The interface that `MessageActions` needs from a world whose nodes use connections."""
 
     def work(self, node: int, function: Callable[[], Any]) -> None:
-        """Do something at a node, and let it run until it waits."""
+        """Call `function` on a node, then let the node run until it blocks."""
 
     def later(self, node: int, seconds: float, function: Callable[[], Any]) -> None:
-        """Do something when so much time has passed at a node."""
+        """Call `function` on a node after `seconds` of that node's virtual time."""
 
 
 class MessageActions:
-    """What carries the messages of a world; see `Wire`."""
+    """Refuse, drop, delay, replace or duplicate messages in flight; implements `Wire`."""
 
     def __init__(self, world: Connecting, ports: Ports) -> None:
         self._world, self._ports, self._net = world, ports, ports.net
 
     def between(self, src: int, dst: int) -> Sequence[Event]:
+        """Return the delivery events of the messages in flight from `src` to `dst`."""
         return self._net.channel(dst, src)
 
     def packet(self, event: Event) -> WirePacket:
+        """Return the packet that a delivery event would deliver."""
         found: WirePacket = self._net.peek(event)
         return found
 
     def connects(self, packet: WirePacket) -> bool:
+        """Return whether a packet is a connection request."""
         return packet.op == CONNECT
 
     def datagram(self, packet: WirePacket) -> bool:
+        """Return whether a packet is a datagram."""
         return packet.op == DATAGRAM
 
     def way(self, event: Event) -> object:
+        """Return the lane that a message travels on."""
         return self._net.lane_of(event)
 
     def refuse(self, event: Event) -> None:
+        """Drop a message, and refuse its connection request or reset its connection."""
         packet, lane = self.packet(event), self._net.lane_of(event)
         self._net.drop(event)
         if packet.op == CONNECT and packet.args.answer:
@@ -67,23 +71,27 @@ class MessageActions:
 
     @staticmethod
     def _sever(lane: Lane) -> None:
+        """Reset both ends of a lane's connection."""
         lane.begin.severed()
         if lane.end is not None:
             lane.end.severed()
 
     def lose(self, event: Event) -> None:
+        """Drop a message in flight."""
         self._net.drop(event)
 
     def delay(self, event: Event, seconds: float) -> None:
+        """Hold back a message, and those behind it on its lane, for `seconds`."""
         lane = self._net.lane_of(event)
         self._hold(lane, lane.dst if self._ports.first else lane.src, seconds)
 
     def _hold(self, lane: Lane, node: int, seconds: float) -> None:
-        """Messages of a lane take longer; `node` counts the time."""
+        """Stop deliveries on a lane for `seconds`, measured by the clock of `node`."""
         self._net.hold(lane, DELAY)
         self._world.later(node, seconds, partial(self._net.unhold, lane, DELAY))
 
     def answer(self, event: Event, label: str, data: bytes) -> None:
+        """Drop a request and send the client `data` as the response instead."""
         packet, client = self.packet(event), self._net.lane_of(event).begin
         self._net.drop(event)
         if client.framing.exchange is not None:
@@ -92,9 +100,15 @@ class MessageActions:
         self._net.push(client.inn, _answer(packet, label, data))
 
     def replace(self, event: Event, label: str, data: bytes) -> None:
+        """Replace the content of a response in flight."""
         self._net.replace(event, _answer(self.packet(event), label, data))
 
     def halve(self, event: Event, seconds: float | None) -> None:
+        """Deliver only the first half of a message now.
+
+        The rest follows after `seconds`, or as an ordinary event if that is None. With 0, the
+        connection is reset instead.
+        """
         packet, lane = self.packet(event), self._net.lane_of(event)
         half = len(packet.data) // 2
         first, rest = packet.data[:half], packet.data[half:]
@@ -110,9 +124,11 @@ class MessageActions:
             self._sever(lane)
 
     def _arrives(self, lane: Lane, packet: WirePacket) -> None:
+        """Deliver a packet to the receiving end of a lane immediately."""
         self._world.work(lane.dst, partial(self._ports.arrive, lane, packet))
 
     def repeat(self, event: Event) -> None:
+        """Send a duplicate of a datagram or request."""
         packet = self.packet(event)
         if packet.op == DATAGRAM:
             self._net.push(self._net.lane_of(event), packet)
@@ -120,16 +136,21 @@ class MessageActions:
             self._ports.duplicate(event)
 
     def misdirect(self, src: int, dst: int, seconds: float) -> None:
+        """Mark the traffic from `src` to `dst` as misdirected for the next `seconds`."""
         self._net.misdirected[src, dst] = self._ports.now(src) + seconds
 
 
 def _answer(packet: WirePacket, label: str, data: bytes) -> WirePacket:
+    """Build a response packet with `data` for the call that `packet` belongs to."""
     read = getattr(data, "read", packet.read)
     return WirePacket(DATA, label, bytes(data), packet.call, RESPONSE, read)
 
 
 class ConnectionFaults(Pauses, ServiceFaults, Faults):
-    """All that may happen to nodes that talk over connections.  Their datagrams can be lost."""
+    """All faults of nodes that use connections: crashes, partitions, pauses and message faults.
+
+    Unlike in `Faults`, drops are allowed, because datagrams can be lost.
+    """
 
     __slots__ = ("_ports",)
 
@@ -141,4 +162,5 @@ class ConnectionFaults(Pauses, ServiceFaults, Faults):
 
     @property
     def _wire(self) -> MessageActions:  # type: ignore[override]
+        """The object that applies faults to messages in flight."""
         return MessageActions(self._world, self._ports)

@@ -1,6 +1,7 @@
-"""The UDP sockets of nodes: a datagram is a message, which may arrive in any order or not at all.
+"""Simulate the UDP sockets of nodes.
 
-Not here: who hears whom (`machine/udp.py`).
+Each datagram is a message that may arrive in any order or be lost. `machine/udp.py` decides which
+socket receives it.
 """
 
 from __future__ import annotations
@@ -17,12 +18,17 @@ DATAGRAM = "datagram"
 _UNNAMED = DATAGRAM, None
 UNREACHABLE = "unreachable"  # nobody has that port: what ICMP says to whoever is connected to it
 _Way = tuple[Lane, tuple[Address, Address, "DatagramSocket | None"], bool]
-"""Its lane; the `args` of a message: where it ends, its sender, and who is told if nobody is there; and: does
-it arrive at once?"""
+"""A route: its lane, the packet's `args` (destination, sender, socket to notify if unreachable),
+and whether delivery is immediate.
+"""
 
 
 class DatagramSocket(UdpSocket):
-    """A UDP socket of a node.  known: how to reach whom it has sent something."""
+    """A simulated UDP socket of a node.
+
+    Attributes:
+        known: The cached route to each address that it has sent to.
+    """
 
     __slots__ = ("host", "known", "outgoing", "wires")
 
@@ -33,11 +39,12 @@ class DatagramSocket(UdpSocket):
         self.outgoing: list[Any] | None = None  # see `StreamSocket`
 
     def wakes(self) -> None:
-        """Something has arrived: who waits for it may look."""
+        """Wake whatever waits for this socket, because a datagram or an error has arrived."""
         raise NotImplementedError
 
     def post(self, data: bytes, address: Address) -> None:
-        way = self._way(address)
+        """Send a datagram to an address whose route is not cached yet."""
+        way = self._route(address)
         if way is not None:
             self.known[address] = way
             self.send(data, address)
@@ -71,8 +78,8 @@ class DatagramSocket(UdpSocket):
             net.push(lane, packet)
         return size
 
-    def _way(self, address: Address) -> _Way | None:
-        """How to reach whom a program names so, as what, and what it sees of this socket; None: no way."""
+    def _route(self, address: Address) -> _Way | None:
+        """Compute the route to `address`, or return None if no node has that address."""
         host, wires = self.host, self.wires
         there = wires.numeric(host, address)
         index = wires.find(host, there)
@@ -86,12 +93,15 @@ class DatagramSocket(UdpSocket):
         return wires.net.datagrams(host.index, index), ends, near
 
     def hears(self, data: bytes, sender: Address) -> None:
-        """A datagram has come for this one."""
+        """Queue a datagram that has arrived for this socket."""
         self.buffer.append((data, sender))
         self.wakes()
 
     def unreachable(self, node: int) -> None:
-        """Nobody has the port there to which it is connected, and it will be told."""
+        """Report to this socket that nothing is bound to its peer's port on `node`.
+
+        Like an ICMP error, the report travels as a message unless the peer is local.
+        """
         wires = self.wires
         if node == self.host.index and not wires.inside:
             self.refused()
@@ -104,7 +114,7 @@ class DatagramSocket(UdpSocket):
         self.known.clear()
 
     def refused(self) -> None:
-        """It is told."""
+        """Set ECONNREFUSED as the socket's pending error and wake its waiters."""
         if not self.gone:
             self.error = ECONNREFUSED
             self.wakes()

@@ -14,11 +14,12 @@ from demi.interpose.network.model import Channels, Fifo, Network, Packet
 
 
 class Causal(Channels):
-    """A message may arrive when every message to the same receiver sent causally before it has.
+    """A network with causal delivery order.
 
-    Each node knows how many messages it believes were sent on every channel; a message carries that
-    matrix's column for its receiver, and the receiver waits until it has seen as many.  A message that is
-    lost teaches nobody: `_before` is what its receiver knew without it.
+    A message may arrive once all messages to the same receiver that causally precede it have arrived.
+    Each node keeps a matrix clock that counts the messages it knows were sent on every channel, and
+    each message carries a copy. A lost message must not advance its receiver's clock, so `_before`
+    keeps the previous value.
     """
 
     __slots__ = ("_before", "_known", "_nodes", "_stamps")
@@ -40,7 +41,7 @@ class Causal(Channels):
         return event
 
     def _ready(self, event: Event) -> bool:
-        """Nothing to the same receiver that this message's stamp knows of is still in flight."""
+        """Return whether no causal predecessor of this message to its receiver is still in flight."""
         _, dst, src, k = event
         stamp = self._stamps[event]
         for (to, sender), flight in self._flight.items():
@@ -67,10 +68,12 @@ class Causal(Channels):
         return packet
 
     def missed(self) -> None:
+        """Undo the receiver's clock update, because the message just taken was lost."""
         node, before = self._before
         self._known[node] = before
 
     def _leave(self, event: Event) -> Packet:
+        """Remove a message from the network and enable the messages that were waiting for it."""
         packet = self._flight[event[1], event[2]].pop(event[3])
         remove_sorted(self._enabled, event)
         for dst, src in self.channels():
@@ -81,6 +84,7 @@ class Causal(Channels):
         return packet
 
     def _listed(self, event: Event) -> bool:
+        """Return whether a delivery is in the list of enabled events."""
         at = bisect_left(self._enabled, event)
         return at < len(self._enabled) and self._enabled[at] == event
 
@@ -95,7 +99,10 @@ class Causal(Channels):
         del self._stamps[event]
 
     def order(self) -> object:
-        """Per node and per message: how many of those in flight on each channel must come before."""
+        """Return the ordering constraints for a state digest.
+
+        For each node and message, this counts the messages in flight on each channel that precede it.
+        """
         clocks = [*self._known, *[self._stamps[event] for event in sorted(self._stamps)]]
         return [
             {
@@ -118,7 +125,7 @@ class Causal(Channels):
 
 
 class Bag(Channels):
-    """Every message in flight, in any order."""
+    """An unordered network: any message in flight may arrive next."""
 
     __slots__ = ()
 
@@ -145,7 +152,7 @@ class Bag(Channels):
 
 
 class Mailbox(Channels):
-    """One inbox per node: messages arrive in the order in which they were sent, whoever sent them."""
+    """A network with one inbox per node: messages arrive in the order sent, across all senders."""
 
     __slots__ = ("_inbox",)
 
@@ -199,16 +206,16 @@ NETWORKS: dict[str, Callable[[list[Event], int, bool], Network]] = {
 
 
 def make_network(model: str, enabled: list[Event], nodes: int, lossy: bool) -> Network:
-    """The network of that name.  Raises TargetError for an unknown one."""
+    """Create the network model with the given name; raise TargetError if the name is unknown."""
     if model not in NETWORKS:
         raise TargetError(
             f"unknown network model {model!r}", remedy="known: " + ", ".join(sorted(NETWORKS))
         )
     if lossy and model != "fifo":
-        raise TargetError(f"lossy is a property of fifo channels, not of {model}")
+        raise TargetError(f"only the fifo network can be lossy, not {model}")
     return NETWORKS[model](enabled, nodes, lossy)
 
 
 def network_of(capabilities: Capabilities) -> str:
-    """`fifo`, `fifo lossy`, `bag`...: how reports name the model."""
+    """Return the name of the network model for reports, such as `fifo`, `fifo lossy` or `bag`."""
     return capabilities.network + (" lossy" if capabilities.lossy else "")

@@ -1,19 +1,18 @@
-"""Externals that were offered and are not yet taken, and the faults of nodes that talk over connections.
+"""Manage pending external events, and apply crashes, partitions and pauses to connected nodes.
 
-An external that was offered is an ordinary event, enabled while its precondition holds
-(a restart needs a node that is down), so the strategy decides when it happens and a replay that removed
-its cause finds it not enabled instead of failing.
+An offered external is an ordinary event that is enabled while its precondition holds; for example, a
+restart needs a node that is down. The strategy therefore decides when it happens, and a replay that has
+removed its cause finds it disabled instead of failing.
 
-A cut of both ways ends the connections (each end is told by its own notice), while a cut of one way only
-stalls that direction: TCP does not lose the middle of a stream.
+A two-way partition resets the connections, and each end is notified by a separate message. A one-way
+partition only stalls that direction, because TCP never loses the middle of a stream.
 
-Pauses: a machine that is suspended, a program that collects garbage for ten seconds and a message that
-arrives late are the same to the node, whose clock has moved and which has done nothing; so one input is
-enough for all of them.  `ext:pause(n1)` holds a node back until `ext:resume(n1)`.  Where each node has a
-clock of its own (`free` timers), `ext:pause(n1)` with args `{"seconds": 10}` is the whole pause in one event:
-what the others do meanwhile are the events before and after it.
+A pause stands for a suspended machine, a long garbage collection or a late message: in each case the
+node's clock advances while the node does nothing. `ext:pause(n1)` holds a node until `ext:resume(n1)`.
+Under `free` timers, where each node has its own clock, `ext:pause(n1)` with the args `{"seconds": 10}`
+is a whole pause in one event.
 
-Not here: generating externals (`demi/fuzzer`), what each does to the nodes of a world (its own `faults.py`).
+`demi/fuzzer` generates externals, and each runtime's `faults.py` applies them to its nodes.
 """
 
 from __future__ import annotations
@@ -31,31 +30,41 @@ from demi.machine.disk import CRASHES
 
 
 class FaultyHost(Protocol):
-    """What offering needs of a world.  events: its sorted list of enabled events."""
+    """The interface that `ExternalEvents` needs from a world."""
 
     @property
-    def names(self) -> Sequence[str]: ...
+    def names(self) -> Sequence[str]:
+        """The node names, by index."""
+        ...
+
     @property
-    def index(self) -> Mapping[str, int]: ...
+    def index(self) -> Mapping[str, int]:
+        """The index of each node name."""
+        ...
+
     @property
-    def events(self) -> list[Event]: ...
+    def events(self) -> list[Event]:
+        """The world's sorted list of enabled events."""
+        ...
 
     def channels(self) -> Sequence[tuple[int, int]]:
-        """(receiver, sender) of every channel with a message in flight, sorted."""
+        """Return the sorted (receiver, sender) pairs of the channels with a message in flight."""
 
     def input(self, external: External) -> Any:
-        """The message of an INJECT.  Raises TargetError for an unknown input."""
+        """Build the message that an INJECT external delivers; raise TargetError for an unknown input."""
 
 
 def _number(event: Event) -> int:
+    """Return the position of an external's event in the order of offers."""
     return event[2]
 
 
 class ExternalEvents:
-    """The externals offered to one world and not yet taken.
+    """The external events that were offered to a world and have not happened yet.
 
-    watching: True while some offered external depends on what is in flight, so that the world
-    refreshes after every step.
+    Attributes:
+        watching: True while a pending external depends on the messages in flight, so that the world
+            must call `refresh` after every step.
     """
 
     __slots__ = ("_all", "_nodes", "_open", "_world", "watching")
@@ -68,16 +77,20 @@ class ExternalEvents:
         self.watching = False
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
-        """Add externals; returns their events."""
+        """Validate and add externals, and return their events."""
         first = len(self._all)
         for external in externals:
             nodes = tuple(self._resolve(external))
             if external.kind == Kind.INJECT:
                 if to_json(external.args) != external.args:
                     raise TargetError(
-                        "the args of an input must be plain JSON, to be the same after a trace",
+                        "the args of an input must be plain JSON, so that a trace can store "
+                        "them unchanged",
                         where=external.id,
-                        remedy="lists instead of tuples, text as keys; inputs= may build any message",
+                        remedy=(
+                            "use lists instead of tuples and strings as keys; `inputs=` can "
+                            "build any message from them"
+                        ),
                     )
                 self._world.input(external)  # an unknown input is refused now
             event = (int(external.kind), nodes[0], len(self._all), 0)
@@ -88,6 +101,7 @@ class ExternalEvents:
         return sorted([event for event in self._open if event[2] >= first], key=_number)
 
     def _resolve(self, external: External) -> list[int]:
+        """Return the indexes of an external's nodes; raise TargetError if they are invalid."""
         want = 2 if external.kind in (Kind.CUT, Kind.HEAL, Kind.DROP, Kind.DUPLICATE) else 1
         if len(external.nodes) != want:
             raise TargetError(
@@ -103,24 +117,25 @@ class ExternalEvents:
         return [self._world.index[name] for name in external.nodes]
 
     def withdraw(self, event: Event) -> None:
-        """Take an offered external back."""
+        """Remove a pending external."""
         if self._open.pop(event, False):
             remove_sorted(self._world.events, event)
 
     def external(self, event: Event) -> External:
+        """Return the external that an event stands for."""
         found = self._all[event[2]]
         return replace(found, among=()) if found.among else found  # who repeats it means this link
 
     def waiting(self) -> list[str]:
-        """Ids of what is offered and not taken, sorted."""
+        """Return the sorted ids of the pending externals."""
         return sorted([self._all[event[2]].id for event in self._open]) if self._open else []
 
     def open(self) -> list[External]:
-        """What is offered and not taken, in the order of the offers."""
+        """Return the pending externals in the order they were offered."""
         return [self._all[event[2]] for event in self._open]
 
     def refresh(self) -> None:
-        """Bring the enabled list up to date with the preconditions."""
+        """Enable or disable each pending external according to its precondition."""
         enabled = self._world.events
         self.watching = False
         astray = []
@@ -138,7 +153,7 @@ class ExternalEvents:
             self._follow(event)
 
     def _follow(self, event: Event) -> None:
-        """A fault that may happen at any link goes to the next one where it can."""
+        """Move a fault that may apply to any link to the next link where its precondition holds."""
         kind, _, number, _ = event
         external, here = self._all[number], self._nodes[number]
         names, among = self._world.names, {self._world.index[name] for name in external.among}
@@ -163,72 +178,77 @@ class ExternalEvents:
         self._all[number], self._nodes[number] = external, here
 
     def _links(self, event: Event) -> frozenset[tuple[int, int]]:
-        """The directions that a cut or its end names."""
+        """Return the (source, destination) directions that a cut or heal applies to."""
         first, second = self._nodes[event[2]]
         both = not self._all[event[2]].one_way
         return frozenset([(first, second), (second, first)] if both else [(first, second)])
 
     def _holds(self, event: Event) -> bool:
-        """Does the precondition of an offered event hold?"""
+        """Return whether the precondition of a pending external holds."""
         raise NotImplementedError
 
     def take(self, event: Event) -> None:
-        """Run an enabled external."""
+        """Execute an enabled external."""
         raise NotImplementedError
 
     def save(self) -> object:
-        """Immutable copy."""
+        """Return a snapshot of the pending externals for a checkpoint."""
         return tuple(self._all), tuple(self._nodes), dict(self._open), self.watching
 
     def load(self, saved: Any) -> None:
-        """Return to a copy; the world restores its enabled list."""
+        """Restore a snapshot from `save`; the world restores its enabled events itself."""
         every, nodes, opened, self.watching = saved
         self._all, self._nodes, self._open = list(every), list(nodes), dict(opened)
 
 
 NO_START = {
-    Kind.START: "nodes start by themselves; use a restart",
+    Kind.START: "nodes start automatically; use a restart instead",
 }
 
 
 class Connected(FaultyHost, Protocol):
-    """What the faults need of a world: its nodes and the links between them, by index.
-
-    held: directions (a, b) whose messages wait.  cut: pairs without a connection, lower index first.
-    """
+    """The interface that `Faults` needs from a world: its nodes and their links, by index."""
 
     @property
-    def held(self) -> set[tuple[int, int]]: ...
+    def held(self) -> set[tuple[int, int]]:
+        """The directions (a, b) whose messages are held back by a one-way partition."""
+        ...
+
     @property
-    def cut(self) -> set[tuple[int, int]]: ...
+    def cut(self) -> set[tuple[int, int]]:
+        """The partitioned pairs of nodes, lower index first."""
+        ...
 
     def alive(self, node: int) -> bool:
-        """Is the node up?"""
+        """Return whether the node is up."""
 
     def inject(self, node: int, external: External) -> None:
-        """Hand an input to a node that is up."""
+        """Deliver an input to a node that is up."""
 
     def stop(self, node: int) -> None:
-        """The process is gone."""
+        """Crash a node."""
 
     def boot(self, node: int) -> None:
-        """A new process on what the old one left."""
+        """Start a node again with the durable state that it left."""
 
     def sever(self, a: int, b: int, one_way: bool) -> None:
-        """End the connections of a pair, or hold the direction from a to b."""
+        """Partition two nodes: reset their connections, or if `one_way`, hold messages from a to b."""
 
     def mend(self, a: int, b: int, one_way: bool) -> None:
-        """Let them connect again, or release the messages that waited."""
+        """Heal a partition: allow connections again, or release the messages that were held."""
 
 
 class Faults(ExternalEvents):
-    """`ExternalEvents` for nodes that talk over connections.  what: the system, as an error names it."""
+    """The crashes, restarts, partitions and inputs of nodes that use connections.
+
+    `what` names the kind of system in error messages.
+    """
 
     __slots__ = ("_system", "_what")
 
     refused: ClassVar[Mapping[Kind, str]] = {
         **NO_START,
-        Kind.DROP: "a connection does not lose single messages; use a cut",
+        Kind.DROP: "a connection cannot lose a single message; use a cut instead",
     }
 
     def __init__(self, world: Connected, what: str) -> None:
@@ -244,7 +264,9 @@ class Faults(ExternalEvents):
                     remedy=self.refused[external.kind],
                 )
             if len(set(external.nodes)) < len(external.nodes):
-                raise TargetError("a link has two different ends", where=external.id)
+                raise TargetError(
+                    "the two ends of a link must be different nodes", where=external.id
+                )
         return super().offer(externals)
 
     def _holds(self, event: Event) -> bool:
@@ -277,6 +299,7 @@ class Faults(ExternalEvents):
         self.refresh()
 
     def _kill(self, node: int) -> None:
+        """Crash a node."""
         self._system.stop(node)
 
 
@@ -285,7 +308,7 @@ TURNS_MAX = 100_000  # of one event, after which it may be interrupted
 
 
 def turns_of(external: External, key: str = "turns") -> int:
-    """The `turns` of an interruption's args, or its `workers`.  Raises TargetError for what is no number."""
+    """Return the count under `key` in an interrupt's args; raise TargetError if it is invalid."""
     given = external.args.get(key, 1) if isinstance(external.args, dict) else 1
     if type(given) is not int or not 0 < given <= TURNS_MAX:
         raise TargetError(
@@ -300,20 +323,25 @@ DURATIONS_MAX = 64  # that one run remembers
 
 
 class Pausing(Protocol):
-    """What pauses need of a world.  paused: nodes that take no steps.  current: the step being taken."""
+    """The interface that `Pauses` needs from a world.
+
+    Attributes:
+        current: The step being executed.
+        paused: The nodes that currently take no steps.
+    """
 
     current: Step
     paused: set[int]
 
     def alive(self, node: int) -> bool:
-        """Is the node up?"""
+        """Return whether the node is up."""
 
     def late(self, node: int, seconds: float | None) -> None:
-        """So much time has passed for a node, or None: as much as for the others."""
+        """Advance a node's clock by `seconds`, or with None, catch it up with the other nodes."""
 
 
 class Pauses(ExternalEvents):
-    """The externals of a world whose nodes can be paused; put before the class that knows the others."""
+    """A mixin that adds pausing and resuming nodes; list it before the other `ExternalEvents` bases."""
 
     __slots__ = ()
     _world: Any
@@ -323,7 +351,7 @@ class Pauses(ExternalEvents):
         for external in externals:
             if external.label == PAUSE and seconds_of_pause(external) and timers != "free":
                 raise TargetError(
-                    f"a pause of so many seconds needs free timers, not {timers}",
+                    f"a pause with a duration needs the `free` timer policy, not {timers}",
                     where=external.id,
                     remedy="leave the seconds out, and end the pause with demi.resume(...)",
                 )
@@ -360,7 +388,10 @@ class Pauses(ExternalEvents):
 
 
 def seconds_of_pause(external: External) -> float:
-    """How long a pause is; 0 for one that a `resume` ends.  Raises TargetError for anything but a number."""
+    """Return the duration of a pause, or 0 for one that lasts until a `resume`.
+
+    Raises TargetError if the duration is not a non-negative number.
+    """
     args = external.args or {}
     given = args.get("seconds", 0.0) if isinstance(args, dict) else None
     if isinstance(given, bool) or not isinstance(given, int | float) or given < 0:
@@ -369,5 +400,5 @@ def seconds_of_pause(external: External) -> float:
 
 
 def awake(events: Sequence[Event], paused: set[int]) -> list[Event]:
-    """The events that may happen while some nodes are paused: what the outside does, and the others' own."""
+    """Filter out the deliveries and timers of paused nodes; external events always remain."""
     return [one for one in events if one[1] not in paused or one[0] > Kind.TIMER]

@@ -16,7 +16,11 @@ NVAL = 32
 
 
 class NodeHost:
-    """The address, random stream and history of one node. clock: the index of its clock."""
+    """The address, random stream and input history of one node.
+
+    Attributes:
+        clock: The index of the clock that the node uses.
+    """
 
     runnable: Collection[object] = ()
     """The threads that could run now. A node of processes has none between two steps."""

@@ -1,7 +1,6 @@
-"""What all worlds of unmodified programs have in common: asyncio services, threads and processes.
+"""Share the external-event handling of the asyncio, thread and process worlds.
 
-Such a program begins and ends as a whole, and cannot be copied in between.  Not here: what the outside may do
-to it (`faults.py`), what lies between nodes (`world.py`, `ports.py`).
+These worlds run unmodified programs, which cannot be checkpointed in the middle of a run.
 """
 
 from __future__ import annotations
@@ -14,16 +13,16 @@ from demi.interpose.network.faults import Faults
 
 
 class Lifecycle:
-    """The part of a world whose nodes are programs that the outside starts, stops and gives inputs."""
+    """A mixin for worlds whose nodes are programs that external events start, stop and feed."""
 
     _outside: Faults
 
     def allowed(self, event: Event) -> bool:
-        """May it happen now?"""
+        """Return whether the event is enabled."""
         raise NotImplementedError
 
     def take(self, event: Event) -> Step:
-        """`step` for an event known to be enabled."""
+        """Execute an event that is known to be enabled."""
         raise NotImplementedError
 
     def step(self, event: Event) -> Step:
@@ -39,8 +38,10 @@ class Lifecycle:
         return self._outside.external(event)
 
     def checkpoint(self) -> object:
-        """None: re-execution is exact, and a copy of running threads or coroutines is not."""
-        raise NotImplementedError("running programs cannot be copied; run the schedule again")
+        """Raise NotImplementedError, because running threads and coroutines cannot be copied."""
+        raise NotImplementedError(
+            "a running program cannot be checkpointed; run the schedule again instead"
+        )
 
     def restore(self, saved: object) -> None:
         self.checkpoint()

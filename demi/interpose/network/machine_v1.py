@@ -1,6 +1,7 @@
-"""What the network of programs and processes did in machine 1, for traces of that time; see `Rules`.
+"""Reproduce the network behaviour of machine version 1, so that its traces still replay.
 
-A node that was gone, and a connection that was over, answered nothing: what arrived there was lost.
+In that version, a crashed node or a closed connection sent no reset: packets that arrived there were
+silently lost. See `Rules`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from demi.machine.tcp import (
 
 
 class SilentMachine(MachinePorts):
-    """A port was taken by who listened there, whatever the address."""
+    """The ports of a node in machine version 1, where a listener took its port on all addresses."""
 
     __slots__ = ()
     lax = True
@@ -43,7 +44,7 @@ class SilentMachine(MachinePorts):
 
 
 class SilentSocket(NodeSocket):
-    """Writes to a peer that was gone were lost, and unread bytes were forgotten."""
+    """A TCP socket in machine version 1, where writes to a closed peer were silently lost."""
 
     __slots__ = ()
 
@@ -96,7 +97,7 @@ class SilentSocket(NodeSocket):
 
 
 class SilentPorts(NodePorts):
-    """Whoever lost a link, or a peer, was told by a reset."""
+    """The network of machine version 1, where a partition or crash reset both ends of a connection."""
 
     def machine(self, host: Any) -> MachinePorts:
         made = SilentMachine(
@@ -124,7 +125,7 @@ class SilentPorts(NodePorts):
         self._break(a, b)
 
     def _break(self, a: int, b: int) -> None:
-        """The connections of two nodes end."""
+        """Reset all connections between two nodes."""
         one, other = self.kernel.hosts[a], self.kernel.hosts[b]
         one.past.append(("broken", other.name))
         other.past.append(("broken", one.name))
@@ -142,12 +143,13 @@ class SilentPorts(NodePorts):
 
     @staticmethod
     def _between(host: Any, nodes: set[int]) -> Iterable[Any]:
-        """The ends of clients."""
+        """Yield the client ends that `host` has of connections between the two `nodes`."""
         for end in host.machine.connections:
             if {end.out.src, end.out.dst} == nodes and not end.framing.answers:
                 yield end
 
     def _reset(self, end: Any) -> None:
+        """Send a reset to one end of a connection, unless it is down or already has one."""
         told = any(self.net.flight[one].op == RESET for one in self.net.on(end.inn))
         if end.host.up and not (end.lost or told or end.out.deaf):
             end.severed()

@@ -1,19 +1,19 @@
-"""The protocol of network models, what most of them share, the usual one (fifo), and timer policies.
+"""Define the interface of network models, the default FIFO model, and timer policies.
 
-A model is only a rule for which sent messages are *enabled*, so the world keeps one sorted
-list of enabled events and each model adds to it and takes from it as messages come and go; the work per
-delivery does not grow with what is pending.
+A model is a rule for which sent messages are enabled. The world keeps one sorted list of enabled
+events, and the model updates it as messages come and go, so the cost of a delivery does not grow with
+the number of pending messages.
 
-*fifo*: the oldest message of every ordered pair (sender, receiver) may arrive, so a channel has one enabled
-event, and its successor takes the same place in the canonical order.  A *lossy* fifo lets a later message be
-taken: the older ones it overtakes are lost, order is kept.
+In the FIFO model, the oldest message of each (sender, receiver) pair may arrive. A lossy FIFO also lets
+a later message arrive, and the older ones that it overtakes are lost.
 
-*Timer policies* say which armed timers may fire next.  free: any armed timer (as DEMi).  bounded(h): a timer
-due within h seconds of now may overtake messages; several can, one after the other.  ordered: the earliest
-deadline, and only when no message can be delivered.  Under free each node has its own clock, so a
-firing touches one node only; under the others there is one clock.  Every trace states the policy.
+A timer policy says which armed timers may fire next. Every trace records its policy:
 
-Not here: the rules of the other models (`network/__init__.py`), what firing does.
+    free        any armed timer, as in DEMi; each node has its own clock
+    bounded(h)  timers due within h seconds may overtake messages; one clock
+    ordered     the earliest timer, once no message can be delivered; one clock
+
+The other network models are in `delivery.py`.
 """
 
 from __future__ import annotations
@@ -33,57 +33,63 @@ from demi.interpose.canonical import canonical
 DELIVER = int(Kind.DELIVER)
 Packet = Any
 Mark = Callable[[Packet], bytes]
-"""The digest of a message, 16 bytes."""
+"""A function that returns the 16-byte digest of a message."""
 
 
 class Network(Protocol):
-    """Messages in flight.  `enabled` is the world's sorted list, shared and kept up to date."""
+    """A network model: it holds the messages in flight and decides which may arrive next.
+
+    It keeps its deliveries up to date in the world's sorted list of enabled events.
+    """
 
     def push(self, src: int, dst: int, packet: Packet) -> Event:
-        """A message enters; returns its delivery event."""
+        """Add a sent message and return its delivery event."""
 
     def take(self, event: Event, lost: list[Event]) -> Packet:
-        """A message arrives: remove and return it; what it overtakes goes to `lost`."""
+        """Remove and return a message for delivery; the messages that it overtakes are added to `lost`."""
 
     def missed(self) -> None:
-        """The newest message was taken, and its receiver did not get it."""
+        """Note that the message just taken did not reach its receiver."""
 
     def allowed(self, event: Event) -> bool:
-        """May this delivery happen now?"""
+        """Return whether this delivery may happen now."""
 
     def peek(self, event: Event) -> Packet:
-        """The content of a message in flight; KeyError when it is not."""
+        """Return a message in flight without removing it; raise KeyError if it is not in flight."""
 
     def channel(self, dst: int, src: int) -> list[Event]:
-        """Messages in flight on one channel, oldest first."""
+        """Return the delivery events of the messages in flight on one channel, oldest first."""
 
     def channels(self) -> list[tuple[int, int]]:
-        """(dst, src) of the channels that are not empty, sorted."""
+        """Return the sorted (dst, src) pairs of the non-empty channels."""
 
     def contents(self) -> list[tuple[int, int, list[Packet]]]:
-        """(dst, src, packets, oldest first) of the channels that are not empty, sorted."""
+        """Return (dst, src, packets from oldest to newest) for each non-empty channel, sorted."""
 
     def duplicate(self, event: Event) -> Event:
         """Send the same content once more on the same channel; returns the copy's event."""
 
     def drop(self, event: Event) -> None:
-        """Lose a message in flight."""
+        """Drop a message in flight."""
 
     def order(self) -> object:
-        """What decides the order of arrival besides the contents of each channel; for digests."""
+        """Return any state besides the channel contents that affects delivery order, for digests."""
 
     def digests(self, mark: Mark) -> list[bytes]:
-        """What is in flight and decides the order of arrival, in parts that tell where they end."""
+        """Return self-delimiting byte strings that describe the network's state, for a state digest."""
 
     def save(self) -> object:
-        """Immutable copy of everything but `enabled`."""
+        """Return a snapshot of the network, without the list of enabled events."""
 
     def load(self, saved: Any) -> None:
-        """Return to a copy; the world restores `enabled` afterwards."""
+        """Restore a snapshot from `save`; the world restores its enabled events afterwards."""
 
 
 class Channels:
-    """What the other models share: per channel (dst, src) an ordered dict of k -> packet in flight."""
+    """The base of the non-FIFO network models.
+
+    For each channel (dst, src), it stores the packets in flight by sequence number.
+    """
 
     __slots__ = ("_enabled", "_flight", "_total")
 
@@ -93,6 +99,7 @@ class Channels:
         self._total: dict[tuple[int, int], int] = {}
 
     def _enter(self, src: int, dst: int, packet: Packet) -> tuple[Event, dict[int, Packet]]:
+        """Store a sent packet and return (its delivery event, the packets in flight on its channel)."""
         key = (dst, src)
         flight = self._flight.get(key)
         if flight is None:
@@ -104,7 +111,7 @@ class Channels:
         return (DELIVER, dst, src, k), flight
 
     def missed(self) -> None:
-        """See `Network`; what may arrive next does not depend on it."""
+        """Do nothing, because a lost message does not affect the delivery order in this model."""
 
     def peek(self, event: Event) -> Packet:
         return self._flight[event[1], event[2]][event[3]]
@@ -128,6 +135,7 @@ class Channels:
         return [*parts, canonical(self.order()).encode()]
 
     def _in_flight(self, event: Event) -> bool:
+        """Return whether the message of a delivery event is still in flight."""
         flight = self._flight.get((event[1], event[2]))
         return flight is not None and event[3] in flight
 
@@ -142,7 +150,7 @@ class Channels:
 
 
 def part_of(dst: int, src: int, packets: Sequence[Packet], mark: Mark) -> bytes:
-    """One channel in a digest: its ends and length, then its messages."""
+    """Encode one channel for a state digest: its ends, its length and the digests of its messages."""
     return b"%d %d %d " % (dst, src, len(packets)) + b"".join([mark(packet) for packet in packets])
 
 
@@ -152,7 +160,12 @@ DELIVERY_SECONDS = 0.0005  # virtual time a step takes: small against any timeou
 
 @dataclass(frozen=True, slots=True)
 class TimerPolicy:
-    """word: free, bounded or ordered.  horizon: seconds, for bounded."""
+    """The rule for which armed timers may fire next.
+
+    Attributes:
+        word: `free`, `bounded` or `ordered`.
+        horizon: For `bounded`, how many seconds ahead a timer may be due and still overtake messages.
+    """
 
     word: str
     horizon: float = 0.0
@@ -162,7 +175,7 @@ class TimerPolicy:
 
 
 def parse_policy(text: str) -> TimerPolicy:
-    """`free`, `ordered` or `bounded(0.25)`.  Raises TargetError otherwise."""
+    """Parse a timer policy such as `free`, `ordered` or `bounded(0.25)`; raise TargetError if invalid."""
     if text in ("free", "ordered"):
         return TimerPolicy(text)
     match = re.fullmatch(r"bounded\((\d+(?:\.\d+)?)\)", text)
@@ -178,7 +191,10 @@ _NAMES: dict[int, str] = {}
 
 
 def timer_slot(name: str) -> int:
-    """The slot of a timer name in events: independent of the order in which names appear."""
+    """Return the integer that stands for a timer name in events.
+
+    It is a hash of the name, so it does not depend on the order in which names appear.
+    """
     slot = _SLOTS.get(name)
     if slot is None:
         if not (isinstance(name, str) and valid_label(name)):
@@ -188,25 +204,27 @@ def timer_slot(name: str) -> int:
         slot = crc32(name.encode())
         other = _NAMES.setdefault(slot, name)
         if other != name:
-            raise ContractError(f"timers {other!r} and {name!r} share a slot", remedy="rename one")
+            raise ContractError(
+                f"the timer names {other!r} and {name!r} have the same hash", remedy="rename one"
+            )
         _SLOTS[name] = slot
     return slot
 
 
 TURN = timer_slot(NEXT_TURN)
-"""A node that was stopped between two turns of its event loop goes on, as an event in this slot."""
+"""The timer slot of the event that resumes a node stopped between two event loop iterations."""
 _TURNS = {TURN}
 
 
 def turn_slot(name: str) -> int:
-    """`timer_slot` of a thread that goes on because another one woke it, which is no timer of the program."""
+    """Return the timer slot for resuming a woken thread, and register it as not a real timer."""
     slot = timer_slot(name)
     _TURNS.add(slot)
     return slot
 
 
 def is_continuation(event: Event) -> bool:
-    """Does a node only go on with what an earlier event began?  It is in the place of a timer."""
+    """Return whether a timer event only resumes work that an earlier event began."""
     return event[0] == TIMER and event[2] in _TURNS
 
 
@@ -215,9 +233,9 @@ Armed = dict[tuple[int, int], tuple[int, str, float]]
 
 
 def may_fire(policy: TimerPolicy, armed: Armed, now: float, deliveries: bool) -> list[Event]:
-    """The enabled timer events under an ordered or bounded policy, sorted.
+    """Return the sorted timer events that an `ordered` or `bounded` policy enables.
 
-    deliveries: some message can be delivered now.
+    `deliveries` says whether any message can be delivered now.
     """
     if not armed:
         return []
@@ -236,7 +254,13 @@ def may_fire(policy: TimerPolicy, armed: Armed, now: float, deliveries: bool) ->
 
 
 class Flight:
-    """A channel as it was at some moment.  part: of it in a digest; None while nobody has asked."""
+    """An immutable snapshot of one FIFO channel.
+
+    Attributes:
+        items: The (sequence number, packet) pairs in flight.
+        total: The number of messages ever sent on the channel.
+        part: The channel's part of the state digest, computed on demand.
+    """
 
     __slots__ = ("items", "part", "total")
 
@@ -247,9 +271,9 @@ class Flight:
 
 
 class Fifo:
-    """The oldest message of every channel; one queue of (k, packet) per ordered pair of nodes.
+    """A FIFO network: only the oldest message of each ordered pair of nodes may arrive.
 
-    What checkpoints and digests say of a channel is kept until a message enters or leaves it.
+    Each channel's snapshot and digest are cached until a message enters or leaves it.
     """
 
     __slots__ = ("_enabled", "_kept", "_lossy", "_nodes", "_queues", "_total", "_used")
@@ -297,7 +321,7 @@ class Fifo:
         return packet
 
     def missed(self) -> None:
-        """See `Network`; what may arrive next does not depend on it."""
+        """Do nothing, because a lost message does not affect the delivery order in this model."""
 
     def allowed(self, event: Event) -> bool:
         queue, k = self._queues[event[1] * self._nodes + event[2]], event[3]
@@ -354,14 +378,14 @@ class Fifo:
         return ()
 
     def _flight(self, at: int) -> Flight:
-        """A channel as it is now."""
+        """Return the current snapshot of channel number `at`, from the cache if possible."""
         kept = self._kept[at]
         if kept is None:
             kept = self._kept[at] = Flight(tuple(self._queues[at]), self._total[at])
         return kept
 
     def digests(self, mark: Mark) -> list[bytes]:
-        """See `Network`; only a channel that changed since the last time is looked into."""
+        """Return the digest part of each non-empty channel, recomputing only those that changed."""
         nodes, kept = self._nodes, self._kept
         parts = []
         for kind, dst, src, _ in self._enabled:
@@ -378,7 +402,7 @@ class Fifo:
         return self._used[:], [self._kept[at] or self._flight(at) for at in self._used]
 
     def load(self, saved: Any) -> None:
-        """What did not change since that checkpoint stays as it is."""
+        """Restore a snapshot from `save`, touching only the channels that have changed since."""
         used, flights = saved
         kept, queues, total = self._kept, self._queues, self._total
         if used != self._used:

@@ -1,11 +1,10 @@
-"""The network of nodes whose threads wait in their calls: those of programs and of processes.
+"""Connect the nodes of the thread and process runtimes, whose socket calls can block.
 
-A thread that finds nothing is put on a list of the socket, and whatever changes the socket wakes
-it, so a call is asked again until it has an answer; the sockets themselves never wait.
+Sockets never block themselves. A thread that would block registers with the socket, is woken by any
+change to it, and retries its call.
 
-What a node sends in a step, it sends for the call for which something arrived: the request itself, or
-something on a connection that was used to serve it.  A server is asked for a connection by a message of its
-own, and what travels within a node arrives at once.  Not here: what runs a node.
+What a node sends during a step is attributed to the request it is serving. A connection request is a
+separate message, and traffic within a node arrives immediately.
 """
 
 from __future__ import annotations
@@ -41,10 +40,11 @@ FIRST_PORT = 49_153
 
 
 class NodeSocket(StreamSocket):
-    """A TCP socket of a node.  watch, seats, timeout: see `Waitable`.
+    """A TCP socket of a thread or process node; see `Waitable` for `watch`, `seats` and `timeout`.
 
-    serving: the id of the call in which its program uses it.  asked has for each call that it made the one
-    that it was made for.
+    Attributes:
+        serving: The id of the call that the program is serving when it uses this socket.
+        asked: For each call made on this socket, the id of the call that it was made for.
     """
 
     __slots__ = ("seats", "serving", "timeout", "watch")
@@ -100,7 +100,7 @@ class NodeSocket(StreamSocket):
 
 
 class NodeDatagrams(DatagramSocket):
-    """A UDP socket of a node.  watch, seats, timeout: see `Waitable`."""
+    """A UDP socket of a thread or process node; see `Waitable` for `watch`, `seats` and `timeout`."""
 
     __slots__ = ("seats", "timeout", "watch")
     serving = ""
@@ -116,7 +116,10 @@ class NodeDatagrams(DatagramSocket):
 
 
 class InputLines:
-    """The standard input of a program, as who hears what others print for its node: at port 0."""
+    """A program's standard input, acting as a datagram socket on port 0.
+
+    It receives the lines that other programs print for this node.
+    """
 
     local = remote = "", 0  # it has no address, so it is asked what it wants
     connected = shares = apart = False
@@ -132,10 +135,13 @@ class InputLines:
 
 
 class NodePorts(Ports):
-    """`Ports` for such nodes.  kernel: has the nodes, and knows who waits.
+    """The network of nodes whose socket calls can block; see `Ports`.
 
-    report(why): is told what whoever runs the programs should know.  one_machine: the nodes share their
-    loopback, so whoever listens there takes what any of them sends to `localhost`.
+    Attributes:
+        kernel: Holds the nodes and wakes their waiting threads.
+        report: Receives warnings for the user.
+        one_machine: Whether all nodes share one loopback interface, so that `localhost` reaches
+            whichever node listens on the port.
     """
 
     first = inside = False
@@ -154,23 +160,24 @@ class NodePorts(Ports):
         self._requests: dict[str, int] = {}  # call, or name of a node -> those that it sent
 
     def _up(self, node: int) -> Any:
+        """Return the host of a node if it is up, else None."""
         host = self.kernel.hosts[node]
         return host if host.up else None
 
     def new_call(self, parent: str) -> str:
-        """The id of a request that a call made, or a node by itself."""
+        """Return a new call id below `parent`, which is a call id or a node name."""
         self._requests[parent] = count = self._requests.get(parent, 0) + 1
         return f"{parent}/{count}"
 
     # ---- machines
 
     def begins(self, host: Any) -> None:
-        """A node has been switched on."""
+        """Give a node that has just started a fresh set of ports and make it reachable."""
         host.machine = self.starts(self.machine(host), host.index)
         self.switch_on(host.index)
 
     def machine(self, host: Any) -> MachinePorts:
-        """The addresses and ports of a node that starts."""
+        """Create the addresses and ports of a starting node."""
         return MachinePorts(
             (host.address,), self.leaves, changed=self.kernel.notify_waiters,
             now=partial(self.kernel.now, host), make=partial(NodeSocket, host=host, wires=self),
@@ -178,13 +185,13 @@ class NodePorts(Ports):
         )  # fmt: skip
 
     def stream(self, host: Any) -> NodeSocket:
-        """A new TCP socket."""
+        """Create a TCP socket on a host."""
         made: Any = host.machine.make(host.machine)
         found: NodeSocket = made
         return found
 
     def datagrams(self, host: Any) -> NodeDatagrams:
-        """A new UDP socket."""
+        """Create a UDP socket on a host."""
         return NodeDatagrams(host.machine, host, self)
 
     def dies(self, host: Any, off: bool) -> None:
@@ -194,7 +201,7 @@ class NodePorts(Ports):
     # ---- who finds whom
 
     def named(self, host: Any, name: str) -> Any:
-        """The node behind a name or an address, as seen from `host`; None where there is none."""
+        """Return the host that a name or address refers to as seen from `host`, or None."""
         return host if name in EVERYWHERE or is_local(name) else self.kernel.by_address.get(name)
 
     def find(self, host: Any, address: Address) -> int | None:
@@ -232,7 +239,7 @@ class NodePorts(Ports):
     # ---- what leaves and arrives
 
     def line(self, src: Any, dst: Any, label: str, data: bytes) -> None:
-        """A message to the standard input of a program: what can happen to datagrams can to it."""
+        """Send a line to the standard input of `dst`; it is subject to the same faults as a datagram."""
         lane = self.net.datagrams(src.index, dst.index)
         if not (self.loses(lane) or (self.rules.silent and not dst.up)):
             read = getattr(data, "read", None)
@@ -270,7 +277,7 @@ class NodePorts(Ports):
 
 
 def network_within(kernel: Any) -> NodePorts:
-    """The network of a kernel that nobody steps: what leaves its nodes stays on its way."""
+    """Create the network of a kernel that runs without a world; messages between nodes never arrive."""
     links = LaneNet([], [])
     links.step = Step((0, 0, 0, 0))
     return NodePorts(kernel, links, NEWEST)

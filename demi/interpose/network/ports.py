@@ -1,12 +1,12 @@
-"""Who connects to whom in one run, and what becomes of a message that arrives.
+"""Establish connections between nodes and deliver the packets that arrive.
 
-Who listens at a node is known to its machine, so a name is resolved, a port looked up and a
-connection refused without any message but the ones a program would see; a change of who listens can be seen
-by others, and is marked as such for exploration.
+Names are resolved, ports looked up and connections refused directly, with no messages other than those
+a program would see. Because other nodes can observe a change in who listens, such a step is marked as
+dependent on all others for exploration.
 
-The kernel of a listening machine completes a connection before its program knows.  So a client may be
-connected at once, and the server learns of it with the first message (`first`); else it is asked by a message
-of its own.  Not here: the sockets (`streams.py`, `datagrams.py`), what may arrive (`machine/lanes.py`).
+A real kernel completes a connection before the server program accepts it. With `Ports.first`, the
+client is therefore connected immediately and the server learns of it with the first message; otherwise
+the connection request is a message of its own.
 """
 
 from __future__ import annotations
@@ -46,7 +46,14 @@ if TYPE_CHECKING:
 
 
 class PendingConnection(msgspec.Struct, frozen=True):
-    """What a server is told of a new connection.  address: that was asked for; answer: the client waits."""
+    """A connection request, as the server receives it.
+
+    Attributes:
+        address: The address that the client connected to.
+        peer: The client's address.
+        back: The lane from the server to the client.
+        answer: Whether the client is waiting to be accepted or refused.
+    """
 
     address: Address
     peer: Address
@@ -60,11 +67,16 @@ class PendingConnection(msgspec.Struct, frozen=True):
 
 
 class Ports:
-    """The connections of a run.  host(index): the node that is up, or None.
+    """The simulated network of one run: its connections, datagrams and partitions.
 
-    framing(port) -> how its streams are cut; None: recognized by what is written.  rules: of the machine.
-    first: see above.  unfinished: ends that have written part of a message in this step, in order; opening:
-    those that were connected in it.  inside: what a node sends to itself is an event, too.
+    Attributes:
+        host: Returns the node with an index if it is up, else None.
+        framing: Returns the decoder for a port, or None to detect the protocol.
+        rules: The behaviour of the machine version.
+        first: Whether a client connects immediately, without a message to the server.
+        inside: Whether what a node sends to itself is also an event.
+        unfinished: The sockets that wrote an incomplete message in this step, in order.
+        opening: The sockets that connected in this step.
     """
 
     first = inside = True
@@ -100,59 +112,59 @@ class Ports:
     # ---- what a way of intercepting says
 
     def find(self, host: Any, address: Address) -> int | None:
-        """The index of the node behind an address, as seen from a node."""
+        """Return the index of the node that has an address as seen from `host`, or None."""
         raise NotImplementedError
 
     def rests(self, host: Any) -> bool:
-        """Does a node wait for something outside?"""
+        """Return whether a node is idle, waiting for something from outside."""
         raise NotImplementedError
 
     def name_of_end(self, end: Any) -> str:
-        """What the end of what a socket sends is called."""
+        """Return the label of the message that says this socket has stopped sending."""
         raise NotImplementedError
 
     def stands_for(self, end: Any, index: int) -> bool:
-        """Does something else answer in the place of a node?"""
+        """Return whether a stub answers this socket in place of the node `index`."""
         return False
 
     def chosen(self, packet: WirePacket) -> bool:
-        """What stands for a node has several answers, and this one arrives."""
+        """Deliver the one response chosen among those that a stub offers."""
         raise NotImplementedError
 
     def astray(self, sock: Any, data: bytes, address: Address) -> None:
-        """A datagram is for nobody here: it is lost, and so is one for everybody."""
+        """Drop a datagram whose address belongs to no node, and warn once per address."""
         to = address[0]
         if to not in self._nowhere:
             self._nowhere.add(to)
             self.tells(
-                f"{sock.host.name} sends datagrams to {to}, which is no node; groups and broadcasts are not"
-                " simulated"
+                f"{sock.host.name} sends datagrams to {to}, which is not a node; multicast "
+                "and broadcast are not simulated"
             )
 
     def loses(self, lane: Lane) -> bool:
-        """Is a datagram lost on its way?"""
+        """Return whether datagrams on this lane are lost because of a partition."""
         way = lane.src, lane.dst
         return way in self.net.cut or (way in self.net.held and not self.rules.silent)
 
     def numeric(self, host: Any, address: Address) -> Address:
-        """The address that a program of a node means by a name."""
+        """Resolve an address given by a program on `host` to a numeric one."""
         return address
 
     def name_datagram(self, data: bytes, port: int) -> tuple[str, Any]:
-        """The label of a datagram to a port, and how it reads."""
+        """Return (label, decoder for display) for a datagram sent to `port`."""
         return DATAGRAM, None
 
     def reports(self, host: Any, port: int) -> tuple[Callable[[str], None], Callable[[], None]]:
-        """Who is told that a framing was given up, and that there is none."""
+        """Return the callbacks for a failed decoder and for an unrecognized protocol on a port."""
         return (lambda why: None), (lambda: None)
 
     def tells(self, why: str) -> None:
-        """Something that whoever runs the system should know."""
+        """Report a warning to the user."""
 
     # ---- for machines
 
     def leaves(self, op: str, src: TcpSocket, dst: TcpSocket | None, data: bytes) -> None:
-        """Something leaves a machine that no program has sent; see `Post`."""
+        """Send a control packet, such as a connection request or reset, that a node's TCP stack emits."""
         assert isinstance(src, StreamSocket)
         if op == CONNECT:
             self.connects(src)
@@ -160,7 +172,7 @@ class Ports:
             src.push(WirePacket(op, op))
 
     def connects(self, end: Any) -> None:
-        """A program asks for a connection."""
+        """Start connecting a client socket to its remote address, or refuse it if that is unreachable."""
         host, net = end.host, self.net
         index = self.find(host, end.remote)
         end.begins()
@@ -195,23 +207,29 @@ class Ports:
             net.push(out, WirePacket(CONNECT, CONNECT, args=opening))
 
     def listener(self, host: Any, address: Address) -> Any:
-        """Who takes a connection to an address of a node."""
+        """Return the socket that listens on an address of `host`, or None.
+
+        Warns if the server listens on that port only on the loopback interface.
+        """
         found = host.machine.listener(address)
         if found is None and host.machine.listener(("127.0.0.1", address[1])) is not None:
-            why = f"{host.name} listens at 127.0.0.1:{address[1]}, which no other node reaches"
+            why = f"{host.name} listens on 127.0.0.1:{address[1]}, which other nodes cannot reach"
             self.out_of_reach[why] = None
             self.tells(why)
         return found
 
     def not_made(self, end: Any, index: int | None) -> None:
-        """Whoever is served here did not get the connection that it needed."""
+        """Record in the call tree that a call could not get the connection it needed."""
         if end.needed_by and index is not None:
             self.net.notes.append((NOT_MADE, end.host.index, index, end.needed_by))
 
     # ---- for the world
 
     def cut(self, a: int, b: int, one_way: bool) -> None:
-        """A link is cut.  One way, it stalls connections; else these end.  Datagrams are lost."""
+        """Partition two nodes and drop the datagrams between them.
+
+        A one-way partition stalls their connections; a two-way partition resets them.
+        """
         net = self.net
         ways = [(a, b)] if one_way else [(a, b), (b, a)]
         for src, dst in ways:
@@ -235,7 +253,7 @@ class Ports:
             end.severed()
 
     def heal(self, a: int, b: int, one_way: bool) -> None:
-        """It delivers again."""
+        """Heal a partition between two nodes, in one direction or both."""
         self.net.free_way(a, b)
         if not one_way:
             self.net.free_way(b, a)
@@ -243,23 +261,25 @@ class Ports:
 
     @property
     def is_done(self) -> bool:
-        """Has `flush` nothing to do?"""
+        """Whether `flush` has nothing to send."""
         return not (self.unfinished or self.opening)
 
     def flush(self) -> None:
-        """The step is over: what was begun and not finished is sent as it is, by nodes at rest."""
+        """Send the incomplete messages and pending connection requests of idle nodes, at the end of
+        a step.
+        """
         if not (self.unfinished or self.opening):  # `is_done` without its call
             return
-        for end in self._of_nodes_at_rest(self.unfinished):
+        for end in self._take_idle(self.unfinished):
             if not end.lost:
                 end.flush()
         # Of those that have said nothing yet, the server may speak first.
-        for end in self._of_nodes_at_rest(self.opening):
+        for end in self._take_idle(self.opening):
             if end.opens is not None and not end.lost:
                 end.push(WirePacket(CONNECT, CONNECT))
 
-    def _of_nodes_at_rest(self, ends: dict[Any, None]) -> Iterable[Any]:
-        """Take out the ends whose nodes wait for something outside."""
+    def _take_idle(self, ends: dict[Any, None]) -> Iterable[Any]:
+        """Remove from `ends` and return the sockets whose nodes are idle."""
         if not ends:
             return ()
         found = [end for end in ends if self.rests(end.host)]
@@ -268,12 +288,15 @@ class Ports:
         return found
 
     def now(self, node: int) -> float:
-        """Seconds at a node that is up."""
+        """Return the virtual time in seconds of a node that is up."""
         found: float = self._host(node).machine.now()
         return found
 
     def dies(self, host: Any, off: bool) -> None:
-        """The program of a node is gone.  off: so is its machine, which answers nothing until it starts."""
+        """Close the connections of a crashed node.
+
+        With `off`, the machine has lost power too and answers nothing until it starts again.
+        """
         for end in [*host.machine.connections]:
             end.vanish(off)
         if self.rules.silent:
@@ -284,10 +307,10 @@ class Ports:
             self._kept[host.index] = host.machine.kept()
 
     def starts(self, machine: MachinePorts, node: int) -> MachinePorts:
-        """A program begins on a machine, where another one may have run a moment ago.
+        """Set up the ports of a starting program, keeping those its predecessor left in TIME_WAIT.
 
-        In every second run its messages come as packets do, and so they do in explorations, whose seed is 0:
-        a program that is right then is right where they come whole.
+        For even seeds, which includes explorations (seed 0), reads return packet-sized pieces. A
+        program that handles those correctly also handles whole messages.
         """
         if not (self.whole or self.rules.silent):
             machine.packet = PACKET
@@ -295,24 +318,24 @@ class Ports:
         return machine
 
     def switch_on(self, node: int) -> None:
-        """It is there again; what others tried to send to it meanwhile is sent once more, as TCP does."""
+        """Bring a powered-off node back, and retransmit what was sent to it meanwhile, as TCP does."""
         for lane, packet in self._off.pop(node, {}).items():
             if not lane.begin.lost:
                 self.net.push(lane, packet)
 
     def forget(self) -> None:
-        """The run is over: a message that somebody keeps knows who carried it, and nobody else."""
+        """Drop the references to the run, so that a packet kept afterwards does not keep it alive."""
         ended: Any = self
         ended.net = ended._host = ended.unfinished = ended.opening = None
 
     def waiting(self) -> list[str]:
-        """What is sent again and again to nodes without power, for a digest."""
+        """Describe the packets awaiting retransmission to powered-off nodes, for a state digest."""
         return [
             f"{node} {packet.label}" for node, all_ in self._off.items() for packet in all_.values()
         ]
 
     def arrive(self, lane: Lane, packet: WirePacket) -> bool:
-        """A message reached its node.  False: nobody received it."""
+        """Deliver a packet to its node; return False if no program received it."""
         end: Any = lane.end
         if end is not None and not end.gone and packet.args is None:
             heard: bool = end.receive(packet)
@@ -342,7 +365,7 @@ class Ports:
         return heard
 
     def hears(self, host: Any, packet: WirePacket) -> bool:
-        """A datagram reached a node that is up.  False: nobody received it."""
+        """Deliver a datagram to a node that is up; return False if no socket received it."""
         address, sender, asks = packet.args
         there = host.machine.datagrams.get(address[1], ())
         sock: Any
@@ -360,7 +383,7 @@ class Ports:
         return False
 
     def _accepted(self, host: Any, lane: Lane, opening: PendingConnection) -> bool:
-        """Does the node take the connection?  If not, its machine tells the client."""
+        """Accept a connection request and return True, or refuse it if nothing listens."""
         listener = self.listener(host, opening.address) if host is not None else None
         if listener is None:
             self.refused[lane.dst, opening.port] = lane.src
@@ -376,7 +399,7 @@ class Ports:
         return True
 
     def duplicate(self, event: Event) -> None:
-        """A request arrives once more, as a retry by somebody in between whose answer nobody reads."""
+        """Send a request again on a new connection, like a proxy's retry whose response is discarded."""
         packet, lane = self.net.peek(event), self.net.lane_of(event)
         again, back = self.net.connection(lane.src, lane.dst)
         back.deaf = True

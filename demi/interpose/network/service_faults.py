@@ -1,29 +1,24 @@
-"""Faults of messages: what can happen on its way to one request or answer of HTTP, or to any bytes.
+"""Inject faults into single HTTP requests, responses and other messages in flight.
 
-Such a fault happens to one message in flight (it is refused, answered in its place, changed,
-cut in half, late, lost, or arrives twice), so it is enabled exactly while there is such a message, and the
-strategy chooses which by choosing when.  What carries messages only has to offer a few verbs, so the faults
-are the same for asyncio, threads and processes.
+Such a fault is enabled exactly while a suitable message is in flight, so the strategy chooses the
+message by choosing the moment. The faults use only the `Wire` interface and are the same for asyncio,
+threads and processes. They are labelled with the client first, as in `ext:refuse(shop,payment)#1`:
 
-The words are the labels of inputs, `ext:refuse(shop,payment)#1`, with the client first:
-
-    refuse        the connection of the request is refused or reset
-    fail_before   the request is answered 503 and not executed
-    fail_after    the request was executed, and its answer becomes 504: the ambiguous one
-    wrong_status  the request was executed, and its answer has another status (args: status)
-    slow_body     the first half of the answer arrives, the second one later (args: seconds)
-    reset_midway  the first half of the answer arrives, then the connection is reset
-    delay         the oldest message waits, and what follows it (args: seconds)
-    pieces        the first half of the oldest message arrives, then the second: a stream has no boundaries
-    stale_dns     for a while, the client finds nobody under the name of the server (args: seconds)
+    refuse        the request's connection is refused or reset
+    fail_before   the request is answered with 503 and not executed
+    fail_after    the request is executed, but the client gets 504
+    wrong_status  the request is executed, and its status changes (args: status)
+    slow_body     half of the response arrives now, the rest later (args: seconds)
+    reset_midway  half of the response arrives, then the connection is reset
+    delay         the oldest message and those behind it wait (args: seconds)
+    pieces        the oldest message arrives in two halves
+    stale_dns     the server's name leads nowhere for a while (args: seconds)
 
 `duplicate(a>b)` repeats a request or a datagram, and `drop(a>b)` loses a datagram.
 
-HTTP/2 compresses headers with what was said before, so no message may get lost or change alone: `refuse` and
-`fail_before` reset the connection, with all its calls, and `fail_after` resets the stream of the call.
-`wrong_status` and `duplicate` are left out of searches, and refused where somebody asks for them.
-
-Not here: what carries the messages (`Wire`), HTTP itself (`framing`).
+HTTP/2 header compression depends on earlier messages, so no single message may be lost or changed.
+There, `refuse` and `fail_before` reset the whole connection, and `fail_after` resets the call's stream.
+Searches skip `wrong_status` and `duplicate`, and asking for them explicitly is an error.
 """
 
 from __future__ import annotations
@@ -50,50 +45,56 @@ SECONDS = {DELAY: 1.0, SLOW_BODY: 10.0, STALE_DNS: 60.0}  # where nothing else i
 
 
 class Wire(Protocol):
-    """What carries the messages of a world.  An event is the delivery of one; src, dst: indices of nodes."""
+    """The operations on messages in flight that service faults need from a world.
+
+    A message is identified by its delivery event, and `src` and `dst` are node indexes.
+    """
 
     def between(self, src: int, dst: int) -> Sequence[Event]:
-        """What is on its way, oldest first."""
+        """Return the messages in flight from `src` to `dst`, oldest first."""
 
     def packet(self, event: Event) -> Any:
-        """A message, with its `label`, `data`, `kind` and `call`."""
+        """Return the packet of a message, which has a `label`, `data`, `kind` and `call`."""
 
     def connects(self, packet: Any) -> bool:
-        """Does it ask for a connection?"""
+        """Return whether a packet is a connection request."""
 
     def datagram(self, packet: Any) -> bool:
-        """Is it one, which may be lost and arrive twice?"""
+        """Return whether a packet is a datagram, which may be lost or duplicated."""
 
     def way(self, event: Event) -> object:
-        """The direction of a connection that it takes; what came in earlier arrives before it."""
+        """Return the connection direction that a message travels on; order is kept within it."""
 
     def refuse(self, event: Event) -> None:
-        """It does not arrive, and its connection is refused or reset."""
+        """Drop a message, and refuse or reset its connection."""
 
     def lose(self, event: Event) -> None:
-        """It does not arrive."""
+        """Drop a message."""
 
     def delay(self, event: Event, seconds: float) -> None:
-        """It waits, and what follows it."""
+        """Hold back a message, and those behind it, for `seconds`."""
 
     def answer(self, event: Event, label: str, data: bytes) -> None:
-        """A request does not arrive, and its client is answered."""
+        """Drop a request and send the client `data` as the response instead."""
 
     def replace(self, event: Event, label: str, data: bytes) -> None:
-        """Something else arrives."""
+        """Replace the content of a message."""
 
     def halve(self, event: Event, seconds: float | None) -> None:
-        """The first half of it arrives now, the second one after `seconds`; 0: a reset, None: any time."""
+        """Deliver the first half of a message now and the rest after `seconds`.
+
+        With None the rest may arrive at any time, and with 0 the connection is reset instead.
+        """
 
     def repeat(self, event: Event) -> None:
-        """It arrives once more."""
+        """Send a duplicate of a message."""
 
     def misdirect(self, src: int, dst: int, seconds: float) -> None:
-        """New connections from src find nobody in the place of dst."""
+        """Make new connections from `src` to `dst` fail for `seconds`, as with a stale DNS entry."""
 
 
 class ServiceFaults(ExternalEvents):
-    """The externals of a world whose nodes speak HTTP; put before the class that knows the others."""
+    """A mixin that adds faults of single messages; list it before the other `ExternalEvents` bases."""
 
     __slots__ = ()
     _wire: Wire
@@ -105,7 +106,7 @@ class ServiceFaults(ExternalEvents):
         index = self._world.index
         if len(set(external.nodes)) != 2 or not set(external.nodes) <= set(index):
             raise TargetError(
-                f"{external.label} needs the two nodes of a request, its client first",
+                f"{external.label} needs two different nodes: the client, then the server",
                 where=external.id,
                 remedy="nodes: " + ", ".join(index),
             )
@@ -130,7 +131,7 @@ class ServiceFaults(ExternalEvents):
         return super()._holds(event)
 
     def _victim(self, word: str, external: External, nodes: Sequence[int]) -> Event | None:
-        """The oldest message in flight that the fault can happen to."""
+        """Return the oldest message in flight that the fault applies to, or None."""
         wire, (client, server) = self._wire, nodes
         ways = (server, client) if word in TO_ANSWERS else (client, server)
         waiting = wire.between(*ways)
@@ -157,15 +158,19 @@ class ServiceFaults(ExternalEvents):
         return None
 
     def _left_out(self, word: str, external: External, label: str) -> None:
-        """Say why a fault does not happen.  Raises TargetError where it was not a search that drew it."""
+        """Report that a fault cannot apply to an HTTP/2 call.
+
+        It is a notice if a search generated the fault, and a TargetError if the user asked for it.
+        """
         link = " > ".join(external.nodes)
         if not external.optional:
             raise TargetError(
-                f"{word} cannot happen to {label}: it is a call of HTTP/2", where=link,
+                f"{word} cannot be applied to {label}, because it is an HTTP/2 call", where=link,
                 remedy="use refuse, fail_after, delay, slow_body or reset_midway",
             )  # fmt: skip
         self._world.notices.add(
-            f"no {word} from {link}: in HTTP/2 (gRPC) no message can change or repeat alone"
+            f"{word} is not injected on {link}, because a single HTTP/2 (gRPC) message cannot "
+            "be changed or repeated"
         )
 
     def take(self, event: Event) -> None:
@@ -181,10 +186,11 @@ class ServiceFaults(ExternalEvents):
         else:
             victim = self._victim(word, external, nodes)
             assert victim is not None  # a precondition
-            self._happens(word, external, victim)
+            self._apply_fault(word, external, victim)
         self.refresh()
 
-    def _happens(self, word: str, external: External, victim: Event) -> None:
+    def _apply_fault(self, word: str, external: External, victim: Event) -> None:
+        """Apply the fault named `word` to the message `victim`."""
         wire = self._wire
         packet = wire.packet(victim)
         of_http2 = word in (FAIL_BEFORE, FAIL_AFTER) and http2.first_frame(packet.data) >= 0
@@ -217,12 +223,12 @@ class ServiceFaults(ExternalEvents):
 
 
 def _labelled(status: int, label: str) -> str:
-    """`504 POST /charge` of `200 POST /charge`."""
+    """Replace the status in a response label: `200 POST /charge` becomes `504 POST /charge`."""
     return f"{status} {label.partition(' ')[2]}".strip()
 
 
 def seconds_of(external: External, default: float) -> float:
-    """The `seconds` of a fault's args."""
+    """Return the `seconds` in a fault's args, or `default`; raise TargetError if it is not a number."""
     args = external.args
     given = args.get("seconds", default) if isinstance(args, dict) else default
     if isinstance(given, bool) or not isinstance(given, (int, float)):
@@ -231,7 +237,7 @@ def seconds_of(external: External, default: float) -> float:
 
 
 def status_of(external: External) -> int:
-    """The `status` of a fault's args, 500 where there is none."""
+    """Return the HTTP `status` in a fault's args, by default 500; raise TargetError if it is invalid."""
     args = external.args
     given = args.get("status", 500) if isinstance(args, dict) else 500
     if type(given) is not int or not 200 <= given <= 599:

@@ -1,10 +1,8 @@
-"""What programs ask of Python's sockets, over a simulated one: the same for threads and asyncio.
+"""Implement the methods of Python's `socket` on a simulated socket, for threads and asyncio.
 
-A simulated socket never waits, so all that differs is what happens where it has no answer yet: a
-thread waits and asks again, and asyncio is told so.
-
-Options that change nothing that a program sees are kept and do nothing.  Not here: what the calls do
-(`demi/machine`).
+A simulated socket never blocks. The runtimes differ only in what happens when a call would block: a
+thread waits and retries, while asyncio gets an error. Socket options with no visible effect are
+accepted and ignored. `demi/machine` implements the sockets themselves.
 """
 
 from __future__ import annotations
@@ -34,7 +32,11 @@ _REUSE, _SHARE = int(SO_REUSEADDR), int(SO_REUSEPORT)
 
 
 class SocketCalls:
-    """The calls.  end: the simulated socket."""
+    """The `socket.socket` methods that both Python runtimes share.
+
+    Attributes:
+        end: The simulated socket.
+    """
 
     __slots__ = ()
     end: Any
@@ -43,11 +45,11 @@ class SocketCalls:
     # ---- what a way of intercepting says
 
     def ask(self, call: Callable[..., Any], *args: Any) -> Any:
-        """The result of a call of `end`, now or when there is one.  Raises OSError."""
+        """Call a method of `end` and return its result, waiting if necessary; raise OSError on failure."""
         raise NotImplementedError
 
     def numeric(self, address: Any, anywhere: str) -> Address:
-        """The address that a program means; no address at all is `anywhere`."""
+        """Resolve a program's address to a numeric one; an empty host becomes `anywhere`."""
         raise NotImplementedError
 
     # ---- names and options
@@ -59,7 +61,7 @@ class SocketCalls:
         return self.end.remote if self.end.connected else self.ask(lambda: -ENOTCONN)
 
     def refuses(self, what: str, remedy: str) -> Exception:
-        """The error for what the machine does not have."""
+        """Return the exception to raise for a socket feature that is not simulated."""
         raise NotImplementedError
 
     def setsockopt(self, level: int, option: int, value: Any, length: int = 0) -> None:
@@ -96,14 +98,14 @@ class SocketCalls:
         self._seen_by_others()
 
     def _seen_by_others(self) -> None:
-        """Whether somebody listens decides what others get."""
+        """Mark the step as affecting all nodes, because it changes whether their connections succeed."""
         self.end.wires.net.step.wide = True
 
     def shutdown(self, how: int) -> None:
         self.ask(self.end.shutdown, how + 1)
 
     def ends(self) -> None:
-        """No descriptor of it is left."""
+        """Close the simulated socket, once its last descriptor has been closed."""
         end = self.end
         if isinstance(end, TcpSocket) and end.state == LISTEN:
             self._seen_by_others()
@@ -129,7 +131,7 @@ class SocketCalls:
 
     def send(self, data: Any, flags: int = 0) -> int:
         if flags & URGENT:
-            raise self.refuses("urgent data (MSG_OOB) is not supported", "send it as any other")
+            raise self.refuses("urgent data (MSG_OOB) is not supported", "send it as ordinary data")
         found: int = self.ask(self.end.send, data if type(data) is bytes else bytes(data))
         return found
 
@@ -144,5 +146,6 @@ class SocketCalls:
 
 
 def _put(data: bytes, buffer: Any) -> int:
+    """Copy `data` to the start of `buffer` and return its length."""
     memoryview(buffer).cast("B")[: len(data)] = data
     return len(data)

@@ -22,10 +22,15 @@ _is_runtime_file = re.compile(r"[/\\]demi[/\\](interpose|machine)[/\\]").search
 _LIBRARY = os.path.dirname(os.__file__) + os.sep
 _PACKAGES = os.path.join(_LIBRARY, "site-packages")
 REMEDIES = {
-    "socket": "it was made by a module imported too early; name the program as text, so that demi imports it",
+    "socket": (
+        "a module that was imported too early created it; give the program's name as a string, "
+        "so that demi imports it"
+    ),
     "subprocess": "child processes are not supported here; run without them, or use demi.processes",
-    "thread": "a service can use asyncio.to_thread; for programs with threads there is demi.programs, which "
-    "imports the program by its name",
+    "thread": (
+        "in a service, use asyncio.to_thread; run programs with threads under demi.programs, "
+        "which imports them by name"
+    ),
     "file": "the run would depend on the disk; pass the content in, or allow the path (files=)",
     "clock": "the module was imported too early: add its package to packages=",
 }
@@ -138,7 +143,7 @@ def failure_of(node: str, error: BaseException) -> Failure:
     where = place_of(error.__traceback__)
     lacking = _lacking(error)
     if lacking:
-        remedy = "report what you need it for; demi has no substitute for it yet"
+        remedy = "demi does not simulate this yet; please report what you need it for"
         raise MissingError(f"{lacking} is not supported", where=where, remedy=remedy) from error
     function = where.rsplit(":", 1)[0].rsplit(".", 1)[-1]
     text = without_addresses(" ".join(_text_of(error).split()))[:MAX_ERROR_LENGTH]
@@ -182,6 +187,7 @@ def place_of(trace: TracebackType | None) -> str:
 
 
 def _text_of(error: BaseException) -> str:
+    """Return `str(error)`, or a placeholder if that itself raises."""
     try:
         return str(error)
     except Exception as second:

@@ -65,6 +65,7 @@ def register_descriptors(find: Callable[[int], io.RawIOBase | None]) -> None:
 
 
 def _no_file(fd: int) -> io.RawIOBase | None:
+    """Return the stream of a simulated descriptor that is not a file, such as a pipe, or None."""
     return next((found for find in _descriptors if (found := find(fd)) is not None), None)
 
 
@@ -92,6 +93,7 @@ REAL_OPEN = builtins.open
 
 
 def _path(path: Any) -> str:
+    """Return the absolute path for a path argument, or "" for a file descriptor."""
     return "" if isinstance(path, int) else os.path.abspath(os.fsdecode(path))
 
 
@@ -130,6 +132,7 @@ def held_open(
 
 
 def on_disk(host: FileHost, path: Any) -> tuple[Disk, str]:
+    """Return the host's disk and the absolute form of `path`."""
     return host.disk, _path(path)
 
 
@@ -196,6 +199,7 @@ def rename(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
 
 
 def _forget_folder(disk: Disk, name: str) -> None:
+    """Remove a folder from the node's disk, hiding the real folder of that name if there is one."""
     if disk.is_real(name):
         disk.hidden.add(name)
     disk.dirs.discard(name)
@@ -236,6 +240,7 @@ def low_open(host: FileHost, path: Any, flags: int, mode: int = 0o777, **options
 
 
 def close(host: FileHost, fd: int) -> None:
+    """Implement `os.close`."""
     disk, opened_file = behind(fd)
     if disk is None:
         REAL["close"](fd)
@@ -263,6 +268,7 @@ def _to_read(fd: int) -> Any:
 
 
 def write(host: FileHost, fd: int, data: Any) -> int:
+    """Implement `os.write`."""
     raw = _to_write(fd) or _no_file(fd)
     return int(REAL["write"](fd, data) if raw is None else raw.write(data))
 
@@ -273,11 +279,13 @@ def write_many(host: FileHost, fd: int, buffers: Any) -> int:
 
 
 def read(host: FileHost, fd: int, size: int) -> bytes:
+    """Implement `os.read`."""
     raw = _to_read(fd)
     return bytes(REAL["read"](fd, size) if raw is None else raw.read(size))
 
 
 def _at_offset(raw: Any, offset: int, operation: Callable[[Any], Any], what: Any) -> Any:
+    """Call `operation(what)` with the file positioned at `offset`, then restore the position."""
     before = raw.tell()
     raw.seek(offset)
     try:
@@ -372,6 +380,7 @@ def seek(host: FileHost, fd: int, offset: int, whence: int) -> int:
 
 
 def access(host: FileHost, path: Any, mode: int, **options: Any) -> bool:
+    """Implement `os.access`."""
     disk, name = on_disk(host, path)
     own = name in disk.files or name in disk.dirs
     return own or (disk.is_real(name) and REAL["access"](path, mode, **options))
@@ -477,6 +486,7 @@ def scandir(host: FileHost, path: Any = ".") -> Any:
 
 
 def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
+    """Implement `os.mkdir`."""
     disk, name = on_disk(host, path)
     disk.check_folder(name)
     if disk.kind(name):
@@ -485,6 +495,7 @@ def mkdir(host: FileHost, path: Any, mode: int = 0o777, **options: Any) -> None:
 
 
 def rmdir(host: FileHost, path: Any, **options: Any) -> None:
+    """Implement `os.rmdir`."""
     disk, name = on_disk(host, path)
     if disk.find(name) == FILE:
         raise failed(errno.ENOTDIR, name)
@@ -552,6 +563,7 @@ def _for_node_files(
 
 
 def _table() -> Iterator[tuple[Any, str, Any]]:
+    """Yield (module, name, replacement) for each file function that is patched."""
     held_os: dict[str, Any] = {**HELD, **HELD_FOLDERS}
     for name, simulated in held_os.items():
         yield os, name, _dispatch(name, getattr(os, name), simulated)
@@ -576,6 +588,7 @@ TABLE = PatchTable(_table())
 
 
 def _unlink(path: Any) -> None:
+    """Call whichever `os.unlink` is installed now; `tempfile` binds the original at import."""
     os.unlink(path)
 
 

@@ -152,6 +152,7 @@ def register_threads(find_running_thread: Callable[[], int | None]) -> None:
 
 
 def _thread_key() -> int:
+    """Return a key for the running simulated thread, or else the real thread's id."""
     for find in _thread_finders:
         key = find()
         if key is not None:
@@ -205,6 +206,7 @@ def storage_of(local: Local) -> LocalStorage:
 
 
 def _install_attributes(local: Local) -> None:
+    """Give a thread-local object the running thread's attributes, initializing them on first use."""
     storage, key = storage_of(local), _thread_key()
     attributes = storage.by_thread.get(key)
     if attributes is None:

@@ -78,6 +78,7 @@ class _RoutedStream:
         self._original, self._index = original, index
 
     def _target(self) -> Any:
+        """Return the running node's stream, or the original if no node is running."""
         for find in _stream_finders:
             if (streams := find()) is not None:
                 return streams[self._index]

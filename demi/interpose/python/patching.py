@@ -57,7 +57,9 @@ class StubModule(types.ModuleType):
         )
         self._open = real is None  # without a real module, any name may exist
         self._reason = f"is refused: {why}" if why else "is not supported"
-        self._remedy = remedy or "report what you need it for; demi has no substitute for it yet"
+        self._remedy = (
+            remedy or "demi does not simulate this yet; please report what you need it for"
+        )
         vars(self).update(
             {key: value for key, value in self._reals.items() if _is_inert(key, value)}
         )
@@ -82,6 +84,7 @@ class StubModule(types.ModuleType):
         return found
 
     def _refusal(self, name: str) -> MissingError:
+        """Create and record the error for using an unsupported attribute."""
         error = MissingError(
             f"{self.__name__}.{name} {self._reason}", where=call_site(3), remedy=self._remedy
         )
@@ -118,6 +121,7 @@ def register_clock(clock: Clock) -> None:
 
 
 def _node_seconds() -> float | None:
+    """Return the wall-clock time of the running node, or None if no node is running."""
     for clock in _clocks:
         found = clock()
         if found is not None:
@@ -184,6 +188,7 @@ def remove_datetime() -> None:
 
 
 def _set_type_attribute(kind: type, name: str, method: Any) -> None:
+    """Set an attribute of a built-in type, which Python normally forbids."""
     (entries,) = gc.get_referents(vars(kind))  # the dict behind the read-only view
     entries[name] = method
     import ctypes  # imported late to keep start-up fast
@@ -254,6 +259,7 @@ _FINDERS: dict[tuple[int, ...], Callable[[dict[str, Any]], bool]] = {}
 
 
 def _finder(wanted: tuple[int, ...]) -> Callable[[dict[str, Any]], bool]:
+    """Return a cached function that tells whether a namespace holds an object with one of these ids."""
     from demi.interpose.python.dict_cache import remembered  # imported late to keep start-up fast
 
     known = frozenset(wanted)
@@ -286,6 +292,7 @@ def _rebind(rows: list[tuple[Any, str, Any, Any]]) -> None:
 
 
 def _rebind_classes(namespace: dict[str, Any], swap: dict[int, Any]) -> None:
+    """Replace the functions that the classes in a namespace hold, according to `swap` (id to new value)."""
     for kind in [value for value in namespace.values() if isinstance(value, type)]:
         for key, value in list(vars(kind).items()):
             other = swap.get(id(value.__func__ if isinstance(value, staticmethod) else value))
@@ -314,5 +321,5 @@ def too_early(program: str, found: list[tuple[str, str]]) -> EscapeError:
     more = f" and {len(found) - 5} more" if len(found) > 5 else ""
     return EscapeError(
         f"{program} was imported too early: {shown}{more} are the real ones and not demi's substitutes",
-        remedy=f"name the program as text ('{program}:main') so that demi imports it",
+        remedy=f"give the program's name as a string ('{program}:main'), so that demi imports it",
     )

@@ -114,7 +114,7 @@ def reading(path: str, mode: str) -> bool:
 _guards: list[EscapeGuard] = []  # innermost last; empty: the hook sleeps
 push = _guards.append
 pop = _guards.pop
-"""`guarded` without the context manager, for hot loops; call `watch` once before."""
+"""Like `guarded`, but without a context manager, for hot loops; call `watch` once first."""
 _installed: list[None] = []
 _holding: list[None] = []
 _reaching: list[None] = []  # not empty: `unguarded`
@@ -122,7 +122,7 @@ _reaching: list[None] = []  # not empty: `unguarded`
 
 @contextlib.contextmanager
 def guarded(guard: EscapeGuard) -> Iterator[EscapeGuard]:
-    """While in force, a real file, socket or process opened by this interpreter raises `EscapeError`."""
+    """Make opening a real file, socket or process raise `EscapeError` inside this context."""
     watch()
     _guards.append(guard)
     try:
@@ -183,7 +183,8 @@ def watch_this_thread() -> None:
     _watched[:] = [threading.get_ident()]
 
 
-def _of_another() -> bool:
+def _in_unguarded_thread() -> bool:
+    """Return whether the caller is a thread other than the one that `watch_this_thread` guards."""
     return bool(_watched) and _watched[0] != threading.get_ident()
 
 
@@ -207,8 +208,10 @@ _STARTERS = {
 
 
 def _starter(real: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a function that starts real threads, so that it is refused while a program runs."""
+
     def start(function: Any, *args: Any, **kwargs: Any) -> Any:
-        if _guards and not _of_another():
+        if _guards and not _in_unguarded_thread():
             _guards[-1].refuse("thread", getattr(function, "__qualname__", "a thread"))
         return real(function, *args, **kwargs)
 
@@ -248,6 +251,7 @@ def _loading(real: Callable[..., None]) -> Callable[..., None]:
 
 
 def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a C function or class that opens connections, so that it is refused while a program runs."""
     if isinstance(real, type):  # others may inherit from it
         begin = getattr(real, "__init__")  # noqa: B009 - as an attribute it would be that of any class
 
@@ -300,9 +304,10 @@ def must_end(frame: FrameType | None) -> bool:
 
 
 def _hook(event: str, args: tuple[Any, ...]) -> None:
+    """Refuse an audited operation that would reach a real file, socket or process; this is the audit hook."""
     if not _guards or event not in _AUDITED or collecting:  # nearly all are of no interest
         return
-    if _of_another():
+    if _in_unguarded_thread():
         return
     guard = _guards[-1]
     if event == "open":
@@ -319,10 +324,14 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
     elif event == "time.sleep":  # audited from 3.13 on
         guard.refuse("clock", "time.sleep()")
     elif event == "mmap.__new__" and _in_memory(args[0]):
-        guard.refuse("file", "mmap.mmap()", "files of a node are in memory; read and write them")
+        guard.refuse(
+            "file", "mmap.mmap()", "a node's files exist only in memory; use read and write instead"
+        )
     elif event == "os.chdir" and os.path.realpath(args[0]) != os.getcwd():
         guard.refuse(
-            "file", f"os.chdir({args[0]!r})", "all nodes share this process: use whole paths"
+            "file",
+            f"os.chdir({args[0]!r})",
+            "all nodes share this process; use absolute paths instead",
         )
     elif event.startswith("ctypes."):
         _check_foreign_call(event, str(args[-1]))
@@ -331,6 +340,7 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
 
 
 def _in_memory(fd: int) -> bool:
+    """Return whether a descriptor belongs to a file on a simulated disk."""
     from demi.machine.disk import OPEN_FILES  # not for commands that run nothing
 
     return fd in OPEN_FILES
@@ -406,6 +416,7 @@ def _check_foreign_call(event: str, name: str) -> None:
 
 
 def _has_network_code() -> bool:
+    """Return whether a compiled module that can make its own network connections is loaded."""
     from demi.interpose.python import filesystem as files
 
     with unguarded(), files.without_nodes():
@@ -432,9 +443,10 @@ def _refusing(real: Callable[..., Any]) -> Callable[..., Any]:
         if not node_runs():
             return real(*args, **options)
         error = EscapeError(
-            "grpcio is refused: its compiled code has threads and sockets of its own",
+            "grpcio is not supported here, because its compiled code has its own threads and "
+            "sockets",
             where=_user(),
-            remedy="use grpclib, or run the program in processes of its own: demi init process",
+            remedy="use grpclib, or run the program as real processes (`demi init process`)",
         )
         raise escaped(error)
 
@@ -450,11 +462,14 @@ def _user() -> str:
 
 
 def _hold(module: ModuleType) -> None:
+    """Replace the entry points of grpcio's compiled module with ones that nodes may not call."""
     for name in _FUNCTIONS:
         setattr(module, name, _refusing(getattr(module, name)))
 
 
 class _Loader(ExtensionFileLoader):
+    """A loader that guards the entry points of grpcio's compiled module after loading it."""
+
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         _hold(module)

@@ -41,6 +41,7 @@ def accessed_names(
     """Return the attributes and shared variables that a statement reads, and those it writes."""
 
     def name_of(node: ast.AST) -> str:
+        """Return the attribute or shared variable that an expression names, or ""."""
         if isinstance(node, ast.Attribute):
             return node.attr
         return node.id if isinstance(node, ast.Name) and node.id in variables else ""

@@ -44,6 +44,7 @@ def register(find_running_node: Callable[[], Any]) -> None:
 
 
 def _running_node() -> Any:
+    """Return the node whose code is running in any runtime, or None."""
     return next(filter(None, (find() for find in _node_finders)), None)
 
 
@@ -230,6 +231,7 @@ class _TlsSocketMethods:
 
 @cache
 def _with_tls_methods(socket_class: type) -> type:
+    """Return a subclass of a socket class that adds the methods of `ssl.SSLSocket`."""
     return type("SSLSocket", (_TlsSocketMethods, socket_class), {"__slots__": ()})
 
 
@@ -249,6 +251,7 @@ def _wrap_socket(
     server_hostname: str | None = None,
     session: Any = None,
 ) -> Any:
+    """Implement `SSLContext.wrap_socket` for a simulated socket."""
     end, connections = new_end(context, server_side, server_hostname), sock.end.wires.tls
     if sock.end.state == LISTEN:
         connections.listen(sock.end, context)
@@ -273,6 +276,7 @@ def _wrap_bio(
     server_hostname: str | bytes | None = None,
     session: Any = None,
 ) -> PlainTlsObject:
+    """Implement `SSLContext.wrap_bio` without encryption."""
     name = server_hostname.decode() if isinstance(server_hostname, bytes) else server_hostname
     return PlainTlsObject(TlsEnd(context, server_side, name), incoming, outgoing)
 
@@ -300,11 +304,13 @@ def _load_verify_locations(
 
 
 def _set_default_verify_paths(context: ssl.SSLContext) -> None:
+    """Postpone loading the default certificate authorities until a handshake needs them."""
     vars(context).setdefault(_PENDING_LOADS, []).append(("set_default_verify_paths", ()))
 
 
 @contextlib.contextmanager
 def _on_real_disk(path: Any) -> Iterator[Any]:
+    """Yield a real path for a file, using a temporary copy if it exists only on the node's disk."""
     written = _written_by_node(path)
     if written is None:
         yield path
@@ -323,11 +329,14 @@ def _on_real_disk(path: Any) -> Iterator[Any]:
 def _load_cert_chain(
     context: ssl.SSLContext, certfile: Any, keyfile: Any = None, password: Any = None
 ) -> None:
+    """Implement `SSLContext.load_cert_chain` for files that may be on the node's disk."""
     with _on_real_disk(certfile) as certificate, _on_real_disk(keyfile) as key:
         _REAL["load_cert_chain"](context, certificate, key, password)
 
 
 def _in_nodes(name: str, replacement: Callable[..., Any]) -> tuple[Any, str, Any]:
+    """Return the patch for an `SSLContext` method that uses `replacement` only while a node runs."""
+
     def method(*args: Any, **options: Any) -> Any:
         return (_REAL[name] if _running_node() is None else replacement)(*args, **options)
 

@@ -1,7 +1,7 @@
-"""What the descriptors of an intercepted program stand for, besides the sockets of its network.
+"""Simulate the pipes and socket pairs of threaded programs.
 
-Whether a thread has to wait is a few bits that change only when something happens to the thing,
-and whatever changes it wakes who waits.
+Each object has poll bits that say whether a thread must wait, and any change to them wakes the waiting
+threads.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from demi.machine.unix import UnixSocket
 
 
 class ClosedThing(Waitable):
-    """What a descriptor that is not open stands for."""
+    """The object behind a closed descriptor; polling it reports POLLNVAL."""
 
     __slots__ = ()
 
@@ -26,7 +26,7 @@ class ClosedThing(Waitable):
 
 
 class HostPipe(PipeEnd):
-    """An end of a pipe of a threaded program; see `Waitable`."""
+    """One end of a pipe in a threaded program; see `Waitable`."""
 
     __slots__ = ("host", "seats", "timeout", "watch")
     serving = ""
@@ -43,7 +43,7 @@ class HostPipe(PipeEnd):
 
 
 class HostPair(UnixSocket):
-    """One of two joined sockets of a threaded program; see `Waitable`."""
+    """One end of a socket pair in a threaded program; see `Waitable`."""
 
     __slots__ = ("host", "seats", "timeout", "watch")
     serving = ""
@@ -60,13 +60,13 @@ class HostPair(UnixSocket):
 
 
 def pipe(host: ThreadHost) -> tuple[HostPipe, HostPipe]:
-    """A new one: where it is read, and where it is written."""
+    """Create a pipe and return its (read end, write end)."""
     made = Pipe(ENDLESS) if host.machine.lax else Pipe()
     return HostPipe(host, made, reads=True), HostPipe(host, made, reads=False)
 
 
 def pair(host: ThreadHost, kind: int) -> tuple[HostPair, HostPair]:
-    """Two joined sockets."""
+    """Create a pair of connected sockets."""
     one, other = HostPair(host, kind), HostPair(host, kind)
     if host.machine.lax:
         one.most = other.most = ENDLESS
@@ -75,7 +75,7 @@ def pair(host: ThreadHost, kind: int) -> tuple[HostPair, HostPair]:
 
 
 def unread_of(thing: Any) -> bytes:
-    """The bytes of a stream that its program has not read."""
+    """Return the bytes in a socket or pipe that the program has not read yet."""
     if isinstance(thing, TcpSocket):
         return bytes(thing.buffer)
     if isinstance(thing, HostPipe):

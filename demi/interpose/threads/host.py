@@ -1,12 +1,10 @@
-"""Threads and hosts as data, whose code runs now, how often it has read the clock, and whether it ever waits.
+"""Define simulated threads and hosts, and track whose code is running.
 
-One process runs all nodes, so "now", "here" and "my random numbers" mean something only
-when it is known whose code runs; `CURRENT` says it, and every substitute asks there.
+All nodes share one process, so the clock, the host and the random stream depend on whose code is
+running. `CURRENT` records that for all replaced library functions.
 
-Programs read the clock many times a step, so counting a read is done in C: the next of a list of one
-thing, again and again; its place in the list is the count.
-
-Not here: running threads (`threadlets.py`), and what becomes of one that never waits (`watchdog.py`).
+Programs read the clock very often, so reads are counted in C: each read advances an iterator over a
+long list, and the iterator's position is the count.
 """
 
 from __future__ import annotations
@@ -29,9 +27,13 @@ from demi.machine.disk import Disk
 
 
 class Task:
-    """One thread.  waits: what it waits for, for reports; lock: the lock it waits for, if that.
+    """One simulated thread.
 
-    serving: the id of the call for which it began to wait.  between: calls that interrupt its wait.
+    Attributes:
+        waits: A description of what it is waiting for, for reports.
+        lock: The lock that it is waiting for, if any.
+        serving: The id of the call that it was serving when it began to wait.
+        between: Functions to call in this thread that interrupt its wait.
     """
 
     __slots__ = ("args", "between", "deadline", "done", "func", "green", "host", "ident", "key",
@@ -58,9 +60,11 @@ class Task:
 
 
 class WaitSlot:
-    """Where a thread waits again and again for the same things; task: the one that does now.
+    """A permanent registration for waiting on the same objects repeatedly.
 
-    fresh: one of them has changed since this was set to False.
+    Attributes:
+        task: The thread that is currently waiting, if any.
+        fresh: Set to True whenever one of the objects changes.
     """
 
     __slots__ = ("fresh", "task")
@@ -107,12 +111,12 @@ class ThreadHost(NodeHost):
         self.lengths: dict[int, int] = {}  # sender or timer -> of the last such step
 
     def next_stop(self) -> None:
-        """A step begins that is to be stopped, or follows one that was."""
+        """Take the count at which the next step is to be preempted, if there is one."""
         self.stop = self.stops.pop(0) if self.stops else 0
         CURRENT.stopping = self if self.stop and not self.switches else None
 
     def may_stop(self) -> None:
-        """The running thread is in front of a statement or a lock where it may be stopped."""
+        """Count a preemption point of the running thread, and preempt it if this is the chosen one."""
         self.statements += 1
         if self.statements == self.stop:
             self.stop_now()
@@ -130,11 +134,11 @@ class ThreadHost(NodeHost):
             self.stop_now()
 
     def reach_lock(self, lock: object, operation: str) -> None:
-        """The running thread is about to acquire a lock, or has just released one."""
+        """Record that the running thread is about to acquire a lock or has just released one."""
         self.reach(lock_place(lock, operation))
 
     def stop_now(self) -> None:
-        """The running thread steps back, so that something else may come before the rest of its step."""
+        """Preempt the running thread, so that other events can happen before the rest of its step."""
         if CURRENT.kernel is not None:
             self.stop = STOPPED
             if CURRENT.task is not None:
@@ -143,10 +147,13 @@ class ThreadHost(NodeHost):
 
 
 class Threadlets(Protocol):
-    """What the substitutes need from the threads of a run, without knowing how they are switched.
+    """The interface of the thread kernel that the replaced library functions use.
 
-    clocks: seconds, one per clock.  failures: what ended a thread.  armings: waits with a timeout so far.
-    spun: lines for the log about threads that did not wait, and those that ended early.
+    Attributes:
+        clocks: The virtual time of each clock, in seconds.
+        failures: The exceptions that ended threads, with their hosts.
+        spun: Log lines about threads that busy-waited or ended early.
+        armings: The number of timed waits so far, for each thread.
     """
 
     clocks: list[float]
@@ -155,28 +162,30 @@ class Threadlets(Protocol):
     armings: dict[tuple[int, int], int]
 
     def spins(self) -> None:
-        """The running thread reads the clock and does nothing else."""
+        """Make the running thread wait, because it is busy-waiting on the clock."""
 
     def pause(self) -> None:
-        """The running thread steps back behind the others that are ready."""
+        """Preempt the running thread and queue it behind the other ready threads."""
 
     def notify_waiters(self, thing: Any) -> None:
-        """Something that may be waited for has changed."""
+        """Wake the threads that wait for an object that has changed."""
 
     def block(self, timeout: float | None = None, waits: str = "") -> bool:
-        """The running thread waits; False when the time was up."""
+        """Suspend the running thread until it is woken; return False on timeout."""
 
     def watch(self, watches: Sequence[list[Task]], timeout: float | None, waits: str) -> bool:
-        """The running thread waits for one of several; False when the time was up."""
+        """Suspend the running thread until one of the lists is notified; return False on timeout."""
 
 
 class Current:
-    """Whose code runs now, for the substitutes.
+    """The kernel, host and thread whose code is running.
 
-    now: the host's clock, which stands still while its code runs.  inside: the same host, but None where
-    somebody only looks at it, who imports and prints as everybody else.  stopping: the same host in a step
-    that is to be stopped in front of a lock.  locks: how many were taken so far, by all.
-    watching: the same host while it has breakpoints, or while its visits of places are recorded.
+    Attributes:
+        now: The host's virtual time, which stands still while its code runs.
+        inside: The same as `host`, but None while a debugger is only inspecting the host.
+        stopping: The host, during a step that is to be preempted before a lock.
+        watching: The host, while it has breakpoints or its visited places are being recorded.
+        locks: The total number of lock acquisitions so far.
     """
 
     __slots__ = (
@@ -207,6 +216,7 @@ CURRENT = Current()
 
 
 def _on_disk() -> ThreadHost | None:
+    """Return the running host if it has a simulated disk, else None."""
     host = CURRENT.host
     return host if host is not None and host.disk is not None else None
 
@@ -215,7 +225,7 @@ files.register(_on_disk)
 
 
 def here() -> ThreadHost:
-    """The node whose code runs.  Raises ContractError outside of any."""
+    """Return the host whose code is running; raise ContractError if there is none."""
     host = CURRENT.host
     if host is None:
         raise ContractError(
@@ -230,10 +240,11 @@ LOOKS_MAX = 20_000  # of one thread between two waits
 
 
 class _Last:
-    """What stands at the end of the list: whoever gets there is made to wait."""
+    """The sentinel at the end of the clock-read counter; a thread that reaches it is busy-waiting."""
 
     @property
     def now(self) -> float:
+        """Make the busy-waiting thread wait, then return the virtual time."""
         rewind(LOOKS_MAX)  # it stays the last
         if CURRENT.kernel is not None:
             CURRENT.kernel.spins()
@@ -242,8 +253,8 @@ class _Last:
 
 _reads: Any = iter([CURRENT] * LOOKS_MAX + [_Last()])
 rewind: Callable[[int], None] = _reads.__setstate__
-"""Count from here on."""
+"""Set the count of clock reads."""
 unread: Callable[[], int] = _reads.__length_hint__
-"""LOOKS_MAX + 1, less the looks since then."""
+"""Return LOOKS_MAX + 1 minus the count of clock reads."""
 monotonic: Callable[[], float] = partial(next, map(attrgetter("now"), _reads))
-"""Virtual seconds since the beginning of the run."""
+"""Return the virtual seconds since the start of the run, and count the read."""

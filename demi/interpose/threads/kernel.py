@@ -101,7 +101,7 @@ def kernel() -> Kernel:
     found = CURRENT.kernel
     if not isinstance(found, Kernel):
         here()  # raises
-        raise AssertionError("a host runs without its kernel")
+        raise AssertionError("a host is running without its kernel")
     return found
 
 
@@ -128,7 +128,7 @@ class Kernel:
         self.reset(0)
 
     def reset(self, seed: int) -> None:
-        """End all threads of the last run and start over."""
+        """End all threads of the last run and prepare for a new one."""
         if hasattr(self, "graves"):
             tasks = [*self.graves, *(task for host in self.hosts for task in host.tasks)]
             finalize_all(self, tasks, self._endless)
@@ -182,6 +182,7 @@ class Kernel:
         return task
 
     def _main(self, task: Task) -> None:
+        """Run a thread's function, record any exception, and mark the thread as finished."""
         try:
             task.func(*task.args, **task.kwargs)
         except (SystemExit, greenlet.GreenletExit):
@@ -254,9 +255,9 @@ class Kernel:
             raise self._refuse_to_wait(waits)
         if task is None:
             raise ContractError(
-                f"a call would wait for {waits or 'something'} outside any thread, for ever",
+                f"a call outside any thread would wait forever for {waits or 'something'}",
                 where=call_site(2),
-                remedy="nothing may block while a module is imported or an observer looks",
+                remedy="do not block while a module is being imported or in `observe`",
             )
         end = 0.0
         while True:
@@ -285,16 +286,19 @@ class Kernel:
                 return woken
 
     def _answer_interrupts(self, task: Task) -> None:
+        """Make the calls that were queued to interrupt this thread's wait."""
         while task.between:
             task.between.pop(0)()
 
     def _refuse_to_wait(self, waits: str) -> ContractError:
         """Return the error for code that would wait inside the garbage collector."""
         error = ContractError(
-            f"code that the garbage collector runs would wait for {waits or 'something'}",
+            f"code called by the garbage collector would wait for {waits or 'something'}",
             where=call_site(3),
-            remedy="a `__del__` may wait; a callback of a weak reference and a `finally` of an"
-            " abandoned generator may not: close the object where it is used last",
+            remedy=(
+                "`__del__` may wait, but weak reference callbacks and the `finally` of an "
+                "abandoned generator may not; close the object after its last use"
+            ),
         )
         self.failures.append((here(), error))
         return error

@@ -38,7 +38,7 @@ from demi.machine.disk import CRASHES, Disk
 _new: Any = object.__new__  # an object without running Python code
 Observe = Callable[[Any, Mapping[str, Any]], Any]
 RESERVED = (*CRASHES, *PAUSES, INTERRUPT, *SERVICE)
-"""Inputs that are faults."""
+"""The input labels that are reserved for faults."""
 
 
 class ThreadsView(View):
@@ -176,6 +176,7 @@ class ThreadLifecycle(ConnectedWorld):
     def _run(
         self, host: ThreadHost, first: Callable[[], Any] | None, task: Task | None = None
     ) -> None:
+        """Call `first` on a node, then run `task` or else the woken threads until they wait."""
         raise NotImplementedError
 
     def boot(self, node: int) -> None:
@@ -228,6 +229,7 @@ class ThreadLifecycle(ConnectedWorld):
         host.serving = ""
 
         def ask() -> None:
+            """Call the input's function in its thread, logging any OSError that it raises."""
             try:
                 func(modules, external.args)
             except OSError as error:  # clients fail all the time, where a server is down

@@ -1,10 +1,8 @@
-"""A node's own modules, in place while its code runs, and taken away before anything else looks.
+"""Give each node its own copy of its modules, visible only while its code runs.
 
-Modules that are C exist once and the program's own are few, so "whose modules are these"
-is one dict put over `sys.modules` and taken off again; where a program never looks there while it runs,
-it is enough to answer its imports.
-
-Not here: importing a program (`program.py`).
+Compiled modules exist once per process. A node's own modules are a dict that is laid over `sys.modules`
+and removed again. For a program that never looks at `sys.modules` while it runs, it is enough to answer
+its imports from that dict. `program.py` imports the program.
 """
 
 from __future__ import annotations
@@ -42,8 +40,10 @@ _IMPORT = re.compile(rf"^(import|from) ({'|'.join(_NETWORK)})\b".encode(), re.MU
 _INSTALLED = tuple(sysconfig.get_path(name) for name in ("purelib", "platlib"))
 _SUFFIXES = tuple(importlib.machinery.EXTENSION_SUFFIXES)
 _SHARED: set[str] = set()
-"""Packages with compiled parts (numpy, protobuf), and what they use: these keep what they were first loaded
-with, so a second copy of the rest does not fit them, and all nodes share the first."""
+"""Packages with compiled parts (such as numpy) and their dependencies.
+
+They cannot be loaded twice, so all nodes share one copy.
+"""
 Modules = dict[str, types.ModuleType]
 _exhaust = deque[Any](maxlen=0).extend
 _REAL: tuple[Callable[..., Any], ...] = (
@@ -52,7 +52,7 @@ _REAL: tuple[Callable[..., Any], ...] = (
 
 
 def _import(*args: Any, **kwargs: Any) -> Any:
-    """`__import__` for whoever runs: a node whose modules are not in `sys.modules` has its own."""
+    """Replace `__import__`, so that a running node imports from its own modules."""
     host = CURRENT.inside
     if host is None or CURRENT.task is None:
         return _REAL[0](*args, **kwargs)
@@ -65,7 +65,7 @@ def _import(*args: Any, **kwargs: Any) -> Any:
 
 
 def _import_module(name: str, package: str | None = None) -> Any:
-    """`importlib.import_module`, likewise."""
+    """Replace `importlib.import_module`, so that a running node imports from its own modules."""
     host = CURRENT.inside
     if host is None:
         return _REAL[1](name, package)
@@ -74,7 +74,7 @@ def _import_module(name: str, package: str | None = None) -> Any:
 
 
 def _build_class(*args: Any, **kwargs: Any) -> Any:
-    """`__build_class__`: a node looks at the classes of its program."""
+    """Replace `__build_class__`, so that the finalizers of a node's classes are intercepted."""
     made = _REAL[2](*args, **kwargs)
     if CURRENT.inside is not None:
         CURRENT.inside.modules.finalizers.look(made)
@@ -82,17 +82,20 @@ def _build_class(*args: Any, **kwargs: Any) -> Any:
 
 
 def _install() -> None:
-    """Once per process: where no node runs, these do what the real ones do."""
+    """Install the import hooks, which behave like the originals when no node is running."""
     vars(builtins)["__import__"], vars(builtins)["__build_class__"] = _import, _build_class
     vars(importlib)["import_module"] = _import_module
 
 
 class ModuleSwitch:
-    """modules: all that is the node's own, by name, substitutes included.
+    """Switches a node's own modules into `sys.modules` while its code runs.
 
-    roots: its own packages, of which each node has a copy.  output: what it writes to its standard streams.
-    always: they are in `sys.modules` whenever the node runs; else only while it imports something.
-    loaded(modules): is told what a run has imported.
+    Attributes:
+        modules: The node's modules by name, including the replaced standard modules.
+        roots: The packages of which each node has its own copy.
+        output: Captures what the node writes to its standard streams.
+        always: Whether the modules are in `sys.modules` whenever the node runs, or only during imports.
+        loaded: Called with the modules that a run has imported.
     """
 
     def __init__(
@@ -121,7 +124,7 @@ class ModuleSwitch:
     # ---- while it runs
 
     def enter(self) -> None:
-        """The node's code runs from here on; nests."""
+        """Make this node the running one; calls may nest."""
         current, host = CURRENT, self.host
         if current.host is not None:
             if current.inside is host:
@@ -136,7 +139,7 @@ class ModuleSwitch:
             self._put()
 
     def leave(self) -> None:
-        """It is over, with all that it imported."""
+        """Undo one call of `enter`, keeping the modules that the node imported meanwhile."""
         if self._again:
             self._again -= 1
             return
@@ -152,7 +155,7 @@ class ModuleSwitch:
 
     @contextlib.contextmanager
     def inside(self) -> Iterator[None]:
-        """While the program's code runs."""
+        """Make this node the running one inside the context."""
         self.enter()
         try:
             yield
@@ -161,7 +164,7 @@ class ModuleSwitch:
 
     @contextlib.contextmanager
     def placed(self) -> Iterator[None]:
-        """While a process begins: its copy is in place all the time, for whoever looks."""
+        """Keep the node's modules in `sys.modules` inside the context, even if `always` is false."""
         if self.always or self._placing is not None:
             yield
             return
@@ -174,13 +177,13 @@ class ModuleSwitch:
             self._placing = None
 
     def left_by(self, task: Task) -> None:
-        """A thread never comes back, perhaps from `placed`."""
+        """Restore `sys.modules` if a thread that will never resume was inside `placed`."""
         if self._placing is task:
             self._take_away()
             self._placing = None
 
     def aside(self) -> Callable[[], None]:
-        """Out of sight, though the node runs, until what this returns is called."""
+        """Hide the running node's modules, and return the function that puts them back."""
         if not self.always and self._placing is None:
             return lambda: None
         self._take_away()
@@ -191,7 +194,7 @@ class ModuleSwitch:
     def import_statement(
         self, name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0
     ) -> Any:
-        """Its copy is in place for as long as that takes.  C code imports as well: pickling does."""
+        """Implement `__import__` for a node whose modules are not permanently in `sys.modules`."""
         if not level and "." not in name:
             module = self.modules.get(name)
             if module is None and name in self._before and name not in self._real:
@@ -203,8 +206,11 @@ class ModuleSwitch:
 
     @contextlib.contextmanager
     def loading(self) -> Iterator[None]:
-        """While a thread may load modules.  Only the first run does, so all must count alike, and find these
-        modules as they are now."""
+        """Hide the effects of importing from the preemption counters inside the context.
+
+        Only the first run imports a module, and all runs must count the same and see it in the same
+        state.
+        """
         if self._loading or CURRENT.task is None:
             yield
             return
@@ -228,12 +234,14 @@ class ModuleSwitch:
     # ---- in `sys.modules`
 
     def _put(self) -> None:
+        """Put the node's modules into `sys.modules` and its folders into `sys.path`."""
         sys.path[:0] = self._path
         _exhaust(map(sys.modules.pop, self._hidden, repeat(None)))
         sys.modules.update(self.modules)
         self._known = len(sys.modules)
 
     def _take_away(self) -> None:
+        """Undo `_put`, adopting any modules that were imported meanwhile."""
         del sys.path[: len(self._path)]
         if len(sys.modules) != self._known:
             self._adopt()
@@ -242,9 +250,11 @@ class ModuleSwitch:
         modules.update(self._real)
 
     def clear(self, before: Mapping[str, Any], again: Sequence[str]) -> None:
-        """Before the program is imported: what it must import anew is out of sight.
+        """Remove from `sys.modules` the modules that the program must import afresh.
 
-        before: `sys.modules` before that.  again: roots to import anew.
+        Args:
+            before: The contents of `sys.modules` beforehand.
+            again: The root packages to import afresh.
         """
         self._before = frozenset(before)
         packages = _connecting(before)
@@ -261,7 +271,7 @@ class ModuleSwitch:
             sys.modules[name] = None  # type: ignore[assignment]
 
     def collect(self) -> None:
-        """Everything that is new belongs to this copy, except what is made of C and exists once."""
+        """After the program's import, take all new modules as the node's own, except compiled ones."""
         self._share()
         for name, module in sys.modules.copy().items():
             if name in ABSENT:
@@ -271,11 +281,12 @@ class ModuleSwitch:
         self._hide()
 
     def _hide(self) -> None:
+        """Recompute which entries of `sys.modules` to remove on entering and on leaving the node."""
         self._hidden = [name for name in self._real if name not in self.modules]
         self._gone = [name for name in self.modules if name not in self._real]
 
     def _adopt(self) -> None:
-        """What the program imported while it ran."""
+        """Take the modules that the program imported while running as the node's own."""
         self._share()
         for name, module in sys.modules.copy().items():
             if (name not in self._before or name in self._real) and name not in self.modules:
@@ -283,7 +294,7 @@ class ModuleSwitch:
         self._hide()
 
     def _share(self) -> None:
-        """Find the packages that are new and exist once."""
+        """Mark new packages with compiled parts, and their dependencies, as shared by all nodes."""
         new = {
             name: module for name, module in sys.modules.copy().items() if name not in self._before
         }
@@ -298,29 +309,32 @@ class ModuleSwitch:
                 left |= _used_by(inside) & tops
 
     def _take(self, name: str, module: Any) -> None:
+        """Add a module to the node's own, unless all nodes share it."""
         if name.partition(".")[0] in _SHARED and not under(name, self.roots):
             return
-        if name not in self.modules and module is not None and not _once(module):
+        if name not in self.modules and module is not None and not _loads_only_once(module):
             self.modules[name] = module
 
 
 def stand_ins(modules: Mapping[str, types.ModuleType]) -> list[StubModule]:
+    """Return the `StubModule` replacements among the modules."""
     return [module for module in modules.values() if isinstance(module, StubModule)]
 
 
-def _once(module: types.ModuleType) -> bool:
-    """A module of C, or of no file: importing it twice is not safe."""
+def _loads_only_once(module: types.ModuleType) -> bool:
+    """Return whether a module is built in, frozen or compiled, and so unsafe to import twice."""
     spec = getattr(module, "__spec__", None)
     return getattr(spec, "origin", None) in ("built-in", "frozen") or _compiled(module)
 
 
 def _used_by(modules: Iterable[Any]) -> set[str]:
-    """The packages whose modules, classes and functions these have imported."""
+    """Return the top-level packages from which these modules have imported anything."""
     return set().union(*(_uses(vars(module)) for module in modules))
 
 
 @remembered
 def _uses(space: Mapping[str, Any]) -> frozenset[str]:
+    """Return the top-level packages that the values in a module's namespace come from."""
     names = [
         value.__name__
         if issubclass(type(value), types.ModuleType)
@@ -331,18 +345,19 @@ def _uses(space: Mapping[str, Any]) -> frozenset[str]:
 
 
 def _compiled(module: Any) -> bool:
-    """A module of C that was loaded from a file."""
+    """Return whether a module is a compiled extension."""
     origin = getattr(getattr(module, "__spec__", None), "origin", None) or ""
     return origin.endswith(_SUFFIXES)
 
 
 def _connects(module: Any) -> bool:
-    """Does a module use sockets?  Then each node needs a copy."""
+    """Return whether a module uses sockets, in which case each node needs its own copy."""
     return _has_sockets(getattr(module, "__dict__", {}))
 
 
 @remembered
 def _has_sockets(space: Mapping[str, Any]) -> bool:
+    """Return whether a namespace holds a networking module such as `socket` or `asyncio`."""
     return any(  # `isinstance` would wake lazy proxies, such as Django's settings
         issubclass(type(value), types.ModuleType) and value.__name__ in _NETWORK
         for value in space.values()
@@ -350,25 +365,26 @@ def _has_sockets(space: Mapping[str, Any]) -> bool:
 
 
 def _will_connect(package: Any, loaded: Iterable[Any]) -> bool:
-    """Does a package load its parts when they are first asked for, and does one of them use sockets?"""
+    """Return whether a package imports its parts lazily and any of them uses sockets."""
     later = any(_loads_later(getattr(module, "__dict__", {})) for module in loaded)
     return later and any(map(_imports_network, getattr(package, "__path__", ())))
 
 
 @remembered
 def _loads_later(space: Mapping[str, Any]) -> bool:
+    """Return whether a namespace holds `importlib.import_module`, which suggests lazy imports."""
     return any(value is _REAL[1] or value is _import_module for value in space.values())
 
 
 @cache
 def _imports_network(folder: str) -> bool:
+    """Return whether any Python file under a folder imports a networking module."""
     files = sorted(Path(folder).rglob("*.py"))
     return any(_IMPORT.search(file.read_bytes()) for file in files)
 
 
 def _connecting(loaded: Mapping[str, Any]) -> set[str]:
-    """The installed packages that are imported already, as by the file of the target, and use sockets, or
-    others that do."""
+    """Return the installed packages in `loaded` that use sockets, directly or through other packages."""
     packages: dict[str, list[Any]] = {}
     for name, module in loaded.items():
         if (getattr(module, "__file__", None) or "").startswith(_INSTALLED):
@@ -389,7 +405,7 @@ def _connecting(loaded: Mapping[str, Any]) -> set[str]:
 
 
 def let_go(place: ModuleSwitch) -> None:
-    """Between runs: collect what those that are over left, when there is enough; nothing of it counts."""
+    """Collect the garbage of finished runs if enough has built up, ignoring finalizers' effects."""
     if should_collect_garbage():
         with place.inside(), SilentFinalizers():
             CURRENT.dying = True

@@ -26,6 +26,7 @@ class CapturedOutput:
         self._unfinished: dict[str, str] = {}
 
     def _receive(self, stream: str, text: str) -> None:
+        """Split text that was written to a stream into lines and store the complete ones."""
         if not CURRENT.dying:
             *lines, rest = (self._unfinished.get(stream, "") + text).split("\n")
             self.lines.extend([f"{stream}: {line[:MAX_LINE_LENGTH]}" for line in lines])

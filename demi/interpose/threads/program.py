@@ -58,21 +58,27 @@ HARDWARE = 0x02_00_00_00_00_00  # the address of the first node's network card, 
 
 @dataclass(frozen=True)
 class Program:
-    """What a node runs.
+    """The threaded Python program that a node runs.
 
-    main: `module:function` (or `path/to/file.py:function`), called as the node's first thread.
-    packages: roots to import anew with each node besides the one of `main`.  environ, or environment: what
-    it finds there.  path: directories to import from before all others.  stateful: roots of the modules whose
-    state is put back between runs, where most of a large program is known to have none; empty: all.
-    imports: modules to import, in order, before the one of `main`: those it imports only when it runs.
-    prepare(modules): called once on each fresh copy, to replace what the substitutes do not cover.
-    switches: modules and packages in which a thread may be stopped before each statement, and not only where
-    it waits, takes a lock or releases one.
-    free_threaded: in those modules a thread may also be stopped inside `a.b += c`, as without the GIL.
-    late: it may pickle objects of its classes, or look into `sys.modules`, while it runs; without, a step
-    is cheaper.
-    files: (path, mode) -> may this real file be opened.  Without it, the node has a disk of its own in
-    memory, and reads from the real one what it has not written.
+    Attributes:
+        main: The function of the node's first thread, as `module:function` or
+            `path/to/file.py:function`.
+        packages: Packages to import afresh for each node, besides the one that contains `main`.
+        environ: The program's environment variables; `environment` is an alias.
+        path: Directories to search for imports before all others.
+        stateful: The packages whose state is restored between runs; empty means all. Use it when most
+            of a large program is known to have no state.
+        imports: Modules to import in order before that of `main`, such as those the program imports
+            lazily.
+        prepare: Called once with the modules of each fresh copy, to patch what demi does not replace.
+        files: Takes (path, mode) and returns whether that real file may be opened. Without it, the node
+            has its own disk in memory and reads from the real disk only what it has not written.
+        switches: Modules and packages in which a thread may be preempted before every statement, not
+            only where it waits or uses a lock.
+        late: Whether the program may pickle its own classes or read `sys.modules` while it runs. Steps
+            are cheaper without it.
+        free_threaded: Whether a thread may also be preempted inside `a.b += c` in the `switches`
+            modules, as it can be without the GIL.
     """
 
     main: str
@@ -91,7 +97,7 @@ class Program:
     def __post_init__(self) -> None:
         if self.free_threaded and not self.switches:
             raise TargetError(
-                "free_threaded=True divides the statements of the modules in switches, which is empty",
+                "free_threaded=True applies only to the modules in `switches`, which is empty",
                 remedy='name them, as in demi.Program(..., switches=("shop",), free_threaded=True)',
             )
         if self.environment is not None:
@@ -100,7 +106,11 @@ class Program:
 
 
 class Image:
-    """A node's own copy of a program.  modules: all that is its own, by name, substitutes included."""
+    """A node's own imported copy of a program.
+
+    Attributes:
+        modules: The node's modules by name, including the replaced standard modules.
+    """
 
     def __init__(self, program: Program, kernel: Kernel, host: ThreadHost) -> None:
         _check(program)
@@ -144,6 +154,7 @@ class Image:
         self.place.loaded = lambda modules: self._late.append(self._as_now(modules))
 
     def _as_now(self, modules: Modules) -> Snapshot:
+        """Take a snapshot of the state of those modules that must be restored between runs."""
         return Snapshot(
             {
                 name: module
@@ -154,7 +165,7 @@ class Image:
         )
 
     def reset(self) -> None:
-        """As after the import: the state of a process that begins."""
+        """Restore the program's state to what it was just after the import."""
         with self.inside():
             CURRENT.dying = True  # what goes with the old state is finalized by nobody
             try:
@@ -176,7 +187,7 @@ class Image:
         return getattr(self.modules[self._module], self._function)(*args)
 
     def names(self) -> dict[str, Any]:
-        """The globals of the module that has the main function."""
+        """Return the globals of the module that defines the main function."""
         return vars(self.modules[self._module])
 
     def own_packages(self) -> set[str]:
@@ -190,12 +201,12 @@ class Image:
         return {*self.roots} | (imported & self.modules.keys()) - sys.stdlib_module_names - {"demi"}
 
     def takes_name(self) -> bool:
-        """Does the main function take an argument?"""
+        """Return whether the main function takes an argument, which is the node's name."""
         code = getattr(getattr(self.modules[self._module], self._function), "__code__", None)
         return code is not None and code.co_argcount == 1
 
     def missed(self) -> list[Any]:
-        """Attributes that the program looked for in a substitute and did not find, since the last call."""
+        """Return the errors for unsupported library features that the program used since the last call."""
         found = []
         for module in self._stand_ins:
             if module.missed:
@@ -206,6 +217,7 @@ class Image:
     # ---- importing
 
     def _load(self, before: Mapping[str, Any]) -> None:
+        """Import the program, with fresh patched copies of the standard modules that it needs."""
         self.place.clear(before, (*self.roots, *AGAIN))
         try:
             hold_threading(importlib.import_module("threading"))
@@ -238,6 +250,7 @@ class Image:
         self.missed()
 
     def _import_main(self) -> types.ModuleType:
+        """Import the module that defines the main function, by name or from its file."""
         if self._file is None:
             return importlib.import_module(self._module)
         spec = instrument(importlib.util.spec_from_file_location(self._module, self._file))
@@ -260,15 +273,18 @@ def _known_temporary_folder() -> Iterator[None]:
 
 
 def _check(program: Program) -> None:
+    """Raise TargetError unless `program.main` is a string of the form `module:function`."""
     main: object = program.main
     if callable(main):
         early(main)
     if not isinstance(main, str) or ":" not in main:
-        raise TargetError(f"a program is named 'module:function', not {program.main!r}")
+        raise TargetError(
+            f"a program's main must be a string such as 'module:function', not {program.main!r}"
+        )
 
 
 def early(func: Callable[..., Any]) -> None:
-    """Raises EscapeError for a callable whose module holds the real threads, sockets or clocks."""
+    """Raise EscapeError if a function's module has already imported real threads, sockets or clocks."""
     name = getattr(func, "__module__", "") or ""
     real = [sys.modules[n] for n in ("threading", "socket", "select", "selectors", "time", "random", "queue")
             if n in sys.modules]  # fmt: skip

@@ -1,20 +1,17 @@
-"""What a program keeps: the contents of modules and classes, put back between runs; and objects to be
-finalized.
+"""Restore a program's module state between runs, and control when its finalizers run.
 
-*Modules*.  Importing takes a hundred milliseconds and most of it never changes, so a fresh process is the
-same modules with the *contents* of their dicts, lists, sets, classes and module-level objects put back as
-they were after the import.  In place: whoever holds a container sees it as it was.  What never changed so
-far is compared in one pass over live views, the rest one by one.  Reached are module globals, classes of the
-program, instances and plain containers, to any depth.  Not here: closures, caches in C, methods replaced
-while running; members of an enumeration are constants.
+Modules: importing is slow, so a fresh process is simulated by restoring the contents of the program's
+dicts, lists, sets, classes and module-level objects in place. Containers that have never changed are
+compared in one pass, and the others one by one. The snapshot covers module globals, the program's
+classes, instances and plain containers to any depth. It does not cover closures, caches in C, or
+methods replaced at run time.
 
-*Finalizers*.  The collector calls `__del__` in the middle of its own work, where a thread must not be
-switched, and at moments that depend on how much was allocated; so a `__del__` that it calls only keeps the
-object, and the method runs afterwards as any other code of the node, which may send and wait.  The automatic
-collector is off while worlds are open.  Where a program defines a `__del__`, garbage is collected at the end
-of each step, otherwise between runs only.  An object whose last reference goes is finalized at once, in the
-thread that dropped it.  Not here: callbacks of weak references and `finally` of abandoned generators: the
-collector runs them itself, and they may not wait.
+Finalizers: the garbage collector calls `__del__` at unpredictable moments when a thread must not be
+switched. Such a call therefore only queues the object, and the method runs afterwards as ordinary code
+of the node. Automatic collection is off while worlds are open. If the program defines a `__del__`,
+garbage is collected after each step, and otherwise only between runs. An object whose last reference is
+dropped is finalized immediately. Weak reference callbacks and the `finally` of abandoned generators are
+run by the collector itself and may not wait.
 """
 
 from __future__ import annotations
@@ -58,7 +55,7 @@ _HIDDEN = {
 
 
 class Snapshot:
-    """The state of modules now; `restore` goes back to it."""
+    """A snapshot of all mutable state reachable from some modules, which `restore` puts back."""
 
     def __init__(self, modules: Mapping[str, types.ModuleType]) -> None:
         self._names = frozenset(modules)
@@ -80,7 +77,10 @@ class Snapshot:
         self._quiet = _Quiet(self._kept)
 
     def _parts(self, thing: Any) -> Any:
-        """What is in a thing; asks for its type, since a proxy has the class of something else."""
+        """Save the contents of an object and return the objects that it refers to.
+
+        It checks `type(thing)`, because a proxy's `__class__` can be misleading.
+        """
         kind = type(thing)
         if issubclass(kind, types.ModuleType):
             known = getattr(thing, "__name__", "") in self._names
@@ -115,12 +115,13 @@ class Snapshot:
         return self._dict(fields, False) if type(fields) is dict else ()
 
     def _dict(self, found: dict[Any, Any], keys: bool) -> list[Any]:
+        """Save the contents of a dict and return its values."""
         saved = dict(found)
         self._kept.append(_Dict(found, saved, keys))
         return [value for key, value in saved.items() if key not in _HIDDEN]
 
     def restore(self) -> None:
-        """Put everything back."""
+        """Restore, in place, everything that has changed since the snapshot."""
         for lock, saved in self._locks:
             lock.load(saved)
         for buffer, contents, position in self._buffers:
@@ -143,7 +144,7 @@ class Snapshot:
                     (thing.update if isinstance(thing, set) else thing.extend)(contents)
 
     def rewind(self, modules: Mapping[str, types.ModuleType]) -> None:
-        """Start the counters of threads again: they are functions of C objects."""
+        """Reset the counter that `threading` uses to name threads, which a snapshot cannot restore."""
         threading = modules.get("threading")
         if threading is not None and "_counter" in vars(threading):
             first = itertools.count(1).__next__
@@ -151,10 +152,10 @@ class Snapshot:
 
 
 class _Quiet:
-    """Containers that never changed so far, and which of them may have changed now.
+    """The containers that have never changed, with a fast check for those that may have.
 
-    Where the interpreter counts the versions of dicts (PEP 509: up to Python 3.11), one with the same version
-    is what it was, and nothing in it is looked at, which is most of what a look costs.
+    Up to Python 3.11, a dict's version number (PEP 509) shows that it is unchanged without looking at
+    its contents.
     """
 
     __slots__ = ("_cells", "_counted", "_others", "_seen", "_shown", "all")
@@ -168,7 +169,7 @@ class _Quiet:
         self._shown = _Shown([view for one in self._others for view in one.live])
 
     def suspects(self) -> list[_Dict | _Class]:
-        """Those that may have changed since the last time."""
+        """Return the containers that may have changed since the last call."""
         found: list[_Dict | _Class] = []
         now = list(map(_version, self._cells))
         if now != self._seen:
@@ -178,7 +179,7 @@ class _Quiet:
 
 
 class _Shown:
-    """Live views of containers, and what they showed: same objects in the same places?"""
+    """Detects whether some live container views still hold the same objects in the same order."""
 
     __slots__ = ("_contents", "_places", "_sizes", "_views")
 
@@ -189,7 +190,7 @@ class _Shown:
         self._places = _places(self._contents)
 
     def same(self) -> bool:
-        """Has nothing changed?"""
+        """Return whether the containers are unchanged."""
         return (
             list(map(len, self._views)) == self._sizes
             and _places(tuple(itertools.chain.from_iterable(self._views))) == self._places
@@ -197,12 +198,15 @@ class _Shown:
 
 
 def _places(things: tuple[Any, ...]) -> bytes:
-    """The identities of many things at once: a tuple in memory is their addresses, one after another."""
+    """Return the addresses of a tuple's items as bytes, to compare many identities at once."""
     return ctypes.string_at(id(things) + tuple.__basicsize__, len(things) * tuple.__itemsize__)
 
 
 class _Dict:
-    """A dict and what it held.  keys: they may change while the values are the same."""
+    """A dict and its saved contents.
+
+    `keys` says whether its keys must be compared too, and not only its values.
+    """
 
     __slots__ = ("_saved", "found", "live", "shown")
 
@@ -212,13 +216,16 @@ class _Dict:
         self.shown = _Shown(self.live)
 
     def restore(self) -> None:
-        """Put the contents back."""
+        """Restore the dict's saved contents."""
         self.found.clear()
         self.found.update(self._saved)
 
 
 class _Class:
-    """A class and what it was.  state: its fields that are no code.  names: all fields."""
+    """A class and its saved attributes.
+
+    `state` holds its data attributes, and `names` the names of all its attributes.
+    """
 
     __slots__ = ("_names", "_owner", "_size", "_state", "found", "live", "shown")
 
@@ -230,7 +237,7 @@ class _Class:
         self.shown = _Shown(self.live)
 
     def restore(self) -> None:
-        """Put the fields back, and take away what was added."""
+        """Restore the class's saved attributes and delete those added since."""
         fields = vars(self._owner)
         for key, value in self._state.items():
             if fields.get(key) is not value:
@@ -241,7 +248,11 @@ class _Class:
 
 
 class Finalizers:
-    """Those of one node's program.  exist: a class of it, not of the standard library, defines one."""
+    """Defers the `__del__` methods of one node's program until it is safe to run them.
+
+    Attributes:
+        exist: Whether any class outside the standard library defines `__del__`.
+    """
 
     __slots__ = ("_found", "exist")
 
@@ -250,7 +261,7 @@ class Finalizers:
         self._found: list[tuple[Callable[[Any], Any], Any]] = []
 
     def look(self, made: Any) -> None:
-        """The program has defined a class."""
+        """Wrap the `__del__` of a class that the program has just defined, if it has one."""
         own = vars(made).get("__del__") if isinstance(made, type) else None
         if type(own) is FunctionType:
             made.__del__ = self._later(own)
@@ -258,6 +269,8 @@ class Finalizers:
             self.exist = self.exist or top not in sys.stdlib_module_names
 
     def _later(self, plain: Callable[[Any], Any]) -> Callable[[Any], None]:
+        """Wrap a `__del__` so that a call from the garbage collector is queued for `run`."""
+
         @functools.wraps(plain)
         def finalize(thing: Any) -> None:
             if CURRENT.dying or CURRENT.host is None:
@@ -270,7 +283,7 @@ class Finalizers:
         return finalize
 
     def collect(self) -> bool:
-        """Find the garbage of a step; True: `run` has something to do."""
+        """Collect garbage, and return whether any finalizers are now queued for `run`."""
         kept, sys.unraisablehook = sys.unraisablehook, _ignored
         try:
             gc.collect()
@@ -279,18 +292,18 @@ class Finalizers:
         return bool(self._found)
 
     def run(self) -> None:
-        """Call the finalizers of what was found, in a thread of the node."""
+        """Call the queued finalizers; this runs in a thread of the node."""
         found, self._found = self._found, []
         for plain, thing in found:
             _call(plain, thing)
 
     def clear(self) -> None:
-        """Another run begins."""
+        """Discard the queued finalizers at the start of a new run."""
         self._found.clear()
 
 
 def _call(plain: Callable[[Any], Any], thing: Any) -> None:
-    """As the interpreter does: what a finalizer raises is printed and ends nothing."""
+    """Call a finalizer, printing and ignoring any exception as the interpreter does."""
     try:
         plain(thing)
     except Exception as error:
@@ -298,11 +311,12 @@ def _call(plain: Callable[[Any], Any], thing: Any) -> None:
 
 
 def _ignored(unraisable: Any) -> None:
-    """The same for what the collector calls itself."""
+    """Print an exception that the garbage collector could not raise; used as `sys.unraisablehook`."""
     _print(unraisable.object, unraisable.exc_value)
 
 
 def _print(function: Any, error: BaseException | None) -> None:
+    """Write an "Exception ignored in" line to the node's standard error."""
     if not CURRENT.dying:
         name = getattr(function, "__qualname__", type(function).__name__)
         sys.stderr.write(f"Exception ignored in {name}: {type(error).__name__}: {error}\n")

@@ -35,6 +35,7 @@ _places: list[Place] = []
 
 
 def _before_statement(index: int) -> None:
+    """Offer a preemption before a statement; instrumented code calls this with the place's index."""
     task = CURRENT.task
     if task is not None:
         task.host.may_stop()
@@ -75,6 +76,7 @@ class _Instrumenter(ast.NodeTransformer):
         return node
 
     def _with_call(self, statement: ast.stmt) -> list[ast.stmt]:
+        """Return a statement preceded by a call of the preemption hook."""
         if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
             return [statement]  # It may be the docstring, which has to come first.
         place = Place(
@@ -106,6 +108,7 @@ def _call(function: str, place: Place, location: ast.AST, *arguments: ast.expr) 
 
 @cache
 def _compile(source: bytes, path: str, module: str, free_threaded: bool) -> CodeType:
+    """Compile a module's source with a preemption hook before each statement."""
     tree = ast.parse(source, path)
     _Instrumenter(tree, module, path, free_threaded).visit(tree)
     return compile(tree, path, "exec", dont_inherit=True)

@@ -1,17 +1,15 @@
-"""The watchdog: a thread that never waits is stopped after some wall time and left where it is.
+"""Stop threads that never wait, using a wall-clock watchdog.
 
-A signal handler runs in the thread that spins, so it can switch away from it for good;
-nothing is thrown, and so nothing the program catches can keep us.
+A signal handler runs in the spinning thread, so it can switch away from that thread for good; no
+exception is thrown that the program could catch. The watchdog uses wall time because a real blocking
+call uses no CPU time. It works only in the main thread, and not if someone else has set an alarm.
 
-Wall time, because a real call that blocks uses no other; only where signals exist and in the main thread.
-One alarm ticks from the first run until all worlds are closed and looks whether a step is still the same one,
-so a step costs no system call; an alarm of somebody else is left alone, and then there is no watchdog.  An
-interrupt (Ctrl-C) leaves the thread in the same way and is raised outside of it.
+One repeating alarm checks whether the same step is still running, so a step costs no system call.
+Ctrl-C abandons the thread in the same way and is raised outside it.
 
-A run that showed such a thread is made again to be recorded, replayed and minimized.  So the function whose
-call lasted from the first tick to the last is remembered, and the next time it has less time.
-
-Not here: threads that read the clock in a loop, which are made to wait (`Kernel.spins`).
+A run with a stuck thread is repeated for recording, replay and minimization, so the stuck function is
+remembered and gets less time in later runs. Threads that poll the clock in a loop are handled by
+`Kernel.spins`.
 """
 
 from __future__ import annotations
@@ -42,14 +40,14 @@ _INTERRUPTS = _signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP
 
 
 class StuckError(Exception):
-    """A thread never waits: it loops, or is in a real call that blocks."""
+    """A thread never waits, because it loops or is blocked in a real call."""
 
 
 class WallBudget:
-    """Between `begin` and `end` (or inside `with`) is a step of intercepted threads.
+    """A wall-time limit of `seconds` for one step, from `begin` to `end` or inside `with`.
 
-    A thread that takes longer is set aside, and the failure noted at the kernel as its host's.
-    seconds: of wall time that a step may take.  Call `start_alarm` before the first step of a run.
+    A thread that exceeds it is abandoned, and a failure of its host is recorded. Call `start_alarm`
+    before the first step of a run.
     """
 
     __slots__ = ("_calls", "_outer", "_seconds", "_ticks")
@@ -61,10 +59,12 @@ class WallBudget:
         self._calls: list[types.CodeType] = []  # that were there at each tick, outermost first
 
     def begin(self) -> None:
+        """Start timing a step."""
         self._ticks = 0.0
         _ALARM.step = self
 
     def end(self) -> None:
+        """Stop timing the step."""
         _ALARM.step = None
 
     def __enter__(self) -> None:
@@ -76,11 +76,11 @@ class WallBudget:
         _ALARM.step = self._outer
 
     def stop(self, frame: types.FrameType | None) -> None:
-        """It took too long."""
+        """Abandon the running thread, because its step took too long."""
         _stop_running(frame)
 
     def tick(self, frame: types.FrameType | None) -> bool:
-        """Some time has passed; is it too long?"""
+        """Count one tick of the alarm, and return whether the step has exceeded its limit."""
         calls = _calls(frame)
         if self._ticks:
             same = [old is new for old, new in zip(self._calls, calls, strict=False)]
@@ -100,7 +100,7 @@ _ENDLESS: set[types.CodeType] = set()  # functions that have used all the time o
 
 
 def _calls(frame: types.FrameType | None) -> list[types.CodeType]:
-    """The functions that run, outermost first; a frame that is kept would keep the program's objects."""
+    """Return the code objects on the stack, outermost first; keeping frames would keep objects alive."""
     found = []
     while frame is not None:
         found.append(frame.f_code)
@@ -109,9 +109,12 @@ def _calls(frame: types.FrameType | None) -> list[types.CodeType]:
 
 
 class _Alarm:
-    """The one alarm of the process.  step: the one that runs.  before: the handler in place before ours.
+    """The state of the process's single watchdog alarm.
 
-    interrupted: since how many ticks an interrupt waits; None without one.
+    Attributes:
+        step: The budget of the step that is running.
+        before: The SIGALRM handler that was installed before ours.
+        interrupted: For how many ticks a Ctrl-C has been pending, or None.
     """
 
     __slots__ = ("before", "interrupted", "main", "step")
@@ -127,14 +130,14 @@ _ALARM = _Alarm()
 
 
 def _in_main() -> bool:
-    """Signals have handlers in the main thread only."""
+    """Return whether this is the main thread, the only one that can install signal handlers."""
     return threading.get_ident() == _ALARM.main
 
 
 def start_alarm() -> None:
-    """Let it tick, unless it does or is somebody else's.
+    """Start the watchdog's alarm, unless an alarm is already set.
 
-    Ctrl-C, and what the command line treats as such, must not be the program's to catch.
+    It also takes over Ctrl-C and similar signals, so that the program cannot catch them.
     """
     if not _in_main():
         return
@@ -149,7 +152,7 @@ def start_alarm() -> None:
 
 
 def release_signals() -> None:
-    """No world runs any more: take the handlers away that are ours."""
+    """Remove the watchdog's signal handlers, once no world is running."""
     for number in _INTERRUPTS if _in_main() else ():
         if _signal.getsignal(number) is _interrupt:
             _signal.signal(number, _signal.default_int_handler)
@@ -165,6 +168,7 @@ atexit.register(release_signals)  # an interpreter that ends has no handlers, an
 
 
 def _tick(number: int, frame: types.FrameType | None) -> Any:
+    """Handle SIGALRM: deliver a pending interrupt, and stop a step that has run too long."""
     if _ALARM.interrupted is not None:
         _interrupt(number, frame)
     step = _ALARM.step
@@ -173,7 +177,7 @@ def _tick(number: int, frame: types.FrameType | None) -> Any:
 
 
 def suspend() -> Callable[[], None]:
-    """No step is watched until what this returns is called."""
+    """Pause the watchdog, and return the function that resumes it."""
     step, _ALARM.step = _ALARM.step, None
 
     def go_on() -> None:
@@ -183,17 +187,17 @@ def suspend() -> Callable[[], None]:
 
 
 def interrupt_now() -> None:
-    """A step has ended: raise the KeyboardInterrupt that has waited for that."""
+    """Raise the KeyboardInterrupt that was postponed until the end of a step, if any."""
     if _ALARM.interrupted is not None and CURRENT.host is None:
         _ALARM.interrupted = None
         raise KeyboardInterrupt
 
 
 def _interrupt(number: int, frame: types.FrameType | None) -> None:
-    """Raise KeyboardInterrupt in whoever runs the program; its thread is left where it is.
+    """Handle Ctrl-C by abandoning the program's thread and raising KeyboardInterrupt in demi.
 
-    Not while garbage is collected, nor where demi begins or ends a step, since half of that would stay in
-    force (a guard, a node's modules).  The end of the step has it then, or a tick if that takes long.
+    During garbage collection or while a step begins or ends, it is postponed, because a guard or a
+    node's modules would stay installed. It is then raised at the end of the step or at a later tick.
     """
     task = CURRENT.task
     running = greenlet.getcurrent()
@@ -212,7 +216,7 @@ def _interrupt(number: int, frame: types.FrameType | None) -> None:
 
 
 def set_aside(task: Task) -> None:
-    """Leave a thread where it is, for ever: it cannot be ended."""
+    """Abandon a thread that cannot be ended; it is never resumed."""
     task.done = True
     if task in task.host.tasks:
         task.host.tasks.remove(task)
@@ -222,11 +226,12 @@ def set_aside(task: Task) -> None:
 
 
 def stop_running(why: str) -> None:
-    """The running thread is set aside, for a reason that its holder knows; outside of one, nothing."""
+    """Abandon the running thread and record the reason `why`; do nothing outside a thread."""
     _stop_running(None, why)
 
 
 def _stop_running(frame: types.FrameType | None, why: str = "never waits") -> None:
+    """Record a StuckError for the running thread, abandon it, and switch back to the kernel."""
     task, kernel = CURRENT.task, CURRENT.kernel
     if task is None or kernel is None or greenlet.getcurrent() is not task.green:
         return

@@ -60,15 +60,19 @@ _TURN = "its turn to resume"
 
 
 class ThreadsWorld(ThreadLifecycle, ThreadsInside):
-    """A World of programs.
+    """A world whose nodes are threaded Python programs.
 
-    programs: node name -> Program, whose main function is called with the node's name if it takes one
-    argument.  observe(threads, modules): what invariants see of a node, given its threads (name -> what
-    it waits for, as text) and its modules by name; by default the threads.
-    inputs: label -> (modules, args) -> None, run in a thread of its own on the node.
-    decoder(port) -> how to cut the streams of connections to a port; by default HTTP is recognized, and other
-    messages are what one send wrote.  show(message) -> what readers see.
-    timers: see `demi/interpose/network/model.py`.
+    Attributes:
+        programs: The `Program` of each node, by name. A main function that takes one argument gets the
+            node's name.
+        observe: Takes a node's threads (name to what it waits for) and its modules by name, and returns
+            what invariants see. By default they see the threads.
+        inputs: For each input label, a function of (modules, args) that runs in a new thread of the
+            node.
+        decoder: Returns the decoder for connections to a port. By default known protocols are detected,
+            and otherwise each send is one message.
+        show: Converts a message for display.
+        timers: The timer policy; see `demi/interpose/network/model.py`.
     """
 
     def __init__(
@@ -161,6 +165,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return step
 
     def _begin(self, event: Event) -> Step:
+        """Create the record of a new step and make it the current one."""
         self.current = self.links.step = step = Step(event)
         return step
 
@@ -185,7 +190,9 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return self.kernel.clocks[0]
 
     def due(self, event: Event) -> float:
-        """When the timer of a waiting thread is due, in virtual seconds; 0 for a thread that may resume."""
+        """Return the virtual time at which a timer event is due, or 0 for a thread that is ready to
+        resume.
+        """
         task = self.kernel.sleepers.get((event[1], event[2]))
         return 0.0 if task is None or task.deadline is None else task.deadline
 
@@ -195,7 +202,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         return at < len(events) and events[at] == event
 
     def _working(self, node: int) -> list[tuple[str, int]]:
-        """See `CallTree`."""
+        """Return the call that a node is serving, for `CallTree`."""
         call = self.kernel.hosts[node].serving
         return [(call, 0)] if call else []
 
@@ -394,6 +401,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             self._account(host.index)
 
     def _run_each(self, woken: list[Task]) -> None:
+        """Run each woken thread, unless its program has ended."""
         for task in woken:
             if not task.host.ended:
                 self.kernel.run(task)
@@ -446,6 +454,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     # ---- what the kernel and the network tell
 
     def _armed(self, task: Task, n: int) -> None:
+        """Create the timer event for a thread that has begun a timed wait."""
         node, slot = task.key
         event = (TIMER, node, slot, n)
         task.serving = task.host.serving
@@ -459,6 +468,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         step.armed = sorted([*step.armed, event]) if step.armed else [event]
 
     def _disarmed(self, task: Task, n: int) -> None:
+        """Remove the timer event of a thread whose timed wait has ended."""
         node, slot = task.key
         event = (TIMER, node, slot, n)
         if self._free:

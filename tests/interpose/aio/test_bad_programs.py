@@ -169,20 +169,20 @@ def sets_an_alarm() -> None:
 @pytest.mark.parametrize(
     ("does", "said"),
     [
-        (sets_an_alarm, "an alarm: a host gets no signals"),
+        (sets_an_alarm, "set an alarm, but hosts cannot receive signals"),
         (opens_a_socket, "a blocking socket call"),
         (starts_a_process, "a real subprocess escaped"),
         (starts_a_thread, "a real thread escaped"),
         (opens_a_database, r"a real file escaped: sqlite3.connect\('/tmp/real.db'\)"),
         (adds_a_reader, r"loop.add_reader\(\) supports only sockets"),
-        (runs_a_loop, r"asyncio.run\(\) inside a host"),
-        (makes_a_loop, "another event loop inside a host"),
+        (runs_a_loop, r"asyncio.run\(\) was called inside a host"),
+        (makes_a_loop, "cannot create another event loop"),
         (reads_a_socket, "a blocking socket call"),
-        (watches_a_socket, "a selector in an asyncio host"),
+        (watches_a_socket, "cannot poll descriptors other than"),
         (maps_a_file, r"a real file escaped: mmap.mmap\(\)"),
         (changes_its_folder, r"a real file escaped: os.chdir\('/'\)"),
-        (signals_itself, "signal 15 to itself: a host gets no signals"),
-        (kills_itself, "signal 15 to itself: a host gets no signals"),
+        (signals_itself, "signal 15 to itself, but hosts cannot"),
+        (kills_itself, "signal 15 to itself, but hosts cannot"),
     ],
 )
 def test_what_would_escape_is_refused_where_it_happens(does: Callable[[], None], said: str) -> None:
@@ -316,7 +316,9 @@ def test_clocks_bound_too_deep_are_named_and_come_right_by_name(
         by_name.close()
     del sys.modules["early_program"]
     early = importlib.import_module("early_program")
-    with pytest.raises(EscapeError, match=r"Stamp\.now is a real clock.*and 1 more") as caught:
+    with pytest.raises(
+        EscapeError, match=r"Stamp\.now refers to a real clock.*and 1 more"
+    ) as caught:
         AsyncioWorld({"a": Service(early.main)})
     assert caught.value.where == "early_program"
     assert "module:main" in caught.value.remedy

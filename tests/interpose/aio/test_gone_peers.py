@@ -209,7 +209,7 @@ def test_waiting_with_poll_is_refused_by_name(make: Make) -> None:
         poll.register(writer.get_extra_info("socket"), select.POLLIN)
         poll.poll()
 
-    with pytest.raises(DemiError, match=r"waiting for a socket in an asyncio host: poll\(\)"):
+    with pytest.raises(DemiError, match=r"poll\(\) would block"):
         make({"server": serving(closes), "client": client})
 
 

@@ -127,7 +127,9 @@ def test_a_retry_pays_twice_where_only_the_answer_was_lost(
 
 @pytest.mark.parametrize("fault", [demi.duplicate(*PAIR), demi.wrong_status(*PAIR, status=503)])
 def test_what_http2_cannot_do_is_refused_by_name(fault: External) -> None:
-    with pytest.raises(TargetError, match=r"(duplicate|wrong_status) cannot happen to .*Bank/Pay"):
+    with pytest.raises(
+        TargetError, match=r"(duplicate|wrong_status) cannot be applied to .*Bank/Pay"
+    ):
         run(fault)
 
 
@@ -149,7 +151,8 @@ def test_a_hunt_leaves_out_what_http2_cannot_do_and_says_so() -> None:
         subject.world.close()
     assert (result.error, result.runs) == (None, 20)
     assert result.notices == tuple(
-        f"no {word} from client > server: in HTTP/2 (gRPC) no message can change or repeat alone"
+        f"{word} is not injected on client > server, "
+        "because a single HTTP/2 (gRPC) message cannot be changed or repeated"
         for word in ("duplicate", "wrong_status")
     )
     assert result.activity.happened["input", "fail_after"]

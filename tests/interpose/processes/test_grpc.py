@@ -101,5 +101,7 @@ def test_a_retry_pays_twice_where_only_the_answer_was_lost(
 
 @pytest.mark.parametrize("fault", [demi.duplicate(*PAIR), demi.wrong_status(*PAIR, status=503)])
 def test_what_http2_cannot_do_is_refused_by_name(programs: Path, fault: External) -> None:
-    with pytest.raises(TargetError, match=r"(duplicate|wrong_status) cannot happen to .*Bank/Pay"):
+    with pytest.raises(
+        TargetError, match=r"(duplicate|wrong_status) cannot be applied to .*Bank/Pay"
+    ):
         run(fault)

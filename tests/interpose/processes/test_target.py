@@ -152,7 +152,7 @@ def test_a_server_at_127_0_0_1_is_the_first_thing_that_is_said() -> None:
 
     blind = demi.fuzz(target, runs=1, workers=1).activity.inconclusive
     assert blind is not None and blind.remedy == "let it listen at 0.0.0.0"
-    assert blind.why.startswith("n1 listens at 127.0.0.1:700, which no other node reaches, and no")
+    assert blind.why.startswith("n1 listens on 127.0.0.1:700, which other nodes cannot reach, and")
 
 
 def test_a_client_reads_and_answers_lines_of_json(world: ProcessWorld) -> None:

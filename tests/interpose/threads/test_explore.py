@@ -120,7 +120,7 @@ def ends(
 
 CASES: dict[str, tuple[Sequence[str], Sequence[External]]] = {
     "once": (["hears", "hears"], [told("n1", "n2", "a")]),
-    "given up": (["hears", "hears"], [told("n1", "n2", "a", patience=1)]),
+    "could not be split": (["hears", "hears"], [told("n1", "n2", "a", patience=1)]),
     "closed while sending": (["hears", "rude"], [told("n1", "n2", "a", "b", keep=True)]),
     "late": (["hears", "late"], [told("n1", "n2", "a")]),
     "ends itself": (["hears", "brief"], [told("n1", "n2", "a", keep=True)]),

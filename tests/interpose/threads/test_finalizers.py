@@ -104,7 +104,7 @@ def test_what_the_collector_runs_itself_may_not_wait(tmp_path: Path) -> None:
     world = made(tmp_path)
     (event,) = world.offer((External(Kind.INJECT, ("client",), "wait"),))
     with pytest.raises(
-        ContractError, match="code that the garbage collector runs would wait"
+        ContractError, match="code called by the garbage collector would wait"
     ) as caught:
         world.take(event)
     assert caught.value.where.startswith("talks.wait.<locals>.<lambda>:")

@@ -492,7 +492,7 @@ def test_programs_that_cannot_be_held_are_refused(tmp_path: Path) -> None:
 
 LACKING = {
     "import subprocess\ndef main(): subprocess.run(['true'], capture_output=True)": "a real subprocess",
-    "import socket\ndef main(): socket.socketpair()[0].dup()": "a second descriptor of a socket is",
+    "import socket\ndef main(): socket.socketpair()[0].dup()": "the descriptor of a socket is",
     "import socket\ndef main(): socket.socket(socket.AF_INET, socket.SOCK_RAW)": "family 2 and type 3 is",
     "import socket\ndef main(): socket.socket(socket.AF_UNIX)": "a Unix socket is",
 }

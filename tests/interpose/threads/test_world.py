@@ -642,7 +642,7 @@ def test_what_the_outside_cannot_do_is_refused(world: ThreadsWorld) -> None:
     for external, error in (
         (External(Kind.START, ("n1",)), "no start"),
         (External(Kind.INJECT, ("n1",), "nothing"), "no input 'nothing'"),
-        (External(Kind.CUT, ("n1", "n1")), "two different ends"),
+        (External(Kind.CUT, ("n1", "n1")), "must be different nodes"),
         (External(Kind.CRASH, ("n9",)), "no node 'n9'"),
     ):
         with pytest.raises(TargetError, match=error):

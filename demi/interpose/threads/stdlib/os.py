@@ -47,12 +47,14 @@ def urandom(size: int) -> bytes:
 
 
 def _pipe() -> tuple[int, int]:
+    """Implement `os.pipe`."""
     host = here()
     reader, writer = pipe(host)
     return keep(host, reader), keep(host, writer)
 
 
 def _pipe2(flags: int) -> tuple[int, int]:
+    """Implement `os.pipe2`."""
     ends = _pipe()
     for fd in ends if flags & real_os.O_NONBLOCK else ():
         _set_blocking(fd, False)
@@ -92,6 +94,7 @@ class DescriptorFile(io.RawIOBase):
 
 
 def _opened(fd: int) -> Any:
+    """Return the stream behind a node's standard output, pipe or socket descriptor, or None."""
     host = CURRENT.host
     if host is not None and fd in (1, 2):
         return host.streams[fd - 1].buffer
@@ -102,12 +105,14 @@ files.register_descriptors(_opened)
 
 
 def _as_socket(fd: int) -> Socket:
+    """Wrap a simulated descriptor in a socket object, to use its blocking reads and writes."""
     sock = Socket(fileno=fd)
     sock.settimeout(here().fds[fd].timeout)
     return sock
 
 
 def _fcntl(fd: Any, command: int, argument: Any = 0) -> Any:
+    """Implement `fcntl.fcntl`; for simulated descriptors, only O_NONBLOCK has an effect."""
     number = fd if isinstance(fd, int) else fd.fileno()
     if number < FIRST_FD:
         return real_fcntl.fcntl(number, command, argument)
@@ -138,10 +143,13 @@ def fcntl_module() -> StubModule:
 
 
 def _ioctl(fd: Any, request: int, *argument: Any) -> Any:
+    """Implement `fcntl.ioctl`, which is refused for simulated descriptors."""
     number = fd if isinstance(fd, int) else fd.fileno()
     if number < FIRST_FD:
         return real_fcntl.ioctl(number, request, *argument)
-    raise escape("socket", f"ioctl({request:#x})", remedy="a socket in memory has no device")
+    raise escape(
+        "socket", f"ioctl({request:#x})", remedy="simulated sockets and pipes do not support ioctl"
+    )
 
 
 def _is_file(fd: int) -> bool:
@@ -169,30 +177,35 @@ def _lock(fd: Any, operation: int) -> None:
 
 
 def _read(fd: int, size: int) -> bytes:
+    """Implement `os.read`."""
     return real_os.read(fd, size) if _is_file(fd) else _as_socket(fd).recv(size)
 
 
 def _write(fd: int, data: bytes) -> int:
+    """Implement `os.write`."""
     if fd in (1, 2):
         return int(here().streams[fd - 1].buffer.write(data))
     return real_os.write(fd, data) if _is_file(fd) else _as_socket(fd).send(data)
 
 
 def _write_many(fd: int, buffers: Any) -> int:
+    """Implement `os.writev`."""
     return _write(fd, b"".join(buffers))
 
 
 def _duplicate(fd: int, *second: Any, **options: Any) -> int:
+    """Implement `os.dup` for files; duplicating a socket or pipe is not supported."""
     if _is_file(fd) and not second:
         return real_os.dup(fd)
     raise MissingError(
-        "a second descriptor of a socket or pipe is not supported",
+        "duplicating the descriptor of a socket or pipe is not supported",
         where=call_site(),
         remedy="use the first one",
     )
 
 
 def _close(fd: int) -> None:
+    """Implement `os.close`."""
     if _is_file(fd):
         real_os.close(fd)
     else:
@@ -200,6 +213,7 @@ def _close(fd: int) -> None:
 
 
 def _exit(code: int = 134) -> None:  # the default is for `abort`: 128 + SIGABRT
+    """Implement `os._exit` and `os.abort` by ending the node's program."""
     end_program(f"code {code}")
 
 
@@ -261,7 +275,7 @@ def refusals() -> dict[str, types.ModuleType]:
     """Return `_multiprocessing`, which is refused, and `ssl`, which all nodes share."""
     shared = importlib.import_module("_multiprocessing")  # semaphores between processes
     why = "child processes are not supported"
-    shared = refused("_multiprocessing", why, "let threads do the work", shared)
+    shared = refused("_multiprocessing", why, "use threads instead", shared)
     return {"ssl": real_ssl, "_multiprocessing": shared}
 
 

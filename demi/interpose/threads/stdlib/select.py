@@ -53,6 +53,7 @@ def close_fd(host: ThreadHost, fd: int) -> None:
 
 
 def _fd(target: Any) -> int:
+    """Return the descriptor of an integer or of an object with `fileno()`."""
     fd = target if isinstance(target, int) else target.fileno()
     if fd < 0:
         raise ValueError(f"Invalid file descriptor: {fd}")
@@ -213,6 +214,7 @@ class Epoll(Poll):
         super().modify(target, mask)
 
     def _forget_edge(self, fd: int) -> None:
+        """Drop the edge-trigger state of a descriptor."""
         if fd in self._edges:
             self._edges.pop(fd).close()
         self._known = -1

@@ -58,6 +58,7 @@ def signals_itself(number: int, *, to: int | None = None) -> None:
 
 
 def _raise_signal(number: int) -> None:
+    """Implement `signal.raise_signal`."""
     task = CURRENT.task
     signals_itself(number, to=None if task is None else task.ident)
 
@@ -94,6 +95,7 @@ class AlarmClock:
         return max(self.at - kernel().now(here()), 0.0), self.every
 
     def _expire(self) -> None:
+        """Send SIGALRM whenever the timer expires; this runs as a thread of the node."""
         threads, host = kernel(), here()
         while self.at is not None:
             if self.at > threads.now(host):
@@ -105,6 +107,7 @@ class AlarmClock:
 
 
 def _alarm() -> AlarmClock:
+    """Return the running node's interval timer, creating it on first use."""
     host = here()
     clock: AlarmClock = host.alarm or AlarmClock()
     host.alarm = clock
@@ -128,10 +131,12 @@ def _set_timer(which: int, seconds: float, interval: float = 0.0) -> tuple[float
 
 
 def _get_timer(which: int) -> tuple[float, float]:
+    """Implement `signal.getitimer`."""
     return _alarm().left() if which == real_signal.ITIMER_REAL else (0.0, 0.0)
 
 
 def _signal(number: int, handler: Any) -> Any:
+    """Implement `signal.signal`."""
     before = here().handlers.get(int(number), real_signal.SIG_DFL)
     here().handlers[int(number)] = handler
     return before

@@ -28,6 +28,7 @@ def start_new_thread(func: Any, args: Any, kwargs: Any = None) -> int:
 
 
 def _set_sentinel() -> Lock:
+    """Implement `_thread._set_sentinel`: return a lock that is released when the thread ends."""
     lock = Lock()
     if CURRENT.task is not None:
         CURRENT.task.sentinel = lock
