@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import datetime
 import functools
-import gc
 import os
 import sqlite3
 from collections import deque
@@ -43,7 +42,7 @@ from demi.interpose.asyncio.sqlite_text import (
 )
 from demi.interpose.python.call_sites import application_line
 from demi.interpose.python.patching import PatchTable, install, remove
-from demi.interpose.python.process_setup import SilentFinalizers
+from demi.interpose.python.process_setup import SilentFinalizers, collect_during_run
 from demi.machine.rules import Rules
 
 RETRY_SECONDS = (0.05, 0.2, 0.75, 4.0)
@@ -514,7 +513,7 @@ def _collect_leaked_connections() -> None:
     token = HOST.set(None)  # finalizers of earlier runs must not affect this one
     try:
         with SilentFinalizers():
-            gc.collect()
+            collect_during_run()
     finally:
         HOST.reset(token)
 

@@ -75,6 +75,7 @@ def require(seed: str) -> None:
 CPUS = 4  # what every node reports, so that thread pools have the same size on all machines
 MAX_YOUNG_OBJECTS = 15_000  # new live objects, above which garbage is collected between runs
 _frozen: list[bool] = []  # not empty while long-lived objects are frozen
+_survivors = [0]  # new objects that collections during runs have seen since the last sweep
 _open: list[bool] = []  # one per world: was the collector on before?
 _zone: list[str | None] = []  # the process's time zone before the first world was opened
 
@@ -158,13 +159,21 @@ def _set_zone(name: str | None) -> None:
 
 
 def should_collect_garbage() -> bool:
-    return gc.get_count()[0] > MAX_YOUNG_OBJECTS
+    return _survivors[0] + gc.get_count()[0] > MAX_YOUNG_OBJECTS
+
+
+def collect_during_run() -> None:
+    """Collect garbage without freezing anything, because the objects of the run are still alive."""
+    # A collection resets the count. Without this sum no sweep would come, and each would take longer.
+    _survivors[0] += gc.get_count()[0]
+    gc.collect()
 
 
 def sweep() -> None:
     """Collect garbage, and exclude the survivors from later collections: they outlive runs."""
     gc.collect()
     gc.freeze()
+    _survivors[0] = 0
     _frozen[:] = [True]
 
 
