@@ -24,7 +24,7 @@ from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External
 from demi.core.invariant import Invariant, View
 from demi.core.target import HANG_LIMIT, Choice, Config, Conjecture, Profile, State, Target
-from demi.core.world import World
+from demi.core.world import STALL, World
 from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, without_models
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -140,7 +140,9 @@ class TargetBuilder:
         def declare(function: F) -> F:
             """Register the function as an input, and return it unchanged."""
             offered = [*self._settings, *self._adapter.extras]
-            made = declared(function, to, domains, offered, {*self._inputs, *self._adapter.faults})
+            # The fault `stall` happens under another label, so an input may have its name.
+            taken = {*self._inputs, *self._adapter.faults.keys() - {STALL}}
+            made = declared(function, to, domains, offered, taken)
             self._inputs[made.label] = made
             self._add_choice(made.label, share, lambda draw: [made.external(draw)])
             return function
@@ -185,7 +187,7 @@ class TargetBuilder:
                 `drop` or `delay`. Except for actors, also `refuse`, `pieces`, `fail_before`,
                 `fail_after`, `wrong_status`, `slow_body`, `reset_midway`, `stale_dns`, `power_loss`,
                 `torn_write` (and restart) and `pause` (and resume). For services and processes, also
-                `skew` and `interrupt`. For processes, also `disk_full` and `disk_error`.
+                `skew` and `interrupt`. For processes, also `disk_full`, `disk_error` and `stall`.
             nodes: Where it may happen; by default, anywhere. A link fault picks a link that carries
                 traffic, in either direction. If exactly two nodes are named, the first is the sender or
                 client.

@@ -13,6 +13,7 @@ from typing import Any
 from demi.authoring.inputs import Draw
 from demi.core.errors import UsageError, nearest, user_line
 from demi.core.events import TIME_PASSES, External, Kind, valid_node_name
+from demi.core.world import STALL
 from demi.interpose.payload import to_json
 
 SECONDS_MAX = 1e9  # 30 years: more is a mistake in the unit
@@ -204,6 +205,29 @@ def interrupt(node: str, turns: int = 1, *, workers: int = 0) -> External:
     return External(Kind.INJECT, _nodes("interrupt", node), "interrupt", {"turns": turns})
 
 
+def stall(node: str, function: str = "", *, seconds: float) -> External:
+    """Make the first thread or goroutine that enters a function within some seconds wait until they end.
+
+    The rest of the process goes on. This works for native processes with symbols, and for Go.
+
+    Args:
+        node: The node whose program is stalled.
+        function: Its symbol. In Go, that is the package's last element and the name, as in
+            `raft.(*Raft).dispatchLogs`. By default, any function of the program's own.
+        seconds: The virtual seconds after which the stall is over.
+    """
+    if not isinstance(function, str):
+        raise _argument_error(
+            "stall",
+            "function",
+            "a name",
+            function,
+            'as in demi.stall("n1", "main.serve", seconds=2)',
+        )
+    args = {"function": function, "seconds": _check_seconds("stall", seconds, 0)}
+    return External(Kind.INJECT, _nodes("stall", node), "interrupt", args)
+
+
 def _nodes(word: str, *names: object) -> tuple[str, ...]:
     """Return the node names as a tuple. Raises UsageError for an invalid one."""
     for name in names:
@@ -310,6 +334,10 @@ def _interrupt_request(draw: Draw, nodes: Nodes) -> list[External]:
     return [replace(one, group=f"interrupt#{draw.number + 1}")]
 
 
+def _stall(draw: Draw, nodes: Nodes) -> list[External]:
+    return [stall(draw.choice(nodes), seconds=draw.choice((0.5, 2.0, 8.0)))]
+
+
 def _cut(draw: Draw, nodes: Nodes) -> list[External]:
     """Generate the cut of a random link, and its healing."""
     a, b = sorted(_two(draw, nodes), key=nodes.index)  # both directions: one name for one link
@@ -366,6 +394,7 @@ PROCESSES: dict[str, Make] = {
     **PROGRAMS,
     "skew": _skew,
     "interrupt": _interrupt_request,
+    STALL: _stall,
     "disk_full": _disk("disk_full"),
     "disk_error": _disk("disk_error"),
 }

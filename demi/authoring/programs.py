@@ -11,19 +11,32 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Unpack
 
+from demi.authoring.assertions import (
+    MAX_SETUP_SECONDS,
+    SETUP_COMPLETE,
+    Assertions,
+    announces_setup,
+    declared_assertions,
+    files_of,
+    is_set_up,
+    uses_sdk,
+)
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.faults import ALL_WORLDS, PROCESSES, PROGRAMS, Make
 from demi.authoring.inputs import Input, InputCall, bind, place_of
 from demi.authoring.nodes import names_of
 from demi.authoring.options import TargetOptions
 from demi.core.errors import TargetError, nearest, user_frame, user_line
-from demi.core.target import Config
+from demi.core.events import Wait
+from demi.core.invariant import Invariant
+from demi.core.target import EPISODES, Config, Profile, Target
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
+from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import NodeOutput, Server, split_command, unknown_names
 from demi.interpose.processes.world import ProcessWorld
@@ -275,12 +288,50 @@ def processes_in(
     options: TargetOptions,
     black_box: bool = False,
     one_machine: bool = False,
+    sources: Sequence[Path] = (),
 ) -> TargetBuilder:
-    """Begin a target like `processes`, with the commands' files in `folder`."""
-    options.setdefault("strategy", "deviate")
+    """Like `processes`, with the files of commands in `folder`. `sources` may have further assertions."""
     check_formats(framing)
-    adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine)
-    return TargetBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
+    adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine, sources)
+    return _ProcessBuilder(name, adapter, options, race_timers=timers is DEFAULT_TIMERS)
+
+
+CLUSTER_SIZE = 3
+EPISODE_STEPS = 3000
+
+
+class _ProcessBuilder(TargetBuilder):
+    """Adds what depends on the programs: the default strategy, and their own assertions."""
+
+    _adapter: _Processes
+
+    def _profile(self, config: Config) -> Profile:
+        profile, options = super()._profile(config), self._options
+        if "strategy" not in options:
+            profile = replace(profile, strategy="deviate")
+            # Episodes ignore `items`, with which a target may rule out more faults than its system bears.
+            has_faults = any(choice.name in self._adapter.faults for choice in profile.choices)
+            if has_faults and "items" not in options and self._adapter.is_cluster():
+                profile = replace(
+                    profile, strategy=EPISODES, steps=options.get("steps", EPISODE_STEPS)
+                )
+        if self._adapter.announces_setup(config):
+            wait = Wait(condition=SETUP_COMPLETE, seconds=MAX_SETUP_SECONDS)
+            profile = replace(profile, prefix=(wait, *profile.prefix))
+        return profile
+
+    @cached_property
+    def target(self) -> Target:
+        """The finished target, as the engines use it."""
+        plain = super().target
+
+        def invariants(config: Config) -> Sequence[Invariant]:
+            return [
+                *plain.invariants(config),
+                *[Assertions()] * bool(self._adapter.sdk_files(config)),
+            ]
+
+        return replace(plain, invariants=invariants, conditions={SETUP_COMPLETE: is_set_up})
 
 
 _BRACES = "to pass literal braces to the program, double them"
@@ -303,7 +354,9 @@ class _Processes:
         timers: str,
         black_box: bool,
         one_machine: bool,
+        sources: Sequence[Path],
     ) -> None:
+        self._sources = sources
         self.names: Sequence[str] = names_of(nodes, "a command")
         self._nodes, self._folder, self._framing = nodes, folder, framing
         self._timers, self._black_box, self._one_machine = timers, black_box, one_machine
@@ -324,8 +377,32 @@ class _Processes:
         call = bind(function, ["log", "fields", "history"], "the function that observes")
         self._observers.update(dict.fromkeys(nodes, call))
 
-    def world(self, config: Config, inputs: Mapping[str, Input]) -> ProcessWorld:
-        """Build the process world, falling back to black-box mode if processes cannot be intercepted here."""
+    def is_cluster(self) -> bool:
+        """Tell whether enough nodes run a program, and all of them can be intercepted."""
+        programs = [
+            main
+            for main in self._nodes.values()
+            if (main.words if isinstance(main, Server) else main)
+        ]
+        return len(programs) >= CLUSTER_SIZE and not (self._black_box or missing()[0])
+
+    def sdk_files(self, config: Config) -> dict[str, list[Path]]:
+        """Return the known files of each node whose program has the Antithesis SDK."""
+        try:
+            servers = self._servers(config)
+        except TargetError:
+            return {}  # Making the world reports this; describing the target should work without it.
+        files = {name: files_of(server, self._folder) for name, server in servers.items()}
+        return {
+            name: files[name] for name, server in servers.items() if uses_sdk(server, files[name])
+        }
+
+    def announces_setup(self, config: Config) -> bool:
+        """Tell whether a program says when the system is ready."""
+        return any(map(announces_setup, self.sdk_files(config).values()))
+
+    def _servers(self, config: Config) -> dict[str, Server]:
+        """Return what each node runs under a configuration."""
         servers = {}
         for name, main in self._nodes.items():
             call = self._calls.get(name)
@@ -334,6 +411,14 @@ class _Processes:
                 if call
                 else self._server(name, main, "")
             )
+        return servers
+
+    def world(self, config: Config, inputs: Mapping[str, Input]) -> ProcessWorld:
+        """Build the world, falling back to black-box mode if processes cannot be intercepted here."""
+        servers, sdk_files = self._servers(config), self.sdk_files(config)
+        for name in sdk_files:
+            environment = {OUTPUT_VARIABLE: OUTPUT_FILE, **servers[name].environment}
+            servers[name] = replace(servers[name], environment=environment)
         clients = {name for name, server in servers.items() if not server.words}
         chosen = config.get("black_box", self._black_box)
         why = "" if chosen else missing()[0]
@@ -354,6 +439,10 @@ class _Processes:
             beside=self._folder,
             one_machine=self._one_machine,
         )
+        files = [*self._sources, *(file for own in sdk_files.values() for file in own)]
+        world.declared_assertions = [*declared_assertions(files)]
+        if sdk_files and make is not ProcessWorld:
+            world.notices.add("the assertions of the Antithesis SDK are not checked in black boxes")
         if why:
             world.notices.add(f"{why}; so programs run as black boxes, in real time")
         return world

@@ -70,7 +70,7 @@ Strategy = Annotated[
     str | None,
     typer.Option(
         help="How events are chosen: mixed, phases, swarm, alternating, random, srcdstfifo, pct,"
-        " pos, deviate, switch or fifo [the target's]."
+        " pos, deviate, episodes, switch or fifo [the target's]."
     ),
 ]
 

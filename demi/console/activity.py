@@ -10,7 +10,16 @@ from demi.core.calls import status_of
 from demi.core.errors import nearest
 from demi.core.formatting import count, plural
 from demi.core.target import LATE
-from demi.fuzzer.diagnostics import BAD_STATUS, RECENT, TIMER, UNKNOWN, RunStats
+from demi.fuzzer.diagnostics import (
+    ASSERTION,
+    BAD_STATUS,
+    EXCHANGE,
+    FUNCTION,
+    RECENT,
+    TIMER,
+    UNKNOWN,
+    RunStats,
+)
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntResult
 from demi.scheduler.outcome import ExitReason
@@ -53,9 +62,17 @@ def activity_lines(result: HuntResult) -> list[Line]:
         sample = plural(stats.runs, "run" if stats.runs == result.runs else "sampled run")
         text = f"{name} was still unmet at the end of {count(runs)} of {sample}"
         lines.append(Line("open", text, "warn"))
+    for (kind, nodes), runs in sorted(stats.happened.items()):
+        if kind == EXCHANGE:
+            text = (
+                f"messages between {nodes} filled most of {plural(runs, 'run')}; if that is a livelock,"
+                " @target.eventually(events=N) reports it"
+            )
+            lines.append(Line("loop", text, "warn"))
     lines += [Line("untested", text, "warn") for text in _untested_operations(stats)]
     where = f" in {_describe_sample(result)}"
     lines += [Line("never", text, "warn") for text in _never_seen(stats, where)]
+    lines += [Line("never", text, "warn") for text in _never_reached(stats)]
     if stats.never_applied and was_cut_off(result):
         lines.append(Line("never", f"became quiescent{where}: {NEVER_QUIESCENT}", "warn"))
     logged = _notable_log_lines(stats)
@@ -72,7 +89,7 @@ def activity_in_one_line(result: HuntResult) -> str:
         [
             *([f"tests nothing: {result.blind.why}"] if result.blind else []),
             f"{plural(result.runs, 'run')}, {_describe_inputs(result)}",
-            *(f"never {text}" for text in _never_seen(stats)),
+            *(f"never {text}" for text in (*_never_seen(stats), *_never_reached(stats))),
             *(f"logged {text}" for text in _notable_log_lines(stats)[:1]),
         ]
     )
@@ -153,6 +170,18 @@ def _never_seen(stats: RunStats, where: str = "") -> list[str]:
         ],
     }
     return [f"{verb}{where}: {', '.join(names)}" for verb, names in groups.items() if names]
+
+
+def _never_reached(stats: RunStats) -> list[str]:
+    """List the program's assertions that were never met, and its functions that never ran."""
+    texts = [f"reached or true: the assertion '{name}'" for name in stats.never_reached(ASSERTION)]
+    if functions := stats.never_reached(FUNCTION):
+        total = sum(kind == FUNCTION for kind, _ in stats.possible)
+        rest = " and others, which --json lists" * (len(functions) > MAX_NAMES)
+        texts.append(
+            f"ran: {len(functions)} of {total} functions: {', '.join(functions[:MAX_NAMES])}{rest}"
+        )
+    return texts
 
 
 def _notable_log_lines(stats: RunStats) -> list[str]:

@@ -29,6 +29,9 @@ _EMPTY: Mapping[str, Any] = MappingProxyType({})
 HANG_LIMIT = "hang_limit"
 """The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
 
+EPISODES = "episodes"
+"""A search with this strategy draws its inputs and faults during most runs; see `demi.fuzzer.episodes`."""
+
 RUNS = 1000  # the default number of runs in a search
 Portrait = Callable[[Any], Any]
 """Returns a running node's state as an immutable value in which node names appear as plain strings.

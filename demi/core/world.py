@@ -211,6 +211,10 @@ class RunDiagnostics:
     """The responses of programs that read operations from their standard input."""
     matched_patterns: Mapping[str, bool] = field(default_factory=dict)
     """For each pattern of `Server.shows`, as `node.field`: whether a line has matched it."""
+    reached_assertions: Mapping[str, bool] = field(default_factory=dict)
+    """For each assertion of a program that should be reached or be true at some time: whether it was."""
+    entered_functions: Mapping[str, bool] = field(default_factory=dict)
+    """For each function that `Server.functions` selects: whether any node has entered it."""
     uninstrumented_modules: Sequence[str] = ()
     """The modules to name in `switches`, if no program has any."""
 
@@ -234,13 +238,17 @@ class SupportsTurns(Protocol):
         """Make each turn an event, until a node has been preempted as often as its entry allows."""
 
 
-AT_PLACE, VISIT, TURNS, SECONDS = "at", "visit", "turns", "seconds"
+AT_PLACE, VISIT, TURNS, SECONDS, FUNCTION = "at", "visit", "turns", "seconds", "function"
 """The arguments of the input `interrupt`.
 
 `at` and `visit` set a breakpoint. `seconds` lets the timers that are due within that time overtake
 messages and ready threads. With `turns` in addition, a process loses that time before that turn of
-its event loop. `turns` alone preempts the node's next step after a count.
+its event loop. `turns` alone preempts the node's next step after a count. `function` and `seconds`
+stall one thread of a process at the entry of that function.
 """
+
+STALL = "stall"
+"""The name of the fault that is an `interrupt` with a `function`."""
 
 POLL_PLACE = "poll"
 """The place at which an event loop begins a turn. A process can lose time there."""
@@ -325,6 +333,20 @@ class SupportsSharedClock(Protocol):
     @property
     def now(self) -> float:
         """The virtual time in seconds."""
+
+
+@runtime_checkable
+class SupportsFunctions(Protocol):
+    """A world that sees which functions its programs enter."""
+
+    def watch_functions(self) -> None:
+        """Forget which functions were entered lately, and note those that are entered from now on."""
+
+    def recent_functions(self, node: int) -> Sequence[str]:
+        """Return the functions that a node has entered since then, in the order of their first entries."""
+
+    def has_stalled_thread(self, node: str) -> bool:
+        """Tell whether a thread or goroutine of a node is waiting for the end of a stall."""
 
 
 @runtime_checkable

@@ -89,6 +89,11 @@ def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
     known = known_targets(configuration)
     if spec in known:
         return load_code(known[spec], Path.cwd(), spec, spec)
+    if Path(spec).is_dir() and not (Path(spec) / "__init__.py").exists():
+        from demi.authoring.command_folder import find_commands, read_command_folder
+
+        if find_commands(Path(spec)):
+            return LoadedTarget(read_command_folder(Path(spec), Path.cwd()), spec, spec)
     package = _find_package(Path.cwd() / spec)
     if package is not None:
         module, import_root = package

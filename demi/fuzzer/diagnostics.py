@@ -71,6 +71,13 @@ INPUT, FAULT, MESSAGE, TIMER = "input", "fault", "message", "timer"
 PATTERN = "output for"
 """The kind of a pattern of `Server.shows`, which happens when a line matches it."""
 
+ASSERTION, FUNCTION = "assertion", "function"
+"""The kinds of a program's assertions and functions, which happen when they are met or entered."""
+
+EXCHANGE = "exchange"
+"""The kind under which a run is counted that two nodes fill with their messages."""
+MIN_EXCHANGE_STEPS, EXCHANGE_SHARE = 500, 2 / 3
+
 _BITS = 0xFFFFFFFF
 
 _NUMBER = re.compile(r"0x[0-9a-f]+|\d+|#")
@@ -319,7 +326,14 @@ class RunStats:
             f"{kind} {label}"
             for kind, label in sorted(self.possible)
             if (kind, label) not in self.happened
+            and kind not in (ASSERTION, FUNCTION)
             and ((first := unnumbered(label)) == label or (kind, first) not in self.possible)
+        )
+
+    def never_reached(self, kind: str) -> list[str]:
+        """Return the assertions or functions that no run has reached, whether it was sampled or not."""
+        return sorted(
+            what[1] for what in self.possible if what[0] == kind and what not in self.happened
         )
 
     @property
@@ -376,6 +390,8 @@ class RunStats:
             "possible": named(self.possible),
             "happened": named(self.happened),
             "never": list(self.never),
+            "never_reached": self.never_reached(ASSERTION),
+            "never_entered": self.never_reached(FUNCTION),
             "never_applied": list(self.never_applied),
             "never_shown": list(self.never_shown),
             "owed": self.open_obligations,
@@ -460,6 +476,7 @@ class ActivityWatch:
             if hasattr(one, "loops")  # an `Obligation`, whose module most targets do not import
         }
         self._pending: dict[Event, str] = {}  # -> its label
+        self._steps, self._exchanged = 0, Counter[tuple[int, int]]()  # by the pair of nodes
         self._sent: dict[str, int] = {}  # label -> how many messages, and so on
         self._arrived: dict[str, int] = {}
         self._armed: dict[str, int] = {}
@@ -473,6 +490,7 @@ class ActivityWatch:
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         self._order = hash((self._order, event))
+        self._steps += 1
         if len(enabled) > 1:
             self.activity.runs_with_choice = 1
         if event[0] >= FIRST_EXTERNAL:
@@ -480,6 +498,8 @@ class ActivityWatch:
             self._order = crc32(repr((external.id, external.args)).encode(), self._order & _BITS)
             _add(self.activity.happened, {_describe_external(external): 1})
             return
+        if not event[0]:
+            self._exchanged[min(event[1:3]), max(event[1:3])] += 1
         counts = self._fired if event[0] else self._arrived
         label = self._pending.pop(event, None) or self._label(event)
         counts[label] = counts.get(label, 0) + 1
@@ -519,6 +539,10 @@ class ActivityWatch:
             seen.possible[PATTERN, name] = 1
             if has_matched:
                 seen.happened[PATTERN, name] = 1
+        seen.add(coverage_of(diagnostics))
+        for nodes, messages in self._exchanged.most_common(1) if len(self._world.names) > 2 else ():
+            if messages > EXCHANGE_SHARE * max(self._steps, MIN_EXCHANGE_STEPS):
+                seen.happened[EXCHANGE, " and ".join(self._world.names[node] for node in nodes)] = 1
         for line in diagnostics.unseen_errors:
             self._log_lines.add(line)
         seen.vacuous = dict.fromkeys(self._premises, 1)
@@ -537,6 +561,18 @@ class ActivityWatch:
         if self._kinds is not None:
             seen.states = dict.fromkeys(self._kinds.seen, self._number)
         return seen
+
+
+def coverage_of(diagnostics: RunDiagnostics) -> RunStats:
+    """Return which assertions and functions a run has reached, as statistics that count no run."""
+    stats = RunStats()
+    for kind, reached in (
+        (ASSERTION, diagnostics.reached_assertions),
+        (FUNCTION, diagnostics.entered_functions),
+    ):
+        stats.possible.update({(kind, name): 1 for name in reached})
+        stats.happened.update({(kind, name): 1 for name in reached if reached[name]})
+    return stats
 
 
 def _startup_wait(prefix: Sequence[Item]) -> float:

@@ -12,9 +12,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from demi.core.errors import UsageError
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Item, Program, Wait, number
 from demi.core.invariant import Violation
-from demi.core.target import Choice, Config, Profile, Target, offer, varied
+from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, varied
+from demi.core.world import SupportsSharedClock, supports
 from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
@@ -22,6 +24,8 @@ from demi.scheduler.run_log import is_fault
 from demi.scheduler.strategies.base import Draws, make_strategy
 from demi.scheduler.strategies.shape import RunShape
 
+ORDINARY_RUN_INTERVAL = 8
+"""In a search in episodes, one in so many runs reorders messages and preempts threads instead."""
 PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
 
 
@@ -46,7 +50,7 @@ def generate(
     low, high = profile.items
     count = low + draws.below(high - low + 1) if profile.choices else 0
     for i in range(count):
-        choice = _pick(profile.choices, draws)
+        choice = pick_choice(profile.choices, draws)
         made = offer(choice, draws.below, names, i)
         if len(made) > 1:
             group = f"{choice.name}#{i + 1}"
@@ -64,7 +68,8 @@ def generate(
     return Program(number(items))
 
 
-def _pick(choices: Sequence[Choice], draws: Draws) -> Choice:
+def pick_choice(choices: Sequence[Choice], draws: Draws) -> Choice:
+    """Draw one of some kinds of inputs and faults by their weights."""
     total = sum(choice.weight for choice in choices)
     at = draws.unit() * total
     for choice in choices:
@@ -139,8 +144,22 @@ def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subje
         yield own, replace(plan, profile=profile, vary={})
 
 
+def runs_in_episodes(subject: Subject, plan: FuzzPlan, number: int) -> bool:
+    """Tell whether a run draws its inputs and faults in episodes. Raises UsageError without a clock."""
+    if plan.strategy != EPISODES:
+        return False
+    if not supports(subject.world, SupportsSharedClock):
+        raise UsageError(
+            "the strategy episodes only works for native processes, which share one clock",
+            remedy="use --strategy phases, which is its counterpart for other systems",
+        )
+    return (plan.seed + number + 1) % ORDINARY_RUN_INTERVAL != 0
+
+
 def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
-    """Return the external events and waits of one run of a search."""
+    """Return the external events and waits that are drawn before one run of a search."""
+    if runs_in_episodes(subject, plan, number):
+        return Program()
 
     def links() -> frozenset[Link]:
         known, config = plan.links, repr(sorted(subject.config.items()))

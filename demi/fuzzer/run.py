@@ -22,11 +22,11 @@ from typing import Any, NamedTuple, TypeVar
 from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
 from demi.core.events import Event, Program
 from demi.core.invariant import CRASH, Detail, Severity, Violation
-from demi.core.world import Step, diagnostics_of
+from demi.core.world import CALLS, Step, diagnostics_of
 from demi.fuzzer.coverage import Coverage
-from demi.fuzzer.diagnostics import ActivityWatch, in_sample
+from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import look_for_hang, session_with_hang_limit
-from demi.fuzzer.plan import FuzzPlan, drawn, matches, program_of
+from demi.fuzzer.plan import FuzzPlan, drawn, matches, program_of, runs_in_episodes
 from demi.fuzzer.results import (
     NOTHING,
     REFUSED_MAX,
@@ -42,6 +42,7 @@ from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.interpose.notices import take_notices
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason, Observer, Observers, Outcome
+from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 
 BLOCK_RUNS = 50  # of the first blocks; later ones are as long as the engine wants its tasks
@@ -313,7 +314,8 @@ def _one(
 ) -> bool:
     """Execute a run and add it to its block. Return False if the program broke the runtime's rules."""
     program = program_of(subject, plan, number)
-    shape_of(subject, plan, deadline)  # Its runs must respect the deadline, too.
+    if not runs_in_episodes(subject, plan, number):
+        shape_of(subject, plan, deadline)  # Its runs must respect the deadline, too.
     watch = ActivityWatch(subject, program, number) if in_sample(number) else None
     if coverage is not None:
         coverage.world = subject.world
@@ -328,6 +330,8 @@ def _one(
     finally:
         if watch is not None:
             block.activity.append((number, watch.ended()))
+        elif subject.world.capabilities.turns == CALLS:  # A rare assertion counts in any run.
+            block.activity.append((number, coverage_of(diagnostics_of(subject.world))))
     if watch is not None and outcome.violation is not None:
         watch.activity.open_obligations.clear()
     if coverage is not None:
@@ -356,10 +360,18 @@ def one_run(
     """Execute one run of a search. Pass `program` if it has been drawn already."""
     seed = plan.seed + number
     program = program or program_of(subject, plan, number)
-    shape, start = shape_of(subject, plan), start_of(subject)
-    plan = replace(plan, profile=start.after_warm_up(plan.profile)) if start.prefix_items else plan
-    strategy = strategy_for_run(subject.world, plan, seed, program, shape)
-    session = session_with_hang_limit(subject, seed)
+    session, start = session_with_hang_limit(subject, seed), start_of(subject)
+    if runs_in_episodes(subject, plan, number):
+        from demi.fuzzer.episodes import Episodes  # Only clusters need it.
+
+        profile = replace(plan.profile, steps=plan.steps + start.found_steps)
+        strategy: Strategy = Episodes(session, subject.target, profile, start.prefix_items)
+    else:
+        shape = shape_of(subject, plan)
+        plan = (
+            replace(plan, profile=start.after_warm_up(plan.profile)) if start.prefix_items else plan
+        )
+        strategy = strategy_for_run(subject.world, plan, seed, program, shape)
     outcome = execute_from_start(
         subject, start, strategy, session, program=program, steps=plan.steps, observer=observer
     )

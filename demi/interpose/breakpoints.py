@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from demi.core.errors import TargetError
 from demi.core.events import External
-from demi.core.world import AT_PLACE, SECONDS, VISIT
+from demi.core.world import AT_PLACE, FUNCTION, SECONDS, VISIT
 from demi.interpose.network.faults import turns_of
 
 
@@ -54,7 +54,9 @@ def check_interrupt(interrupt: External) -> None:
     turns_of(interrupt, VISIT)
     if has_argument(interrupt, AT_PLACE) and not isinstance(interrupt.args[AT_PLACE], str):
         raise TargetError(f"interrupt needs {{{AT_PLACE!r}: a string}}", where=interrupt.id)
-    if has_argument(interrupt, SECONDS):
-        seconds = interrupt.args[SECONDS]
+    if has_argument(interrupt, FUNCTION) and not isinstance(interrupt.args[FUNCTION], str):
+        raise TargetError(f"interrupt needs {{{FUNCTION!r}: a string}}", where=interrupt.id)
+    if has_argument(interrupt, SECONDS) or has_argument(interrupt, FUNCTION):
+        seconds = interrupt.args.get(SECONDS)
         if type(seconds) not in (int, float) or not 0 <= seconds < 1e9:
             raise TargetError(f"interrupt needs {{{SECONDS!r}: a number}}", where=interrupt.id)

@@ -5,11 +5,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, THREAD_STOPPED_PREFIX, Event, External, Kind
 from demi.core.invariant import Fault
-from demi.core.world import SECONDS, Step, World, due_of, node_time_of
+from demi.core.world import (
+    FUNCTION,
+    SECONDS,
+    STALL,
+    Step,
+    SupportsFunctions,
+    World,
+    due_of,
+    node_time_of,
+    supports,
+)
 from demi.interpose.network.faults import PAUSE, PAUSES, RESUME
 
 _DISK_WORKS = "disk_works"
@@ -63,7 +73,15 @@ class RunLog:
 
     def faults(self) -> Sequence[Fault]:
         faults = self.entry.faults
-        return faults and [fault for fault in faults if fault.until > self.now()]
+        return faults and [fault for fault in faults if self._is_in_force(fault)]
+
+    def _is_in_force(self, fault: Fault) -> bool:
+        if fault.until <= self.now():
+            return False
+        # A stall disturbs nothing until some thread has entered its function.
+        world = self._world
+        is_stall = fault.kind == STALL and supports(world, SupportsFunctions)
+        return not is_stall or cast(SupportsFunctions, world).has_stalled_thread(fault.nodes[0])
 
     def steps_since_fault(self) -> int:
         return self.steps - self.entry.last_fault_step
@@ -128,7 +146,7 @@ def _faults_after(faults: tuple[Fault, ...], external: External, now: float) -> 
         return faults
     seconds = external.args.get(SECONDS) if isinstance(external.args, dict) else None
     if name != "skew" and isinstance(seconds, int | float):
-        return *faults, Fault(name, nodes, now + seconds)
+        return *faults, Fault(STALL if FUNCTION in external.args else name, nodes, now + seconds)
     if name in (*crashes, "cut", PAUSE, *DISK_FAULTS):
         # A crash that was drawn together with its restart has a group.
         return *faults, Fault(name, nodes, inf, is_final=name in crashes and not external.group)

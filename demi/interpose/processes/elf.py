@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from mmap import ACCESS_READ, mmap
 from typing import NamedTuple
+from zlib import crc32
 
 from demi.interpose.processes.process import Mapping, mapped_file
 
@@ -104,6 +105,18 @@ class ElfFile:
                 if 0 <= address - segment.address < segment.size:
                     found.setdefault(address - segment.address + segment.offset, (table, name))
         return sorted((offset, *name) for offset, name in found.items())
+
+    def functions(self) -> dict[str, int]:
+        """Return the link-time address of each function that has a symbol."""
+        symbols = self._symbols(_SYMBOLS, _DYNAMIC_SYMBOLS)
+        return {
+            self._string(table, name): at for table, name, kind, at in symbols if kind == _FUNCTION
+        }
+
+    @cached_property
+    def checksum(self) -> tuple[int, int]:
+        """The size and CRC of the file, which recognize the copy that each run of a node may have."""
+        return len(self._image), crc32(self._image)
 
     def function_at(self, offset: int) -> str:
         """Return the name of the last function that starts at or before a file offset, or ""."""

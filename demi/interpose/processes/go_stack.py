@@ -14,9 +14,9 @@ from functools import lru_cache
 from demi.core.locations import CodePoint
 from demi.interpose.processes.elf import ElfFile, elf_of
 from demi.interpose.processes.process import Mapping, Process, Thread
+from demi.interpose.processes.ptrace import RBP
 
 FRAMES_MAX = 100
-_RBP = 4
 _MAGICS = (b"\xf0\xff\xff\xff", b"\xf1\xff\xff\xff")  # Go 1.18 and Go 1.20
 
 
@@ -43,6 +43,16 @@ class _LineTable:
         (file,) = struct.unpack_from("<I", self._data, self._units + 4 * file_index)
         line = self._value(line_values, offset - start)
         return CodePoint(self._string(self._files + file), line, self._string(self._names + name))
+
+    def spans(self) -> dict[str, tuple[int, int]]:
+        """Return the link-time addresses at which each function begins and ends."""
+        spans: dict[str, tuple[int, int]] = {}
+        for start, end, record in zip(self._starts, self._starts[1:], self._records, strict=False):
+            (name,) = struct.unpack_from("<I", self._data, self._functions + record + 4)
+            spans.setdefault(
+                self._string(self._names + name), (self._text_start + start, self._text_start + end)
+            )
+        return spans
 
     def _string(self, start: int) -> str:
         return self._data[start : self._data.index(b"\0", start)].decode("utf-8", "replace")
@@ -74,6 +84,12 @@ def _line_table(elf: ElfFile) -> _LineTable | None:
     return _LineTable(data, struct.unpack_from("<Q", data, 24)[0] or elf.section_address(".text"))
 
 
+def go_functions(elf: ElfFile) -> dict[str, tuple[int, int]]:
+    """Return where each function of a Go program begins and ends; nothing for any other program."""
+    table = _line_table(elf)
+    return table.spans() if table else {}
+
+
 class GoRuntime:
     """The Go program of one process."""
 
@@ -91,7 +107,7 @@ class GoRuntime:
     def stack(self, thread: Thread) -> list[CodePoint]:
         """Return the callers of the system call that a thread is in, innermost first."""
         points: list[CodePoint] = []
-        frame = thread.machine.regs[_RBP]
+        frame = thread.machine.regs[RBP]
         try:
             while frame and len(points) < FRAMES_MAX:
                 frame, return_address = struct.unpack("<QQ", thread.process.read(frame, 16))

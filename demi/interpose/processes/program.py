@@ -85,12 +85,15 @@ class Server:
     """Arguments, appended to the command, that keep the server's sockets and locks inside its folder."""
     private_files: bool = False
     """Whether its changes to files outside its folder go to private copies, which end with the run."""
+    functions: str = ""
+    """A pattern for the functions that may be stalled. A search then also lists those that never ran."""
 
     def __post_init__(self) -> None:
         if self.environ is not None:
             object.__setattr__(self, "environment", {**self.environment, **self.environ})
             object.__setattr__(self, "environ", None)
-        for name, pattern in [*self.shows.items(), *(("fatal", p) for p in self.fatal_patterns)]:
+        fatal = (("fatal", pattern) for pattern in self.fatal_patterns)
+        for name, pattern in [*self.shows.items(), *fatal, ("functions", self.functions)]:
             if not isinstance(pattern, str | re.Pattern):
                 raise TargetError(
                     f"the pattern of {name} is {pattern!r}"[:200],
@@ -234,7 +237,7 @@ def copy_files(words: Sequence[str], folder: Path, beside: Path) -> None:
     for word in words:
         if word.startswith("/") or not os.path.isfile(beside / word):  # not a whole program
             continue
-        for name in _with_imports(beside, word):
+        for name in with_imports(beside, word):
             to = folder / name
             if not to.exists():
                 to.parent.mkdir(parents=True, exist_ok=True)
@@ -242,7 +245,7 @@ def copy_files(words: Sequence[str], folder: Path, beside: Path) -> None:
 
 
 @cache
-def _with_imports(beside: Path, name: str) -> tuple[str, ...]:
+def with_imports(beside: Path, name: str) -> tuple[str, ...]:
     """A file and, for a script in Python, what it imports from its own folder, and so on."""
     home, found, left = (beside / name).parent, dict[Path, None](), [beside / name]
     while left:

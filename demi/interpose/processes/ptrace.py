@@ -174,6 +174,7 @@ OPTIONS = 0x01 | 0x02 | 0x04 | 0x08 | 0x10 | 0x20 | 0x80 | 0x100000
 """System calls marked, fork, vfork, clone, exec, vfork done, seccomp; killed when the tracer ends."""
 FORK, VFORK, CLONE, EXEC, VFORK_DONE, SECCOMP = 1, 2, 3, 4, 5, 7
 WALL = 0x40000000
+RBP = 4
 R10, R9, R8, RAX, RCX, RDX, RSI, RDI, NR, RIP, FLAGS, RSP = (
     7,
     8,

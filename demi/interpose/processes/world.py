@@ -19,6 +19,8 @@ from demi.interpose.network.ports import PendingConnection
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.notices import Notices
 from demi.interpose.processes.accepting import workers_of
+from demi.interpose.processes.assertions import AssertionLog
+from demi.interpose.processes.function_traps import watch_node
 from demi.interpose.processes.go_monitor import time_monitors
 from demi.interpose.processes.inspection import ProcessInspection
 from demi.interpose.processes.launch import (
@@ -136,6 +138,9 @@ class ProcessWorld(ProcessInspection):
         self._place: Workspace | None = None
         self._view: ProcessView | None = None
         self._senders = {}
+        self.declared_assertions: Sequence[str] = ()
+        """The messages of assertions that are known to exist, whether or not they are reached."""
+        self.assertions, self.function_coverage = AssertionLog(), {}
 
     def _make_kernel(self) -> Supervisor:
         """What lets the programs run."""
@@ -168,6 +173,7 @@ class ProcessWorld(ProcessInspection):
         self._aimed = []
         self._forget_senders()
         self.finished = set()
+        self.assertions, self.function_coverage = AssertionLog(), {}
         self._outside = AimedFaults(self, self.net, self._aimed)
         step.boot_logs = self._boot_all()
         self._view = None
@@ -221,6 +227,9 @@ class ProcessWorld(ProcessInspection):
             last_log_lines=self._last_log_lines(),
             loopback_only_listeners=[*self.net.out_of_reach],
             replies=[reply for output in self.speech for reply in output.replies],
+            reached_assertions=dict.fromkeys(self.declared_assertions, False)
+            | self.assertions.goals,
+            entered_functions=dict(self.function_coverage),
             matched_patterns={
                 f"{node}.{name}": value is not None
                 for node, output in zip(self.names, self.speech, strict=True)
@@ -305,6 +314,19 @@ class ProcessWorld(ProcessInspection):
         """See `SupportsPlaces`."""
         for host in self.kernel.hosts:
             host.visits = visits
+
+    def watch_functions(self) -> None:
+        """See `SupportsFunctions`."""
+        for host in self.kernel.hosts:
+            watch_node(host)
+
+    def recent_functions(self, node: int) -> Sequence[str]:
+        """See `SupportsFunctions`."""
+        return [*self.kernel.hosts[node].recent_functions]
+
+    def has_stalled_thread(self, node: str) -> bool:
+        """See `SupportsFunctions`."""
+        return self.kernel.hosts[self.index[node]].stalled_until > self.kernel.clock.now
 
     def _working(self, node: int) -> list[tuple[str, int]] | None:
         """See `CallTree`."""

@@ -44,6 +44,7 @@ from demi.minimizer.engine import (
 )
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
+from demi.minimizer.passes.episodes import Group, groups_of, remove_episodes, tail_steps
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
 from demi.minimizer.passes.internals import remove_chunks
 from demi.minimizer.pipelines.default import Pipeline, Whys, certified
@@ -197,10 +198,10 @@ SOONER_MAX = (
 )
 PRECISION = 16  # a wait is shortened to a sixteenth of it
 
-SHORT = 40  # events; they fit on a screen
+LONG_RUN_STEPS = 1000
+"""In a longer run, a candidate that has not failed soon after its last event is given up."""
 
-Group = tuple[Chosen, ...]
-"""Events that leave together: a crash and its restart, or one event alone."""
+SHORT = 40  # events; they fit on a screen
 
 
 def _observed(problem: Problem, run: ShorterRun) -> Deviations:
@@ -263,7 +264,7 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _outside(run: ShorterRun) -> list[Group]:
-    return [group for group in _groups(run.moments) if group[0].external is not None]
+    return [group for group in groups_of(run.moments) if group[0].external is not None]
 
 
 def _closed_up(groups: Sequence[Group], at: int) -> list[Group]:
@@ -363,7 +364,7 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
     positions = best.chosen or ()
     if whole.trial.run is None or len(positions) != len(events):
         return ()
-    groups = _groups(events)
+    groups = groups_of(events)
     ends: dict[int, End] = {}
     plans = enumerate([one for one in events if one not in group] for group in groups)
     if (yield Plans(plans, fits=smaller_than(problem.best), follow=follow, ends=ends)):
@@ -380,22 +381,15 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
 # ---- candidates
 
 
-def _groups(events: Sequence[Chosen]) -> list[Group]:
-    """Events with what leaves together with them, in order."""
-    groups: dict[str, list[Chosen]] = {}
-    for one in events:
-        group = one.external.group if one.external is not None else ""
-        groups.setdefault(group or one.name, []).append(one)
-    return [tuple(group) for group in groups.values()]
-
-
 def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
     return sorted(events, key=lambda one: one.moment)
 
 
 def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
     """How a plan of chosen events is followed."""
-    return lambda events: Scheduled(events, len(problem.first.plan))
+    steps = max(len(problem.first.plan), len(problem.best.plan))
+    tail = tail_steps(problem.best) if steps > LONG_RUN_STEPS else steps
+    return lambda events: Scheduled(events, steps, tail)
 
 
 DEVIATIONS = Pipeline(
@@ -403,6 +397,7 @@ DEVIATIONS = Pipeline(
     once={
         "deviations": read_deviations,
         "turns": remove_deviations,
+        "episodes": remove_episodes,
         "inputs": remove_inputs,
         "interruptions": remove_interruptions,
         "waits": shorten_waits,

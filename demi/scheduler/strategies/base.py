@@ -7,12 +7,13 @@ from random import Random
 from typing import Protocol, TypeVar
 
 from demi.core.events import Event, Kind
-from demi.core.target import Profile, find
+from demi.core.target import EPISODES, Profile, find
 from demi.core.world import Step, World
 
 GROUP = "demi.strategies"  # of the entry points by which other packages add strategies
 
 STRATEGIES = {
+    EPISODES: "demi.scheduler.strategies.deviate:make_deviate",  # for inputs that are given
     "deviate": "demi.scheduler.strategies.deviate:make_deviate",
     "fifo": "demi.scheduler.strategies.published:make_fifo",
     "random": "demi.scheduler.strategies.published:make_random",

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
 
 from demi.core.events import Event, External, Kind
@@ -26,6 +26,7 @@ from demi.core.world import Step, World, due_of, now_of
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken
 from demi.scheduler.strategies.base import RETRIES_MAX, Draws, Weights
+from demi.scheduler.strategies.roles import RecentSenders
 
 _TIMERS: Event = (int(Kind.TIMER), -1, -1, -1)
 _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
@@ -84,12 +85,14 @@ Moment = tuple[float, int]
 class Chosen:
     """An event that happens at a fixed moment.
 
-    `name` is its id, and `choice` is the `External` or the event of the run that it came from.
+    `name` is its id, and `choice` is the `External` or the event of the run that it came from. For an
+    external event, `busiest` is the node that had lately sent most often.
     """
 
     name: str
     choice: Taken
     moment: Moment
+    busiest: str = field(default="", compare=False)
 
     @property
     def external(self) -> External | None:
@@ -123,20 +126,24 @@ class Deviations:
         self._events: list[Chosen] = []
         self._passed: list[tuple[int, Event]] = []  # position of an event, one that it overtook
         self._at: dict[Event, int] = {}
+        self._senders = RecentSenders()
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         here, order = len(self._events), self._order
         choice: Taken = event
+        busiest = ""
         if event >= _OUTSIDE:
             choice = self._world.external(event)
+            busiest = self._senders.busiest(self._world.names)
         else:
             mine = order.due(event)
             inside = enabled[: bisect_left(enabled, _OUTSIDE)]
             self._passed += [(here, one) for one in inside if order.due(one) < mine]
             self._at[event] = here
-        self._events.append(Chosen(self._namer.name(event), choice, self._clock.moment))
+        self._events.append(Chosen(self._namer.name(event), choice, self._clock.moment, busiest))
 
     def after(self, step: Step) -> None:
+        self._senders.note(step)
         self._order.note(step)
         self._clock.passed()
         self._namer.happened(step)
@@ -184,16 +191,17 @@ class Scheduled(Lenient):
     """Follows the default schedule, except that the events of `plan` happen at their moments.
 
     A planned event waits for its moment, and is left out if it does not exist by then. After a run,
-    `taken` holds those that happened, with their actual moments, and `positions` their steps.
+    `taken` holds those that happened, with their actual moments, and `positions` their steps. The run ends
+    after `steps` steps, or `tail` steps after the last planned event.
     """
 
     name = "ordinary"
     alone = True
     results = (*Lenient.results, "taken", "positions")
 
-    def __init__(self, plan: Sequence[Chosen], steps: int) -> None:
+    def __init__(self, plan: Sequence[Chosen], steps: int, tail: int = _NEVER) -> None:
         super().__init__(())
-        self._events, self._most = plan, steps
+        self._events, self._most, self._tail = plan, steps, tail
         self._waits = {one.name for one in plan if one.external is None}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -201,7 +209,8 @@ class Scheduled(Lenient):
         self._namer = Namer(world, boot) if self._waits else None
         self.taken: list[Chosen] = []
         self.positions: list[int] = []
-        self._done = -1
+        self._senders = RecentSenders()
+        self._done, self._end = -1, min(self._most, _NEVER if self._events else self._tail)
         return super().begin(world, seed, boot)
 
     @property
@@ -212,25 +221,36 @@ class Scheduled(Lenient):
         self._done += 1
         if last is not None:
             self._note(last)
-        if self._done >= self._most:
+        if self._done >= self._end:
             return None
         ordinary = self._ordinary(enabled)
         while self._at < len(self._events):
             one = self._events[self._at]
             if ordinary is not None and one.moment > self._clock.moment:
                 return ordinary
+            self._waits.discard(one.name)
+            one = self._adapt(one)
             event = self._find(one, enabled)
             (self.absent if event is None else self.used).append(self._at)
             self._at += 1
-            self._waits.discard(one.name)
+            if self._at == len(self._events):
+                self._end = min(self._most, self._done + self._tail)
             if event is not None:
-                self.taken.append(Chosen(one.name, one.choice, self._clock.moment))
+                self.taken.append(Chosen(one.name, one.choice, self._clock.moment, self._busiest()))
                 self.positions.append(self._done)
                 return event
             ordinary = self._ordinary(enabled)
         return ordinary
 
+    def _adapt(self, planned: Chosen) -> Chosen:
+        """Return the event that takes the place of a planned one, whose moment has come."""
+        return planned
+
+    def _busiest(self) -> str:
+        return self._senders.busiest(self._world.names)
+
     def _note(self, step: Step) -> None:
+        self._senders.note(step)
         self._order.note(step)
         self._clock.passed()
         if self._namer is not None:

@@ -26,6 +26,7 @@ from demi.core.invariant import View, Violation, is_quiescent
 from demi.core.locations import Suspension
 from demi.core.world import PlaceVisit, RunDiagnostics, Step, World
 from demi.interpose.network.streams import WirePacket
+from demi.interpose.processes.assertions import AssertionStatus
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.world import DELIVER, ProcessWorld
@@ -238,6 +239,9 @@ class BranchingWorld:
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
         self._apply(("by_turns", *interruptions), "by_turns", tuple(interruptions))
+
+    def watch_functions(self) -> None:
+        self._apply("watch_functions", "watch_functions")
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
         self._unwrap().record_places(visits)
@@ -518,6 +522,15 @@ class BranchingWorld:
     def workers(self, event: Event) -> int:
         return self._ask("workers", event)  # type: ignore[no-any-return]
 
+    def recent_functions(self, node: int) -> Sequence[str]:
+        return self._ask("recent_functions", node)  # type: ignore[no-any-return]
+
+    def has_stalled_thread(self, node: str) -> bool:
+        return self._ask("has_stalled_thread", node)  # type: ignore[no-any-return]
+
+    def assertion_status(self) -> AssertionStatus:
+        return self._ask("assertion_status")  # type: ignore[no-any-return]
+
     def digest(self) -> bytes:
         return self._ask("digest")  # type: ignore[no-any-return]
 
@@ -590,6 +603,9 @@ class _BranchingView(View):
     @property
     def calls(self) -> CallTree:
         return self._world.calls.now()
+
+    def assertion_status(self) -> AssertionStatus:
+        return self._world.assertion_status()
 
     def quiescent(self) -> bool:
         return is_quiescent(self._world.enabled())

@@ -14,6 +14,7 @@ import re
 import resource
 import stat
 
+from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.machine_files import (
     RANDOM_DEVICES,
     RandomDevice,
@@ -87,7 +88,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
         opened = process.files[stream]
         opened.links += 1
         return give(thread, opened, flags * (not node.network.rules.high))
-    if (of_machine := _open_machine_file(thread, asked, flags)) is not None:
+    if (of_machine := _open_machine_file(thread, asked, flags, register)) is not None:
         return of_machine
     if flags & _WRITES:
         _note_stray(thread, folder, asked)
@@ -107,6 +108,12 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
             found = os.stat(f"/proc/{process.pid}/fd/{result}")
             node.synced.always.add(found.st_ino)
         return result
+    return _open_instead(thread, register, other)
+
+
+def _open_instead(thread: Thread, register: int, other: str) -> int:
+    """Make a thread's call with another path in place of the one that a register points to."""
+    machine = thread.machine
     kept = machine.regs[register]
     with thread.holding(other.encode() + b"\0") as at:
         machine.regs[register] = at
@@ -115,9 +122,12 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
     return result
 
 
-def _open_machine_file(thread: Thread, path: str, flags: int) -> int | None:
+def _open_machine_file(thread: Thread, path: str, flags: int, register: int) -> int | None:
     """Open a simulated device, or refuse a hidden file of the host. Return None for any other path."""
     node = node_of(thread)
+    if path == OUTPUT_PATH and node.assertions is not None:
+        output = node.assertions.create_file(node.name, node.room("assertions-"))
+        return _open_instead(thread, register, output)
     if path in RANDOM_DEVICES and not node.network.rules.host_shows_through:
         return give(thread, OpenFileDescription(RandomDevice(node), flags & os.O_ACCMODE), flags)
     return -errno.ENOENT if is_hidden(node, path) and node.substitute(path) is None else None

@@ -1,0 +1,99 @@
+"""Make the assertions of the Antithesis SDK properties of a target of processes."""
+
+from __future__ import annotations
+
+import ast
+import mmap
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from demi.core.invariant import Detail, Memory, View
+from demi.interpose.processes.assertions import OUTPUT_VARIABLE, AssertionStatus
+from demi.interpose.processes.program import Server, with_imports
+
+SETUP_COMPLETE = "setup_complete"
+"""The condition, for `demi.Wait`, that a program has called the SDK's function of this name."""
+MAX_SETUP_SECONDS = 300
+_MESSAGE_POSITIONS = {"always": 1, "sometimes": 1, "reachable": 0}
+
+
+class Assertions:
+    """The invariant that no `always` is false and no `unreachable` is reached."""
+
+    name = "assertion"
+    doc = "The assertions that the programs make with the Antithesis SDK hold."
+
+    def start(self) -> Memory:
+        return None
+
+    def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        view.ask_every_step()  # An assertion can fail without a change in what a node shows.
+        failure = _status_of(view).failure
+        if failure is None:
+            return None, None
+        return None, Detail((failure.node,), failure.describe(), failure.message)
+
+
+def is_set_up(view: View) -> bool:
+    """Tell whether a program has called `setup_complete`."""
+    return _status_of(view).is_set_up
+
+
+def _status_of(view: Any) -> AssertionStatus:
+    status: AssertionStatus = view.assertion_status()
+    return status
+
+
+def files_of(server: Server, beside: Path) -> list[Path]:
+    """Return the files that a server's command names, with the modules beside them that they import."""
+    named = [word for word in server.words if os.path.isfile(beside / word)]
+    relative = (name for word in named if word[0] != "/" for name in with_imports(beside, word))
+    return [
+        *(Path(word) for word in named if word[0] == "/"),
+        *(beside / name for name in relative),
+    ]
+
+
+def uses_sdk(server: Server, files: Sequence[Path]) -> bool:
+    """Tell whether a server's environment asks for the SDK's output, or one of its files has the SDK."""
+    markers = OUTPUT_VARIABLE.encode(), b"import antithesis", b"from antithesis"
+    return OUTPUT_VARIABLE in server.environment or any(_contains(file, *markers) for file in files)
+
+
+def announces_setup(files: Iterable[Path]) -> bool:
+    """Tell whether a script calls `setup_complete`, or a compiled program still has that function."""
+    return any(_contains(file, b"setup_complete(", b"antithesis_setup") for file in files)
+
+
+@cache
+def _contains(file: Path, *markers: bytes) -> bool:
+    try:
+        with file.open("rb") as opened, mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ) as data:
+            return any(data.find(marker) >= 0 for marker in markers)
+    except (OSError, ValueError):  # It is unreadable or empty.
+        return False
+
+
+def declared_assertions(files: Iterable[Path]) -> Iterator[str]:
+    """Yield the messages of the assertions in Python files that should be reached.
+
+    Python's SDK says nothing of an assertion that never runs, which would then look as if it had passed.
+    """
+    for file in files:
+        if file.suffix not in (".py", "") or not _contains(file, b"antithesis"):
+            continue
+        try:
+            tree = ast.parse(file.read_bytes())
+        except (SyntaxError, ValueError):
+            continue
+        for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
+            position = _MESSAGE_POSITIONS.get(ast.unparse(call.func).rpartition(".")[2])
+            if position is None:
+                continue
+            named = (keyword.value for keyword in call.keywords if keyword.arg == "message")
+            message = next(named, call.args[position] if position < len(call.args) else None)
+            if isinstance(message, ast.Constant) and isinstance(message.value, str):
+                yield message.value

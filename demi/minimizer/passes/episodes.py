@@ -1,0 +1,251 @@
+"""Remove inputs and faults from long runs of real clusters, whose later course depends on all earlier ones.
+
+Without an early fault another node leads later, and every random timeout differs. Plain delta debugging
+then removes almost nothing: the remaining faults hit the wrong node at the wrong moment. So these
+candidates are replayed differently:
+
+- Where an episode begins, its nodes are renamed so that the busiest node plays the part that the busiest
+  one played in the best run.
+- A candidate that does not fail is tried again with a slightly later start and with the other nodes
+  exchanged, because failing is partly a matter of chance.
+
+An episode is a stretch of inputs and faults that follows a pause in which no fault was in force.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from demi.core.events import INTERRUPT, External, number
+from demi.core.target import EPISODES, Profile, offer
+from demi.core.world import Step, World
+from demi.minimizer.engine import Asking, Plans, Questioning
+from demi.minimizer.model import ShorterRun
+from demi.minimizer.problem import Problem
+from demi.scheduler.strategies.base import Draws
+from demi.scheduler.strategies.deviate import Chosen, Scheduled
+from demi.scheduler.strategies.roles import rename_nodes
+
+PAUSE_SECONDS = 0.8
+"""The least time without inputs or faults that separates two episodes."""
+RECOVERY_SECONDS = 4.0
+"""A longer pause that a removal leaves between two episodes is shortened to this."""
+LONG_RUN_GROUPS = 16
+"""With more inputs and faults, a run is treated as one in episodes whatever its target's strategy."""
+EPISODE_ATTEMPTS, LAST_ATTEMPTS = 8, 4
+"""How often a candidate is tried that lacks whole episodes, and in the end one that lacks one group."""
+DELAY_SECONDS = 0.137
+"""Every second attempt starts so much later. It is no multiple of the usual periods of timers."""
+SAMPLES_PER_CHOICE = 64
+
+Group = tuple[Chosen, ...]
+"""Events that are removed together: a fault and its repair, or one event alone."""
+
+
+class ByRole(Scheduled):
+    """Follows a plan of inputs and faults, and renames its nodes at the start of each episode.
+
+    Args:
+        plan: The events with their moments.
+        tail: How many steps the run goes on after the last of them.
+        peers: For each node, the nodes that may take its place, including itself.
+        fixed: The ids of the events that the target prescribes, which are never renamed.
+        rotation: By how many places the nodes other than the busiest are rotated at first.
+    """
+
+    def __init__(
+        self,
+        plan: Sequence[Chosen],
+        tail: int,
+        peers: Mapping[str, Sequence[str]],
+        fixed: frozenset[str],
+        rotation: int,
+    ) -> None:
+        super().__init__(plan, 1 << 62, tail)
+        self._peers, self._fixed, self._rotation = peers, fixed, rotation
+        drawn = [event for event in plan if event.name not in fixed]
+        self._starts = {episode[0][0].name for episode in episodes_of(drawn)}
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        self._names = {name: name for name in world.names}
+        self._counts = Counter(name.rpartition("#")[0] for name in self._fixed)
+        self._rotation_left = self._rotation
+        return super().begin(world, seed, boot)
+
+    def _adapt(self, planned: Chosen) -> Chosen:
+        if planned.external is None or planned.name in self._fixed:
+            return planned
+        if planned.name in self._starts:
+            self._follow_roles(planned.busiest, self._busiest())
+        external = rename_nodes(planned.external, self._names)
+        self._counts[external.stem] += 1
+        external = replace(external, nth=self._counts[external.stem])
+        return replace(planned, name=external.id, choice=external)
+
+    def _follow_roles(self, was_busiest: str, is_busiest: str) -> None:
+        names, peers = self._names, self._peers.get(was_busiest, ())
+        if is_busiest in peers:
+            displaced = next(name for name in peers if names[name] == is_busiest)
+            names[displaced], names[was_busiest] = names[was_busiest], is_busiest
+        others = [name for name in peers if name != was_busiest]
+        places = [names[name] for name in others]
+        for index, name in enumerate(others):
+            names[name] = places[(index + self._rotation_left) % len(others)]
+        self._rotation_left = 0
+
+
+def groups_of(events: Sequence[Chosen]) -> list[Group]:
+    """Return the events with those that are removed together with them, in the order of their first."""
+    groups: dict[str, list[Chosen]] = {}
+    for event in events:
+        group = event.external.group if event.external is not None else ""
+        groups.setdefault(group or event.name, []).append(event)
+    return [tuple(group) for group in groups.values()]
+
+
+def episodes_of(events: Sequence[Chosen]) -> list[list[Group]]:
+    """Split inputs and faults at the pauses in which no fault is in force."""
+    episodes: list[list[Group]] = []
+    end = -PAUSE_SECONDS
+    for group in groups_of(events):
+        if group[0].moment[0] - end >= PAUSE_SECONDS:
+            episodes.append([])
+        episodes[-1].append(group)
+        end = max(end, group[-1].moment[0])
+    return episodes
+
+
+def tail_steps(run: ShorterRun) -> int:
+    """Return for how many steps after its last planned event a candidate is given to fail as a run did."""
+    return int(1.5 * (len(run.plan) - max(run.chosen or (0,)))) + 300
+
+
+def interchangeable_nodes(profile: Profile, names: Sequence[str]) -> dict[str, list[str]]:
+    """Return for each node those that get the same kinds of inputs and faults."""
+    draws, kinds = Draws(0), {name: set[str]() for name in names}
+    for choice in profile.choices:
+        for _ in range(SAMPLES_PER_CHOICE):
+            for external in offer(choice, draws.below, names, 0):
+                for node in external.nodes:
+                    kinds[node].add(choice.name)
+    return {name: [other for other in names if kinds[other] == kinds[name]] for name in names}
+
+
+def remove_episodes(problem: Problem, run: ShorterRun) -> Asking:
+    """Remove whole episodes, then kinds of inputs and faults, then ever smaller stretches of them."""
+    profile = problem.subject.target.profile(problem.subject.config)
+    kinds = [kind for kind in map(_kind_of, groups_of(run.moments)) if kind != f"ext:{INTERRUPT}"]
+    is_long = profile.strategy == EPISODES or len(kinds) > LONG_RUN_GROUPS
+    has_clock = bool(run.moments) and run.moments[-1].moment[0] > 0
+    if not (is_long and has_clock) or any(event.external is None for event in run.moments):
+        return run
+    remover = _Remover(problem, profile)
+    yield from remover.remove_whole_episodes(EPISODE_ATTEMPTS)
+    attempts = 1
+    while attempts <= LAST_ATTEMPTS:
+        size = problem.best.size[0]
+        yield from remover.remove_kinds(attempts)
+        yield from remover.remove_stretches(attempts)
+        if problem.best.size[0] < size:
+            yield from remover.remove_whole_episodes(attempts)
+        else:
+            attempts *= 2
+    return problem.best
+
+
+class _Remover:
+    """Proposes the candidates of `remove_episodes`. Each begins with the best run so far."""
+
+    def __init__(self, problem: Problem, profile: Profile) -> None:
+        self._problem = problem
+        self._peers = interchangeable_nodes(profile, problem.subject.world.names)
+        items = number((*profile.prefix, *profile.postfix))
+        self._fixed = frozenset(item.id for item in items if isinstance(item, External))
+        self._tried: set[tuple[object, ...]] = set()
+
+    def _drawn(self) -> list[Chosen]:
+        return [event for event in self._problem.best.moments if event.name not in self._fixed]
+
+    def remove_whole_episodes(self, attempts: int) -> Questioning[None]:
+        """Keep as few of the last episodes as possible, and then remove single ones from among them."""
+        episodes, kept = episodes_of(self._drawn()), 1
+        while kept < len(episodes):
+            if (yield from self._try([g for one in episodes[-kept:] for g in one], attempts)):
+                break
+            kept *= 2
+        index = 0
+        while index < len(episodes := episodes_of(self._drawn())) > 1:
+            rest = [group for at, one in enumerate(episodes) if at != index for group in one]
+            index += not (yield from self._try(rest, min(attempts, 2)))
+
+    def remove_kinds(self, attempts: int) -> Questioning[None]:
+        """Remove all inputs or faults of one kind at a time, the most frequent kind first."""
+        for kind, count in Counter(map(_kind_of, groups_of(self._drawn()))).most_common():
+            rest = [group for group in groups_of(self._drawn()) if _kind_of(group) != kind]
+            if count > 1:
+                yield from self._try(rest, attempts)
+
+    def remove_stretches(self, attempts: int) -> Questioning[None]:
+        """Remove halves, quarters and so on. Late ones come first, since the run before them stays."""
+        length = len(groups_of(self._drawn()))
+        while length := length // 2:
+            end = len(groups_of(self._drawn()))
+            while end > 0:
+                groups, start = groups_of(self._drawn()), max(0, end - length)
+                yield from self._try(groups[:start] + groups[end:], attempts)
+                end = start
+
+    def _try(self, groups: Sequence[Group], attempts: int) -> Questioning[bool]:
+        """Return whether some attempt at these groups gives a failing run with fewer events."""
+        best = self._problem.best
+        if sum(map(len, groups)) >= len(self._drawn()):
+            return False
+        tail = tail_steps(best)
+
+        def follow(attempt: tuple[list[Chosen], int]) -> ByRole:
+            return ByRole(attempt[0], tail, self._peers, self._fixed, attempt[1])
+
+        yield Plans(self._attempts(groups, attempts), follow=follow)
+        return self._problem.best.size[0] < best.size[0]
+
+    def _attempts(
+        self, groups: Sequence[Group], count: int
+    ) -> Iterator[tuple[None, tuple[list[Chosen], int]]]:
+        """Yield the plans and rotations for some groups, except those that were tried before."""
+        fixed = [event for event in self._problem.best.moments if event.name in self._fixed]
+        events = _close_pauses(_in_order([e for group in groups for e in group]), self._drawn()[0])
+        for attempt in range(count if events else 1):
+            delay, rotation = DELAY_SECONDS * (attempt // 2), attempt % 2
+            plan = _in_order([*fixed, *(_moved(event, delay) for event in events)])
+            key = (rotation, *((event.name, event.moment) for event in plan))
+            if key not in self._tried:
+                self._tried.add(key)
+                yield None, (plan, rotation)
+
+
+def _kind_of(group: Group) -> str:
+    return group[0].name.partition("(")[0]
+
+
+def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
+    return sorted(events, key=lambda event: event.moment)
+
+
+def _moved(event: Chosen, seconds: float) -> Chosen:
+    return replace(event, moment=(event.moment[0] + seconds, 0)) if seconds else event
+
+
+def _close_pauses(events: Sequence[Chosen], first: Chosen) -> list[Chosen]:
+    """Move episodes forward where a long pause precedes them. `first` is the best run's first event."""
+    moved: list[Chosen] = []
+    shift, end = 0.0, first.moment[0] - RECOVERY_SECONDS
+    for episode in episodes_of(events):
+        members = [event for group in episode for event in group]
+        pause = members[0].moment[0] + shift - end
+        if pause > 2 * RECOVERY_SECONDS:
+            shift -= pause - RECOVERY_SECONDS
+        moved += [_moved(event, shift) for event in members]
+        end = max(event.moment[0] for event in members) + shift
+    return _in_order(moved)

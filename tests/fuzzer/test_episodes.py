@@ -1,0 +1,128 @@
+"""Clusters are searched in episodes around their busiest node, and the long runs are minimized by role."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.core.errors import UsageError
+from demi.core.events import Kind
+from demi.fuzzer.diagnostics import EXCHANGE
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.record import record_run
+from demi.interpose.processes.launch import missing
+from demi.minimizer.passes.episodes import episodes_of, interchangeable_nodes
+from demi.scheduler.execute import Subject
+from demi.scheduler.strategies.deviate import Chosen
+from demi.scheduler.strategies.roles import rename_nodes
+from demi.trace.codec import digest
+
+NODES = ("n1", "n2", "n3")
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory) -> Path:
+    if missing()[0] or not shutil.which("cc"):
+        pytest.skip(missing()[0] or "no C compiler")
+    path = tmp_path_factory.mktemp("cluster") / "primary"
+    subprocess.run(["cc", "-w", Path(__file__).with_name("primary.c"), "-o", path], check=True)
+    return path
+
+
+def cluster(program: Path, fatal: str = "FAILED", **options) -> demi.Target:
+    nodes = {
+        name: demi.Server(f"{program} {index} {{n1}} {{n2}} {{n3}}", fatal=fatal)
+        for index, name in enumerate(NODES)
+    }
+    target = demi.processes("primary", {**nodes, "client": None}, **options)
+    target.fault("pause", *NODES)
+
+    @target.input(*NODES)
+    def move():
+        return "move"
+
+    @target.input(*NODES, weight=0.3)
+    def poke():
+        return "poke"
+
+    return target.target
+
+
+def test_episodes_are_the_default_unless_the_target_limits_its_runs(program):
+    assert cluster(program).profile({}).strategy == "episodes"
+    assert cluster(program, items=(1, 2)).profile({}).strategy == "deviate"
+
+
+def test_a_run_repeats_and_repairs_every_fault(program):
+    target = cluster(program, fatal="", steps=300)
+    plan = make_plan(target, {}, (), "", 3, 0, seed=1)
+    with Subject(target, {}) as subject:
+        traces = [record_run(subject, plan, number) for number in (0, 1, 0)]
+    assert digest(traces[0]) == digest(traces[2]) != digest(traces[1])
+    labels = [entry.name.label for trace in traces for entry in trace.entries if entry.is_external]
+    assert labels.count("pause") == labels.count("resume") > 0
+
+
+def test_a_long_run_is_reduced_to_the_inputs_that_matter(program):
+    (found,) = demi.fuzz(cluster(program, steps=900), runs=7, seed=0).violations
+    before, after = (
+        [entry.name for entry in run.trace.entries if entry.is_external]
+        for run in (found.run, found.best)
+    )
+    assert len(before) > 8
+    assert [name.label for name in after] == ["move", "poke", "poke"]
+    assert after[0].node != after[1].node == after[2].node
+
+
+def test_only_nodes_with_the_same_inputs_and_faults_are_exchanged(program):
+    peers = interchangeable_nodes(cluster(program).profile({}), (*NODES, "client"))
+    assert peers == {**{node: [*NODES] for node in NODES}, "client": ["client"]}
+
+
+def test_renaming_reaches_arguments_and_keeps_links_in_order():
+    names = {"n1": "n3", "n3": "n1"}
+    renamed = rename_nodes(demi.input("n1", "transfer", {"to": "n3", "count": 3}), names)
+    assert (renamed.nodes, renamed.args) == (("n3",), {"to": "n1", "count": 3})
+    assert rename_nodes(demi.cut("n1", "n2"), names).nodes == ("n2", "n3")
+    assert rename_nodes(demi.cut("n1", "n2", one_way=True), names).nodes == ("n3", "n2")
+
+
+def test_a_pause_ends_an_episode_only_when_no_fault_is_in_force():
+    def at(seconds, kind, group=""):
+        external = demi.External(
+            kind, ("n1",), "poke" * (kind is Kind.INJECT), nth=seconds, group=group
+        )
+        return Chosen(external.id, external, (float(seconds), 0))
+
+    events = [
+        at(1, Kind.CRASH, "a"),
+        at(4, Kind.INJECT),
+        at(6, Kind.RESTART, "a"),
+        at(9, Kind.INJECT),
+    ]
+    assert [len(episode) for episode in episodes_of(events)] == [2, 1]
+
+
+def test_a_world_without_a_shared_clock_is_refused():
+    with pytest.raises(UsageError, match="native processes"):
+        demi.fuzz("w0", strategy="episodes", runs=1)
+
+
+class Echo(demi.Node):
+    def on_message(self, ctx, sender, message):
+        ctx.send("b" if message == "ping" else sender, "echo")
+
+
+def test_a_search_says_when_one_exchange_fills_its_runs():
+    target = demi.actors("echo", dict.fromkeys("abc", Echo), items=(1, 1), steps=600)
+
+    @target.input("a")
+    def ping():
+        return "ping"
+
+    hunt = demi.fuzz(target, runs=2)
+    assert hunt.activity.happened[EXCHANGE, "a and b"] == 2

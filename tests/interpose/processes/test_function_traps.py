@@ -1,0 +1,83 @@
+"""A stall holds one thread or goroutine at a function, and a search knows which functions never ran."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.core.errors import TargetError
+from demi.core.events import Program, Wait
+from demi.fuzzer.diagnostics import FUNCTION
+from demi.scheduler.execute import Recording, Subject, execute
+from demi.scheduler.replay import replay
+from demi.scheduler.strategies.deviate import Deviate
+
+
+def target_of(program: Path, functions: str = "") -> demi.Target:
+    target = demi.processes(
+        "steps", {"n1": demi.Server([str(program)], functions=functions)}, steps=40
+    )
+    target.input("n1")(write)
+    return target.target
+
+
+def write():
+    return "commit"
+
+
+def lines_after(program: Path, stall: demi.External, delay: float = 0.1) -> list[str]:
+    """Return what the program prints around one input that follows a stall, after checking a replay."""
+    items = Wait(seconds=0.9), stall, Wait(steps=1), Wait(seconds=delay), demi.input("n1", "write")
+    with Subject(target_of(program), {}) as subject:
+        recording = Recording(subject)
+        outcome = execute(
+            subject, Deviate(0, 1), 0, program=Program(items), steps=30, observer=recording
+        )
+        lines = [*subject.world.speech[0].lines]
+        assert replay(subject, recording.trace(outcome, 0, "test"), exact=True).divergence is None
+    return lines[lines.index("announced") : lines.index("committed") + 1]
+
+
+def test_a_thread_waits_while_the_others_go_on(programs):
+    lines = lines_after(programs / "two_steps", demi.stall("n1", "commit", seconds=3.5))
+    assert lines == ["announced", "tick", "tick", "committed"]
+
+
+def test_a_stall_that_nobody_enters_in_time_has_no_effect(programs):
+    lines = lines_after(programs / "two_steps", demi.stall("n1", "commit", seconds=1.5), delay=3)
+    assert lines == ["announced", "committed"]
+
+
+@pytest.mark.parametrize("mode", ["exe", pytest.param("pie", marks=pytest.mark.slow)])
+def test_a_goroutine_waits_while_the_others_go_on(programs, tmp_path, mode):
+    if shutil.which("go") is None:
+        pytest.skip("Go is not installed")
+    source, program = Path(__file__).with_name("two_steps.go"), tmp_path / "steps"
+    settings = {"GO111MODULE": "off", "CGO_ENABLED": "0", "GOCACHE": str(tmp_path / "cache")}
+    command = ["go", "build", f"-buildmode={mode}", "-ldflags=-s", "-o", program, source]
+    subprocess.run(command, env=os.environ | settings, check=True)
+    lines = lines_after(program, demi.stall("n1", "main.commit", seconds=3.5))
+    assert lines[1:-1] in (["tick"] * 2, ["tick"] * 3)
+
+
+def test_an_unknown_function_is_named_with_a_similar_one(programs):
+    with pytest.raises(TargetError) as raised:
+        lines_after(programs / "two_steps", demi.stall("n1", "comit", seconds=1))
+    assert "'comit'" in raised.value.what and "commit" in raised.value.remedy
+
+
+def test_a_program_without_symbols_is_refused(programs, tmp_path):
+    subprocess.run(["strip", "-o", tmp_path / "stripped", programs / "two_steps"], check=True)
+    with pytest.raises(TargetError, match="no function symbols"):
+        lines_after(tmp_path / "stripped", demi.stall("n1", seconds=1))
+
+
+def test_a_search_lists_the_functions_that_never_ran(programs):
+    hunt = demi.fuzz(target_of(programs / "two_steps", "^(main|commit|never_called)$"), runs=3)
+    assert hunt.activity.never_reached(FUNCTION) == ["never_called"]
+    assert not hunt.activity.never
