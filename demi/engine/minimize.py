@@ -248,6 +248,10 @@ def minimize_trace(
         report = replace(report, interrupted=False, exhausted=True)
     if file is None:
         return Minimization(report, Path(), rate)
+    if subject.world.capabilities.exact and not report.interrupted:
+        from demi.debugger.changes import with_changing_lines
+
+        report = replace(report, trace=with_changing_lines(subject, report.trace))
     written = file.finish(report.trace, not (report.interrupted or report.exhausted))
     if written != file.path and file.previous is not None:
         text = (

@@ -13,9 +13,19 @@ from typing import NamedTuple
 
 import msgspec
 
-from demi.core.events import Kind
+from demi.core.events import THREAD_STOPPED_PREFIX, Kind
 from demi.core.invariant import Violation, as_columns
-from demi.core.locations import CANCELLED, CITED, DEADLOCKED, PREEMPTED, RESUMED, SENT, WAITING
+from demi.core.locations import (
+    CANCELLED,
+    CHANGES,
+    CITED,
+    DEADLOCKED,
+    PREEMPTED,
+    READS,
+    RESUMED,
+    SENT,
+    WAITING,
+)
 from demi.history.anomaly import RACE, TEXT_MAX
 from demi.history.patterns import (
     CHECK_THEN_INSERT,
@@ -51,6 +61,11 @@ _VERBS = {
     WAITING: "waits",
     DEADLOCKED: "waits for a lock",
 }
+_ACCESSES = (READS, CHANGES)
+_AT_LOCKS = (
+    ("takes a lock", " before taking a lock"),
+    ("releasing a lock", " after releasing a lock"),
+)
 _RACING_REQUEST = re.compile(r"(request \d+|\w+):?\s*(?:(.+?):(\d{1,9})(?: (\S+))?(?: < .*)?)?")
 """The middle of a `race` row: `request 1  app.py:12` or `A: app.py:12 buy < app.py:30 post`."""
 _WRONG_TABLE = re.compile(r": table (?:\w+\.)*(\w+)")
@@ -192,17 +207,20 @@ def race_pattern(violation: Violation, statements: Sequence[tuple[str, str]]) ->
     return None if key.startswith("note") else pattern
 
 
-def _site(location: Location, step: int = 0) -> Site:
+def _site(location: Location, step: int = 0, entry: Entry | None = None) -> Site:
     when = f"step {step}" if step else "in the end"
     others = f" (and {location.count - 1} more)" if location.count > 1 else ""
-    verb = _VERBS.get(location.kind, location.kind)
-    return Site(
-        f"{when}, on {location.node}: {location.task}{others} {verb}", location.frames, step=step
-    )
+    what = f"{location.task}{others} {_VERBS.get(location.kind, location.kind)}"
+    if entry is not None and location.kind in _ACCESSES:
+        what = f"{location.task} is {'read' if location.kind == READS else 'changed'}"
+    elif entry is not None and location.kind == PREEMPTED:
+        stops = (line for line in entry.log if line.startswith(THREAD_STOPPED_PREFIX))
+        what += next((words for stop in stops for part, words in _AT_LOCKS if part in stop), "")
+    return Site(f"{when}, on {location.node}: {what}", location.frames, step=step)
 
 
 def _interruptions(trace: Trace) -> Iterator[Site]:
-    """Yield the last cancellations, and the preemptions after which something else ran on the node."""
+    """Yield the last cancellations, the preemptions after which something else ran, and its changes."""
     first = max(0, len(trace) - STEPS_MAX)
     entries = trace.entries[first:]
     found = [
@@ -211,10 +229,15 @@ def _interruptions(trace: Trace) -> Iterator[Site]:
         for location in locations_in(entry.extra)
     ]
     cancelled = [one for one in found if one[1].kind == CANCELLED][-CANCELLATIONS_MAX:]
+    cancelled_next = {(index - 1, location.task) for index, location in cancelled}
     for index, location in found:
-        is_overtaken = location.kind == PREEMPTED and _is_overtaken(entries, index)
-        if is_overtaken or (index, location) in cancelled:
-            yield _site(location, first + index + 1)
+        is_overtaken = (
+            location.kind == PREEMPTED
+            and (index, location.task) not in cancelled_next  # which says more exactly where
+            and _is_overtaken(entries, index)
+        )
+        if is_overtaken or location.kind in _ACCESSES or (index, location) in cancelled:
+            yield _site(location, first + index + 1, entries[index])
 
 
 def _is_overtaken(entries: Sequence[Entry], index: int) -> bool:
@@ -285,7 +308,11 @@ def _is_in_project(file: str) -> bool:
 
 def describe_locations(entry: Entry) -> list[str]:
     """Return a short phrase for each thread that a step stops or resumes. They are not yet escaped."""
-    return [_phrase(location) for location in locations_in(entry.extra) if location.kind != SENT]
+    return [
+        _phrase(location)
+        for location in locations_in(entry.extra)
+        if location.kind not in (SENT, *_ACCESSES)
+    ]
 
 
 def describe_sender(entry: Entry) -> list[str]:
@@ -342,8 +369,12 @@ def cause_lines(trace: Trace, plain: bool = False) -> list[tuple[str, str]]:
             lines += _statement_lines(site, files, shown)
         elif site.frames:
             lines += _frame_lines(f"{site.what} at", site.frames[0], files)
-            for caller in _callers(site.frames)[:1] if site.frames[0].external else ():
-                lines += _frame_lines("  called from", caller, files)
+            if site.frames[0].external:
+                callers = _callers(site.frames)[:1]
+                if site.step:  # the way into the library, as far as there is room
+                    inner = site.frames[1 : 1 + (CALLERS_MAX if site is cause.sites[0] else 1)]
+                    callers = [*dict.fromkeys([*inner, *callers])]
+                lines += [_source_line("from", caller, files, shown) for caller in callers]
     return [(safe(text, plain), style) for text, style in lines]
 
 
@@ -356,16 +387,22 @@ def _callers(frames: Sequence[SourceLine]) -> list[SourceLine]:
 def _statement_lines(
     site: Site, files: SourceFiles, shown: set[SourceLine]
 ) -> list[tuple[str, str]]:
-    """Return a statement and the lines that have sent it. The text of a line is shown only once."""
+    """Return a statement and the lines that have sent it."""
     result = f" -> {site.result}" if site.result else ""
     lines = [(f"{site.what}: {shorten_sql(site.statement)}{result}", "")]
     callers = [frame for frame in site.frames[1:] if frame.function != "<module>"]
-    for index, frame in enumerate([*site.frames[:1], *callers[:CALLERS_MAX]]):
-        code = "" if frame in shown else _code(frame, files)
-        place = f"    {'from' if index else 'at'} {describe_frame(frame)}"
-        lines.append((f"{place}: {code}" if code else place, "head"))
-        shown.add(frame)
-    return lines
+    lines += [_source_line("at", frame, files, shown) for frame in site.frames[:1]]
+    return lines + [_source_line("from", frame, files, shown) for frame in callers[:CALLERS_MAX]]
+
+
+def _source_line(
+    word: str, frame: SourceLine, files: SourceFiles, shown: set[SourceLine]
+) -> tuple[str, str]:
+    """Return a frame in one line, with its text unless that has been `shown` before."""
+    code = "" if frame in shown else _code(frame, files)
+    shown.add(frame)
+    place = f"    {word} {describe_frame(frame)}"
+    return f"{place}: {code}" if code else place, "head"
 
 
 def _code(frame: SourceLine, files: SourceFiles) -> str:

@@ -20,7 +20,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from demi.core.events import NEXT_TURN, Kind, parse_id
-from demi.core.locations import RESUMED, SENT
+from demi.core.locations import CANCELLED, PREEMPTED
 from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cause import racing_statements
 from demi.render.cells import safe
@@ -201,7 +201,7 @@ def _around_conflicts(
 
 def _is_interrupted(entry: Entry) -> bool:
     """Return whether a step has preempted a thread or cancelled a task of the program."""
-    return any(location.kind not in (RESUMED, SENT) for location in locations_in(entry.extra))
+    return any(location.kind in (PREEMPTED, CANCELLED) for location in locations_in(entry.extra))
 
 
 def _connections(entries: Sequence[Entry]) -> set[int]:

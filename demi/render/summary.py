@@ -21,7 +21,7 @@ from typing import Any
 
 from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
-from demi.render.cause import cause_lines, outcome_lines
+from demi.render.cause import cause_lines, find_cause, outcome_lines
 from demi.render.cells import Glyphs, Row, brief, clip, safe, styled, width
 from demi.render.timeline import Observed, StepDiff, story_of
 from demi.trace.model import RECORDING, Entry, Trace, original_text
@@ -109,6 +109,8 @@ def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[R
     cause = cause_lines(trace, plain)
     if not cause or trace.violation is None:
         return []
+    if not any(site.statement for site in find_cause(trace).sites):
+        cause = [*((line, "") for line in stories(trace, plain)), *cause]
     words = safe(trace.violation.detail.text, plain).split(" ")
     rows = _folded(words, " ", cells, glyphs, "", INDENT)
     outcome = outcome_lines(trace.violation, cells - len(INDENT))

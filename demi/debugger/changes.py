@@ -1,0 +1,338 @@
+"""Find the source lines that change what a violation depends on, by replaying a trace under a tracer.
+
+- While a thread is preempted, these are the lines of other threads that change an object which it uses.
+- Without a preemption, a thread or task may read a variable, wait, and then write it although another
+  has written it meanwhile. These three lines are found.
+- For an actor, they are the lines of its last step that change it.
+"""
+
+from __future__ import annotations
+
+import dis
+import sys
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import groupby, islice
+from pathlib import Path
+from types import CodeType, FrameType, FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+import msgspec
+
+from demi.core.errors import is_users
+from demi.core.locations import CANCELLED, CHANGES, PREEMPTED, READS, CodePoint, Suspension
+from demi.debugger.tracing import Tracing
+from demi.interpose.python.inspection import Inside, WithoutTasks, inside, program_stack, stack_from
+from demi.render.cause import find_cause
+from demi.scheduler.execute import Subject
+from demi.scheduler.replay import replay
+from demi.scheduler.sources import is_installed
+from demi.trace.locations import LOCATIONS, Location, SourceFiles, locations_in
+from demi.trace.model import Trace
+
+STEPS_MAX = 500
+"""Longer traces are left as they are."""
+FRAMES_WATCHED = 4
+WATCHES_MAX = 80
+ELEMENTS_MAX = 64
+CHECKS_MAX = 5000
+"""After so many lines of one step, the rest of it runs unobserved."""
+CHANGES_PER_STEP = 3
+_CONTAINERS = (dict, list, set, deque)
+
+
+ChooseFrames = Callable[[int, Sequence[FrameType]], Sequence[FrameType]]
+
+
+class _Finding(NamedTuple):
+    """A location to add to a step."""
+
+    step: int
+    kind: str
+    name: str
+    stack: tuple[CodePoint, ...]
+
+
+class _Watch(NamedTuple):
+    """A variable, or an attribute of one. It is looked up anew each time, so it keeps nothing alive."""
+
+    variables: Mapping[str, Any]
+    path: tuple[str, ...]
+    user: FrameType | None = None
+    """The suspended frame that uses the variable."""
+
+    def read(self) -> dict[str, object]:
+        """Return the identities of the value and its parts, by how the program would name them."""
+        value = self.variables.get(self.path[0])
+        for name in self.path[1:]:
+            value = _attributes(value).get(name)
+        label = ".".join(self.path)
+        parts = {f"{label}.{name}": _identity(part) for name, part in _attributes(value).items()}
+        return {label: _identity(value), **parts}
+
+
+def _attributes(value: object) -> Mapping[str, Any]:
+    """Return an object's own attributes without running any of its code."""
+    kind = type(value)
+    if issubclass(kind, (type, ModuleType, FunctionType)) or kind.__module__.startswith(
+        ("demi.interpose", "logging", "threading")
+    ):
+        return {}
+    try:
+        attributes = object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        return {}
+    return attributes if type(attributes) is dict else {}
+
+
+def _identity(value: Any) -> object:
+    """Return something that differs once a value has been replaced, or a container has been modified."""
+    if type(value) in (int, float, str, bytes):
+        return value
+    kind = next((kind for kind in _CONTAINERS if issubclass(type(value), kind)), None)
+    if kind is None:
+        return id(value)
+    elements = dict.values(value) if kind is dict else kind.__iter__(value)
+    return id(value), kind.__len__(value), [*map(id, islice(elements, ELEMENTS_MAX))]
+
+
+def _watches_of(
+    variables: Mapping[str, Any], names: Iterable[str], user: FrameType | None = None
+) -> Iterator[_Watch]:
+    for name in filter(variables.__contains__, names):
+        yield _Watch(variables, (name,), user)
+        for key, part in _attributes(variables[name]).items():
+            if _attributes(part):
+                yield _Watch(variables, (name, key), user)
+
+
+def _last_read(frame: FrameType, name: str) -> CodePoint | None:
+    """Return the last line, before the one at which a frame stands, that loads a variable or attribute."""
+    code, last = frame.f_code, name.rpartition(".")[2]
+    lines = [
+        instruction.positions.lineno
+        for instruction in dis.get_instructions(code)
+        if instruction.offset < frame.f_lasti
+        and instruction.opname.startswith("LOAD")
+        and instruction.argval == last
+        and instruction.positions is not None
+    ]
+    return CodePoint(code.co_filename, lines[-1] or 0, code.co_qualname) if lines else None
+
+
+class _Change(NamedTuple):
+    """A line that has changed a watched object."""
+
+    step: int
+    name: str
+    stack: tuple[CodePoint, ...]
+    rank: int
+    """The position of the watch. Those of a thread's innermost frame come first."""
+    user: int
+    """The id of the suspended frame that uses the object."""
+    is_own: bool
+    """Whether that frame's thread has resumed and made the change itself."""
+    read: CodePoint | None
+    """Where that frame has read the object before it was suspended."""
+
+
+class _ChangeTracer:
+    """Compares the objects that suspended frames use after each line of the program.
+
+    `choose_frames` selects those frames, given a step and the frames of a thread from the innermost on.
+    Without it, the node itself is watched in the last step.
+    """
+
+    def __init__(self, trace: Trace, nodes: Inside, choose_frames: ChooseFrames | None) -> None:
+        self._trace, self._nodes, self._choose_frames = trace, nodes, choose_frames
+        self._tracing = Tracing(lambda code: is_users(code.co_filename), self._see)
+        self._watches: list[_Watch] = []
+        self._line: tuple[FrameType, int] | None = None  # the line that is running
+        self._step = self._checks = 0
+        self._last_steps: dict[int, int] = {}  # by node
+        self.changes: list[_Change] = []
+        self.suspended_in: dict[int, int] = {}
+        """The step in which each frame, by its id, came to the line at which it was last seen."""
+        self._positions: dict[int, tuple[CodeType, int]] = {}
+
+    def before(self, step: int) -> None:
+        """Begin to watch a step."""
+        names, name = self._trace.header.nodes, self._trace.entries[step - 1].name.node
+        if name not in names:
+            return
+        node = names.index(name)
+        self._watches = [*islice(self._watches_in(step, node), WATCHES_MAX)]
+        self._step, self._checks, self._last_steps[node] = step, 0, step
+        self._values = [watch.read() for watch in self._watches]
+        self._outer_frames = set(stack_from(sys._getframe()))
+        if self._watches:
+            self._tracing.begin()
+
+    def _watches_in(self, step: int, node: int) -> Iterator[_Watch]:
+        if self._choose_frames is None:
+            if step == len(self._trace):
+                yield from _watches_of({"self": self._nodes.inside(node)}, ["self"])
+            return
+        for thread in self._nodes.resting(node):
+            frames = [frame for frame in thread.frames[::-1] if is_users(frame.f_code.co_filename)]
+            for frame in self._choose_frames(step, frames)[:FRAMES_WATCHED]:
+                if self._positions.get(id(frame)) != (frame.f_code, frame.f_lineno):
+                    self._positions[id(frame)] = frame.f_code, frame.f_lineno
+                    self.suspended_in[id(frame)] = self._last_steps.get(node, step)
+                variables = dict(frame.f_locals)
+                yield from _watches_of(variables, variables, frame)
+                yield from _watches_of(frame.f_globals, frame.f_code.co_names, frame)
+
+    def after(self, step: int) -> None:
+        """Stop watching, and let go of the program's objects."""
+        self._tracing.rest()
+        self._check()
+        self._watches, self._line, self._outer_frames = [], None, set()
+
+    def end(self) -> None:
+        """Remove the tracer."""
+        self._tracing.end()
+
+    def _see(self, frame: FrameType, event: str, argument: object) -> Any:
+        if self._checks > CHECKS_MAX:
+            self._line = None
+        elif self._watches and is_users(frame.f_code.co_filename):
+            self._check()
+            current = frame.f_back if event == "return" else frame
+            self._line = (current, current.f_lineno) if current is not None else None
+            return self._see
+        return None
+
+    def _check(self) -> None:
+        """Blame the line that has just run for what has changed."""
+        self._checks += 1
+        for rank, watch in enumerate(self._watches):
+            old, new = self._values[rank], watch.read()
+            self._values[rank] = new
+            if new == old or self._line is None:
+                continue
+            frame, line = self._line
+            frames = [one for one in stack_from(frame) if one not in self._outer_frames]
+            stack = program_stack(frames)
+            if stack and is_users(frame.f_code.co_filename):
+                stack = (stack[0]._replace(line=line), *stack[1:])
+            name = next(key for key in (*new, *old) if old.get(key) != new.get(key))
+            is_own = watch.user in frames
+            read = _last_read(watch.user, name) if watch.user and not is_own else None
+            if stack:
+                self.changes.append(
+                    _Change(self._step, name, stack, rank, id(watch.user), is_own, read)
+                )
+
+
+def _replay_traced(
+    subject: Subject, trace: Trace, nodes: Inside, choose_frames: ChooseFrames | None
+) -> _ChangeTracer:
+    outer_tracer = sys.gettrace()  # such as that of a coverage tool
+    tracer = _ChangeTracer(trace, nodes, choose_frames)
+    try:
+        if replay(subject, trace, before=tracer.before, after=tracer.after).divergence is not None:
+            tracer.changes.clear()
+    finally:
+        tracer.end()
+        sys.settrace(outer_tracer)
+    return tracer
+
+
+def _preempted_during(trace: Trace) -> dict[int, set[tuple[int, str]]]:
+    """Return, by step, the lines and functions at which other threads of its node are preempted."""
+    stops: dict[int, set[tuple[int, str]]] = {}
+    waiting: list[tuple[Location, Sequence[str]]] = []  # with the events that may resume them
+    for step, entry in enumerate(trace.entries, 1):
+        locations = locations_in(entry.extra)
+        if any(location.kind == CANCELLED for location in locations):
+            waiting.clear()  # The cancellation is the conflict.
+        waiting = [(location, armed) for location, armed in waiting if entry.id not in armed]
+        frames = [location.frames[0] for location, _ in waiting if location.node == entry.name.node]
+        if frames:
+            stops[step] = {(frame.line, frame.function) for frame in frames}
+        waiting += [(one, entry.armed) for one in locations if one.kind == PREEMPTED]
+    return stops
+
+
+def _beside_preempted(
+    subject: Subject, trace: Trace, nodes: Inside, stops: Mapping[int, set[tuple[int, str]]]
+) -> Iterator[_Finding]:
+    def choose_frames(step: int, frames: Sequence[FrameType]) -> Sequence[FrameType]:
+        place = (frames[0].f_lineno, frames[0].f_code.co_qualname) if frames else None
+        return frames if place in stops.get(step, ()) else ()
+
+    changes = _replay_traced(subject, trace, nodes, choose_frames).changes
+    for _, in_step in groupby(changes, key=lambda change: change.step):
+        others = [change for change in in_step if not change.is_own]
+        yield from _first_of_each(others, key=lambda change: (change.read is None, change.rank))
+
+
+def _overwritten(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
+    """Yield the last read, foreign write and own write of one variable in a function of the project."""
+
+    def choose_frames(step: int, frames: Sequence[FrameType]) -> Sequence[FrameType]:
+        return [frame for frame in frames if not is_installed(Path(frame.f_code.co_filename))]
+
+    tracer = _replay_traced(subject, trace, nodes, choose_frames)
+    foreign: dict[tuple[int, str], _Change] = {}
+    found: list[_Finding] = []
+    for change in tracer.changes:
+        key = change.user, change.name
+        if not change.is_own:
+            foreign[key] = change
+        elif (other := foreign.pop(key, None)) and other.read:
+            read_step = min(tracer.suspended_in[change.user], other.step)
+            found = [
+                _Finding(read_step, READS, change.name, (other.read,)),
+                *(_Finding(one.step, CHANGES, one.name, one.stack) for one in (other, change)),
+            ]
+    yield from found
+
+
+def _in_last_step(subject: Subject, trace: Trace, nodes: Inside) -> Iterator[_Finding]:
+    """Yield an actor's first change, and those of the fields that the invariant has read."""
+    changes = _replay_traced(subject, trace, nodes, None).changes
+    fields = (
+        {field.rpartition(".")[2] for field in trace.violation.detail.read}
+        if trace.violation
+        else ()
+    )
+    telling = changes[:1] + [one for one in changes[1:] if one.name.rpartition(".")[2] in fields]
+    yield from _first_of_each(telling, key=lambda change: 0)
+
+
+def _first_of_each(changes: Sequence[_Change], key: Callable[[_Change], Any]) -> Iterator[_Finding]:
+    """Yield the best few changes in their order, at most one for each line and one for each name."""
+    kept: list[_Change] = []
+    for change in sorted(changes, key=key):
+        if not any(change.name == one.name or change.stack[0] == one.stack[0] for one in kept):
+            kept.append(change)
+    for change in sorted(kept[:CHANGES_PER_STEP], key=changes.index):
+        yield _Finding(change.step, CHANGES, change.name, change.stack)
+
+
+def with_changing_lines(subject: Subject, trace: Trace) -> Trace:
+    """Return a violating trace with locations for the lines that change what the violation depends on."""
+    nodes, names = inside(subject.world), trace.header.nodes
+    if nodes is None or trace.violation is None or not 0 < len(trace) <= STEPS_MAX:
+        return trace
+    if stops := _preempted_during(trace):
+        findings = _beside_preempted(subject, trace, nodes, stops)
+    elif find_cause(trace).sites:
+        return trace
+    elif isinstance(nodes, WithoutTasks):
+        findings = _in_last_step(subject, trace, nodes)
+    else:
+        findings = _overwritten(subject, trace, nodes)
+    entries, files = [*trace.entries], SourceFiles()
+    for step, kind, name, stack in findings:
+        entry = entries[step - 1]
+        (location,) = files.encode(
+            [Suspension(kind, names.index(entry.name.node), name, stack)], names
+        )
+        if location not in (known := entry.extra.get(LOCATIONS, [])):
+            extra = {**entry.extra, LOCATIONS: [*known, location]}
+            entries[step - 1] = msgspec.structs.replace(entry, extra=extra)
+    return replace(trace, entries=tuple(entries))
