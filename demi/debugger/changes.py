@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dis
 import sys
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby, islice
@@ -121,6 +121,20 @@ def _last_read(frame: FrameType, name: str) -> CodePoint | None:
     return CodePoint(code.co_filename, lines[-1] or 0, code.co_qualname) if lines else None
 
 
+def _writing_lines(code: CodeType, name: str) -> set[int | None]:
+    """Return the lines that assign to a variable or attribute, or to an element of it."""
+    opcodes: defaultdict[int | None, set[str]] = defaultdict(set)
+    for instruction in dis.get_instructions(code):
+        is_named = instruction.argval == name.rpartition(".")[2]
+        if instruction.positions is not None and (is_named or instruction.opname == "STORE_SUBSCR"):
+            opcodes[instruction.positions.lineno].add(instruction.opname)
+    return {
+        line
+        for line, names in opcodes.items()
+        if names & {"STORE_ATTR", "STORE_GLOBAL"} or ("STORE_SUBSCR" in names and len(names) > 1)
+    }
+
+
 class _Change(NamedTuple):
     """A line that has changed a watched object."""
 
@@ -154,6 +168,7 @@ class _ChangeTracer:
         self.changes: list[_Change] = []
         self.suspended_in: dict[int, int] = {}
         """The step in which each frame, by its id, came to the line at which it was last seen."""
+        self._overwrites: dict[tuple[int, int | None], str] = {}  # by a frame's id and a line
         self._positions: dict[int, tuple[CodeType, int]] = {}
 
     def before(self, step: int) -> None:
@@ -199,6 +214,10 @@ class _ChangeTracer:
             self._line = None
         elif self._watches and is_users(frame.f_code.co_filename):
             self._check()
+            # A lost update often writes the very value that is there, which no comparison would show.
+            if event == "line" and (name := self._overwrites.pop((id(frame), frame.f_lineno), "")):
+                stack = program_stack([frame])
+                self.changes.append(_Change(self._step, name, stack, 0, id(frame), True, None))
             current = frame.f_back if event == "return" else frame
             self._line = (current, current.f_lineno) if current is not None else None
             return self._see
@@ -220,6 +239,9 @@ class _ChangeTracer:
             name = next(key for key in (*new, *old) if old.get(key) != new.get(key))
             is_own = watch.user in frames
             read = _last_read(watch.user, name) if watch.user and not is_own else None
+            if watch.user is not None and read is not None:
+                for number in _writing_lines(watch.user.f_code, name):
+                    self._overwrites[id(watch.user), number] = name
             if stack:
                 self.changes.append(
                     _Change(self._step, name, stack, rank, id(watch.user), is_own, read)

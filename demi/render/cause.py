@@ -111,8 +111,10 @@ def find_cause(trace: Trace) -> Cause:
     pattern = race.pattern
     if sum(location.count for location in cycle) > 1:
         pattern = LOCK_ORDER
-    elif _has_blind_retry(trace.entries[-STEPS_MAX:], violation):
+    elif retry := _blind_retry(trace.entries[-STEPS_MAX:], violation):
+        first = max(0, len(trace) - STEPS_MAX)
         pattern = RETRY_AFTER_LOST_RESPONSE
+        steps += [_request_site(trace, first + index + 1) for index in retry]
     return Cause(pattern, [*steps, *waits])
 
 
@@ -163,11 +165,10 @@ def _race_in_messages(trace: Trace, violation: Violation) -> Cause:
         who = senders[activity]
         if len(set(senders.values())) < len(senders):
             who = f"request {activities.index(activity) + 1} on {who}"
-        sent = [location for location in locations_in(entry.extra) if location.kind == SENT]
         reads, writes = data_access(entry)
         replies = conversations.with_replies(step)[1:2] if reads else []
         result = "".join(_describe_rows(entries[reply - 1].msg) for reply in replies)
-        frames = sent[0].frames if sent else ()
+        frames = _sending_frames(entry)
         what = f"step {first + step}, {who}"
         sites.append(
             Site(what, frames, _describe_statement(entry), result, bool(writes), first + step)
@@ -251,8 +252,18 @@ def _is_overtaken(entries: Sequence[Entry], index: int) -> bool:
     return bool(resumed - preempted)
 
 
-def _has_blind_retry(entries: Sequence[Entry], violation: Violation) -> bool:
-    """Return whether a guilty node received a request twice because its response never arrived."""
+def _request_site(trace: Trace, step: int) -> Site:
+    entry = trace.entries[step - 1]
+    what = f"step {step}, {entry.name.peer}"
+    return Site(what, _sending_frames(entry), _describe_statement(entry), is_write=True, step=step)
+
+
+def _sending_frames(entry: Entry) -> Sequence[SourceLine]:
+    return next((one.frames for one in locations_in(entry.extra) if one.kind == SENT), ())
+
+
+def _blind_retry(entries: Sequence[Entry], violation: Violation) -> tuple[int, ...]:
+    """Return the indices at which a guilty node gets the same request twice, its response being lost."""
     read = (field.rpartition(".")[0] for field in violation.detail.read)
     guilty = {*violation.detail.nodes, *read}
     position = {entry.id: index for index, entry in enumerate(entries)}
@@ -272,10 +283,11 @@ def _has_blind_retry(entries: Sequence[Entry], violation: Violation) -> bool:
             purpose = parent if "/" in parent else origins[entry.id]
             content = name.peer, name.node, purpose, {**message, "call": ""}
             sent = position.get(entry.cause, -1)
-            if purpose and any(step < sent and one == content for step, one in unanswered.values()):
-                return True
+            for earlier, other in unanswered.values() if purpose else ():
+                if earlier < sent and other == content:
+                    return earlier, index
             unanswered[call] = index, content
-    return False
+    return ()
 
 
 def describe_frame(frame: SourceLine) -> str:

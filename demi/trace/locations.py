@@ -6,6 +6,7 @@ line, so showing it needs no source file.
 
 from __future__ import annotations
 
+import re
 import tokenize
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -25,6 +26,12 @@ TEXT_MAX = 200
 CONTINUATIONS_MAX = 5
 FILE_BYTES_MAX = 4 << 20
 _PACKAGE_FOLDERS = ("site-packages", "dist-packages")
+_PLUMBING = re.compile(
+    r"(aiohttp|aiomysql|anyio|asgiref|asyncpg|click|django|fastapi|flask|gunicorn|h11|httpcore|httpx"
+    r"|MySQLdb|peewee|psycopg2?|pymysql|redis|requests|sqlalchemy|sqlmodel|starlette|urllib3|uvicorn"
+    r"|werkzeug|github.com/(jackc|lib/pq|go-sql-driver|redis)|gorm.io)\b"
+)
+"""Drivers and frameworks, whose frames are the same for every message and so say nothing about one."""
 _DEMI = Path(__file__).parent.parent
 
 
@@ -71,7 +78,7 @@ class SourceFiles:
         """Return suspensions as a trace stores them. Tasks with the same stack become one location."""
         counts = Counter[Suspension]()
         first_names: dict[Suspension, str] = {}
-        for suspension in suspensions:
+        for suspension in map(self._without_plumbing, suspensions):
             if suspension.stack:
                 anonymous = suspension._replace(task="")
                 counts[anonymous] += 1
@@ -83,6 +90,15 @@ class SourceFiles:
         # The detour through JSON makes the data equal to what a reader of the file gets.
         encoded: list[Any] = msgspec.json.decode(msgspec.json.encode(locations))
         return encoded
+
+    def _without_plumbing(self, suspension: Suspension) -> Suspension:
+        if suspension.kind != SENT:
+            return suspension
+        named = ((point, *self._name(point.path)) for point in suspension.stack)
+        stack = (
+            point for point, name, external in named if not (external and _PLUMBING.match(name))
+        )
+        return suspension._replace(stack=tuple(stack))
 
     def _frames(self, suspension: Suspension) -> tuple[SourceLine, ...]:
         """Return the innermost frames, and the project's own innermost one wherever it is."""
@@ -158,7 +174,7 @@ def _portable_name(path: Path) -> tuple[str, bool]:
     if path.is_relative_to(_DEMI):  # a bundled target
         return path.relative_to(_DEMI.parent).as_posix(), True
     for index, part in reversed([*enumerate(path.parts)]):
-        if part in _PACKAGE_FOLDERS:
+        if part in _PACKAGE_FOLDERS or path.parts[max(0, index - 1) : index + 1] == ("pkg", "mod"):
             return "/".join(path.parts[index + 1 :]), True
     real, project = path.resolve(), Path.cwd().resolve()
     is_installed_script = (path.parent.parent / "pyvenv.cfg").exists() and path.parent.name == "bin"

@@ -50,7 +50,7 @@ def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
     assert block[0].startswith("VIOLATED MutualExclusion  (")
     assert "seed 37, step 18 of 18, 3 nodes" in " ".join(block[:2])
     heads = [line[:10].strip() for line in block if line[:10].strip()]
-    assert heads == ["VIOLATED M", "saved", "minimized", "new", "next"]
+    assert heads == ["VIOLATED M", "cause", "saved", "minimized", "new", "next"]
     original, small = demi.traces()
     assert re.fullmatch(r"toy-MutualExclusion-[0-9a-f]{8}\.jsonl", original.name)
     assert small.name == original.name.replace(".jsonl", ".min.jsonl")

@@ -19,6 +19,7 @@ from demi.interpose.asyncio.lifecycle import set_running, suspend
 from demi.interpose.asyncio.loop import HeldTask
 from demi.interpose.python.inspection import (
     NodeNames,
+    RequestSites,
     Resting,
     Wake,
     files_of,
@@ -26,6 +27,7 @@ from demi.interpose.python.inspection import (
     register,
     stack_from,
 )
+from demi.machine.lanes import LaneNet
 
 
 def _leave_host() -> Wake:
@@ -88,6 +90,8 @@ class AsyncioInside:
     loop: Any
     _mains: list[Any]
     _modules: Any
+    net: LaneNet
+    _request_sites: RequestSites | None = None
 
     def inside(self, node: int) -> Any:
         host, main = self.hosts[node], self._mains[node]
@@ -114,7 +118,9 @@ class AsyncioInside:
         """See `SupportsLocations`."""
         _cancelled.clear()
         type.__setattr__(HeldTask, "cancel", _cancel_and_locate)
-        return [
+        if self._request_sites is None or self._request_sites.net is not self.net:
+            self._request_sites = RequestSites(self.net)  # Each run has a network of its own.
+        return self._request_sites.before(event) + [
             _locate_thread(RESUMED, thread)
             for thread in self._suspended_threads(event[1])
             if thread.timer is not None and thread.timer.event == event
@@ -124,6 +130,7 @@ class AsyncioInside:
         """See `SupportsLocations`."""
         if "cancel" in vars(HeldTask):
             type.__delattr__(HeldTask, "cancel")
+        self.net.on_request = None
         node, found = step.event[1], [*dict.fromkeys(_cancelled)]
         host = self.hosts[node] if step.stopped else None
         if host is not None:

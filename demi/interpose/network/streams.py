@@ -164,6 +164,8 @@ class StreamSocket(TcpSocket):
             self.net.push(self.out, packet)
         else:
             self.push(packet)
+        if kind == REQUEST and self.net.on_request is not None:
+            self.net.on_request()
 
     def _one_of_many(self, shared: Any) -> tuple[str, str]:
         """(kind, id) of a message whose connection has several calls at once; a call is asked once.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -17,27 +16,13 @@ from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import search_path
 from demi.interpose.processes.stacks import is_standard_library, runtime_of
 
-_PLUMBING = re.compile(
-    r"/(aiohttp|aiomysql|anyio|asgiref|asyncpg|click|django|fastapi|flask|gunicorn|h11"
-    r"|httpcore|httpx|MySQLdb|peewee\.py|psycopg2?|pymysql|redis|requests|sqlalchemy|sqlmodel"
-    r"|starlette|urllib3|uvicorn|werkzeug)(/|$)"
-    r"|/(jackc|lib/pq|go-sql-driver|go-redis|gorm\.io)[/@]"
-)
-"""Drivers and frameworks, whose frames are the same for every message and so say nothing about one."""
-
-
-def _is_plumbing(path: str) -> bool:
-    project = os.getcwd() + "/"
-    is_installed = "-packages/" in path or not path.startswith(project)
-    return is_installed and bool(_PLUMBING.search(path.rpartition("-packages")[2]))
-
 
 class ProcessInspection(ProcessLifecycle):
     """The part of `ProcessWorld` that implements `SupportsLocations` and serves debuggers."""
 
     index: dict[str, int]
-    _senders: dict[Event, Suspension | None]
-    """For each message in flight, the thread that wrote it, or None if its line is unknown."""
+    _senders: dict[Event, Suspension]
+    """For each message in flight, the thread that wrote it."""
 
     def _forget_senders(self) -> None:
         self._senders.clear()
@@ -65,9 +50,7 @@ class ProcessInspection(ProcessLifecycle):
         ]
         if new:
             sender = self._locate(SENT, thread)
-            stack = tuple(point for point in sender.stack if not _is_plumbing(point.path))
-            for event in new:
-                self._senders[event] = sender._replace(stack=stack) if stack else None
+            self._senders.update(dict.fromkeys(new, sender))
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
         """See `SupportsLocations`."""

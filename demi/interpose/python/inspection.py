@@ -16,9 +16,11 @@ from types import FrameType
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from demi.core.errors import is_users
-from demi.core.locations import CodePoint
+from demi.core.events import Event
+from demi.core.locations import SENT, CodePoint, Suspension
 from demi.core.world import World
 from demi.interpose.python.sandbox import unguarded
+from demi.machine.lanes import LaneNet
 
 Wake = Callable[[], object]
 _suspenders: list[Callable[[], Wake]] = []
@@ -130,6 +132,32 @@ def program_stack(frames: Sequence[FrameType]) -> tuple[CodePoint, ...]:
         for frame in reversed(frames)
         if is_users(frame.f_code.co_filename)
     )
+
+
+class RequestSites:
+    """Remembers, for a recorder, the stack that has sent each request that is still in flight."""
+
+    def __init__(self, net: LaneNet) -> None:
+        self.net = net
+        self._senders: dict[Event, Suspension] = {}
+
+    def before(self, event: Event) -> list[Suspension]:
+        """Set `net.on_request` for the coming step, and return the sender of its request, if any."""
+        self.net.on_request = self._note_sender
+        sender = self._senders.pop(event, None)
+        return [sender] if sender else []
+
+    def _note_sender(self) -> None:
+        frames = stack_from(sys._getframe())
+        # What lies beyond the world's `take` has started demi, and is not the node's code.
+        starts = [index for index, frame in enumerate(frames) if _is_step(frame)]
+        for event in self.net.step.sent[-1:]:
+            stack = program_stack(frames[max(starts, default=0) :])
+            self._senders.setdefault(event, Suspension(SENT, event[2], "", stack))
+
+
+def _is_step(frame: FrameType) -> bool:
+    return frame.f_code.co_name == "take" and not is_users(frame.f_code.co_filename)
 
 
 def files_of(modules: Mapping[str, Any]) -> list[str]:

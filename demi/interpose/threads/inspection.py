@@ -12,6 +12,7 @@ from demi.core.locations import DEADLOCKED, PREEMPTED, RESUMED, WAITING, Suspens
 from demi.core.world import Step
 from demi.interpose.python.inspection import (
     NodeNames,
+    RequestSites,
     Resting,
     Wake,
     files_of,
@@ -24,6 +25,7 @@ from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.lifecycle import deadlock
 from demi.interpose.threads.program import Image
 from demi.interpose.threads.watchdog import suspend
+from demi.machine.lanes import LaneNet
 
 _FIELDS = "kernel", "host", "inside", "now", "task", "stopping"
 
@@ -65,6 +67,8 @@ class ThreadsInside:
     kernel: Kernel
     _images: list[Image]
     _resumes: dict[Event, Task]
+    links: LaneNet
+    _request_sites: RequestSites | None = None
 
     def inside(self, node: int) -> Any:
         host, image = self.kernel.hosts[node], self._images[node]
@@ -87,12 +91,14 @@ class ThreadsInside:
 
     def locate_before(self, event: Event) -> Sequence[Suspension]:
         """See `SupportsLocations`."""
-        task = self._resumes.get(event)
-        return () if task is None else [_locate(RESUMED, task)]
+        if self._request_sites is None or self._request_sites.net is not self.links:
+            self._request_sites = RequestSites(self.links)  # Each run has a network of its own.
+        sender, task = self._request_sites.before(event), self._resumes.get(event)
+        return sender if task is None else [_locate(RESUMED, task)]
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
         """See `SupportsLocations`."""
-        resumes = self._resumes
+        self.links.on_request, resumes = None, self._resumes
         return [_locate(PREEMPTED, resumes[event]) for event in step.preempted if event in resumes]
 
     def locate_unfinished(self) -> Sequence[Suspension]:

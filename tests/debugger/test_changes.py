@@ -1,0 +1,58 @@
+"""A traced replay finds the other half of a data race."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from demi.debugger.changes import with_changing_lines
+from demi.engine.project import Project
+from demi.render.cause import find_cause
+from demi.scheduler.execute import Subject
+from demi.scheduler.replay import Driver, replay
+from demi.trace.codec import digest, load
+
+ROOT = Path(__file__).parents[2]
+
+
+def lines_of(subject, trace):
+    explained = with_changing_lines(subject, trace)
+    assert digest(explained) == digest(trace)
+    assert replay(subject, explained, exact=True).divergence is None
+    assert with_changing_lines(subject, explained) == explained
+    return [site.frames[0].text for site in find_cause(explained).sites]
+
+
+@pytest.mark.parametrize(
+    ("name", "path", "lines"),
+    [
+        ("raft", "raft/raft-45", ["self.received += (sender,)"]),
+        (
+            str(ROOT / "examples/bank.py"),
+            "threads/bank",
+            [
+                "before = BALANCE[0]",
+                "BALANCE[0] += int(line.split()[1])",
+                "BALANCE[0] = before - amount",
+            ],
+        ),
+    ],
+    ids=["actor", "threads"],
+)
+def test_a_stored_trace_gets_its_lines(name, path, lines):
+    trace = load(ROOT / f"traces/{path}.min.jsonl")
+    with Subject(Project("").load(name).target, dict(trace.header.config)) as subject:
+        assert lines_of(subject, trace) == lines
+
+
+def test_an_overwrite_with_the_same_value_is_found():
+    target = Project("").load(str(ROOT / "examples/counter.py")).target
+    with Subject(target, dict(target.defaults)) as subject:
+        driver = Driver(subject)
+        driver.take("ext:add(client)#1")
+        driver.take("ext:add(client)#2")
+        while driver.violation is None:
+            driver.take(driver.enabled[0])
+        write = "self.value = value + 1"
+        assert lines_of(subject, driver.trace()) == ["value = self.value", write, write]
