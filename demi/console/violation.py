@@ -76,9 +76,16 @@ def next_commands(
     commands.append(command("replay", *trace, *repeat))
     if finding.report is None and not driver_for(loaded.target).minimizes_findings:
         commands.append(command("minimize", *trace))
-    if finding.stack:
+    if finding.stack or _has_python_frames(finding.trace):
         return [*commands, command("debug", *trace)]
     return [*commands, *debug_command(subject.world, *trace)]
+
+
+def _has_python_frames(trace: Trace) -> bool:
+    from demi.render.cause import find_cause
+
+    sites = find_cause(trace).sites
+    return any(frame.file.endswith(".py") for site in sites for frame in site.frames)
 
 
 def write_finding(
