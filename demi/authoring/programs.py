@@ -33,7 +33,7 @@ from demi.authoring.options import TargetOptions
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
 from demi.core.invariant import Invariant
-from demi.core.target import EPISODES, Config, Profile, Target
+from demi.core.target import EPISODES, TRY_SWITCHES, Config, Profile, Target
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
@@ -97,7 +97,7 @@ class _Programs:
     pipeline = "default"
     faults: Mapping[str, Make] = ALL_WORLDS | PROGRAMS
     extras: Sequence[str] = ("program", "modules")
-    unlisted: Sequence[str] = (SWITCHES, FREE_THREADED)
+    unlisted: Sequence[str] = (SWITCHES, FREE_THREADED, TRY_SWITCHES)
 
     def __init__(
         self,
@@ -165,6 +165,8 @@ class _Programs:
                 f"{FREE_THREADED}={is_free!r}"[:200], remedy="set it to true or false"
             )
         switches = tuple(dict.fromkeys((*program.switches, *modules)))
+        if not switches and (tried := given.get(TRY_SWITCHES, "").replace(",", " ").split()):
+            program, switches = replace(program, tentative_switches=True), tuple(tried)
         return replace(program, switches=switches, free_threaded=is_free == "true")
 
     def _program(self, name: str, main: Any) -> Program:

@@ -26,6 +26,8 @@ Config = Mapping[str, Any]
 _EMPTY: Mapping[str, Any] = MappingProxyType({})
 
 
+TRY_SWITCHES = "try_switches"
+"""The setting by which a search preempts between the statements of modules that the target has not named."""
 HANG_LIMIT = "hang_limit"
 """The setting that gives a time limit, in virtual seconds, to the obligations that state none."""
 

@@ -215,8 +215,8 @@ class RunDiagnostics:
     """For each assertion of a program that should be reached or be true at some time: whether it was."""
     entered_functions: Mapping[str, bool] = field(default_factory=dict)
     """For each function that `Server.functions` selects: whether any node has entered it."""
-    uninstrumented_modules: Sequence[str] = ()
-    """The modules to name in `switches`, if no program has any."""
+    uninstrumented_modules: Mapping[str, int] = field(default_factory=dict)
+    """The modules to name in `switches` if no program has any, with the bytes of their source."""
 
 
 # ---- optional protocols

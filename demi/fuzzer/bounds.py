@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from demi.core.formatting import plural
 from demi.core.target import HANG_LIMIT
-from demi.core.world import CALLS, LOOP, STATEMENTS, diagnostics_of
+from demi.core.world import CALLS, LOOP
 from demi.fuzzer.diagnostics import TIMER, RunStats
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
+from demi.fuzzer.instrumentation import instrumented, modules_to_try, uninstrumented_modules
 from demi.fuzzer.plan import FuzzPlan
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.execute import Subject
@@ -32,15 +31,13 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
     if turns == LOOP:
         return f"at most {plural(most, 'interruption')} of an event loop in a run"
     bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
-    if _uninstrumented_modules(subject):
+    tried = modules_to_try(subject, plan.profile) if not plan.vary else ()
+    if tried and instrumented(subject, plan.profile) is not None:
+        statements = f"in half of the runs between the statements of {', '.join(tried)}"
+        return f"{bound}: where they wait or use a lock, and {statements}"
+    if uninstrumented_modules(subject):
         return f"{bound}, and only where they wait or use a lock"
     return bound
-
-
-def _uninstrumented_modules(subject: Subject) -> Sequence[str]:
-    """Return what `switches` could name. Other worlds have no diagnostics before their first run."""
-    has_threads = subject.world.capabilities.turns == STATEMENTS
-    return diagnostics_of(subject.world).uninstrumented_modules if has_threads else ()
 
 
 def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
@@ -62,8 +59,9 @@ def _races_timers(plan: FuzzPlan) -> bool:
 def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[str, str]:
     """Return the settings without which more runs or longer ones cannot reach a part of the program."""
     capabilities, settings = subject.world.capabilities, {}
-    modules = _uninstrumented_modules(subject)
-    if modules:
+    modules = [*uninstrumented_modules(subject)]
+    is_tried = not plan.vary and instrumented(subject, plan.profile) is not None
+    if modules and not (is_tried and modules == modules_to_try(subject, plan.profile)):
         settings["switches"] = ",".join(modules)
     if capabilities.timers == "free" or not capabilities.exact or _races_timers(plan):
         return settings

@@ -16,7 +16,8 @@ from demi.core.errors import UsageError
 from demi.core.events import INTERRUPT, TIME_PASSES, External, Item, Program, Wait, number
 from demi.core.invariant import Violation
 from demi.core.target import EPISODES, Choice, Config, Profile, Target, offer, varied
-from demi.core.world import SupportsSharedClock, supports
+from demi.core.world import LOOP, SupportsSharedClock, World, supports
+from demi.fuzzer.instrumentation import instrumented_for_seed
 from demi.fuzzer.traffic import SCOUTS, Link, at_links, links_in_use, of_any_link
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import Outcome
@@ -26,6 +27,8 @@ from demi.scheduler.strategies.shape import RunShape
 
 ORDINARY_RUN_INTERVAL = 8
 """In a search in episodes, one in so many runs reorders messages and preempts threads instead."""
+HOLDING_BLOCK_RUNS = 32
+"""Every third block of so many seeds holds an input back."""
 PURPOSE, SETTINGS = 1, 7  # the streams of programs and of settings; schedules use 0
 
 
@@ -134,7 +137,7 @@ def make_plan(
 def drawn(subject: Subject, plan: FuzzPlan, number: int) -> Iterator[tuple[Subject, FuzzPlan]]:
     """Provide the subject and the plan of one run, under the settings that its seed draws."""
     if not plan.vary:
-        yield subject, plan
+        yield instrumented_for_seed(subject, plan.profile, plan.seed + number), plan
         return
     draws, config = Draws(plan.seed + number, SETTINGS), dict(subject.config)
     for name, values in plan.vary.items():
@@ -167,7 +170,19 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
             known[config] = links_of(subject)
         return known[config]
 
-    return generate(plan.profile, subject.world.names, plan.seed + number, True, links)
+    profile, seed = plan.profile, plan.seed + number
+    if holds_input(subject.world, plan, seed):
+        profile = replace(profile, spacing=(0, 0))  # The strategy decides when each one arrives.
+    return generate(profile, subject.world.names, seed, True, links)
+
+
+def holds_input(world: World, plan: FuzzPlan, seed: int) -> bool:
+    """Return whether the run of a seed saves an input for a moment inside a step of an event loop."""
+    profile = plan.profile
+    if world.capabilities.turns != LOOP or not profile.interruptions or plan.strategy != "mixed":
+        return False
+    is_scripted = profile.program or profile.beginning or profile.prefix or profile.postfix
+    return not is_scripted and seed // HOLDING_BLOCK_RUNS % 3 == 2
 
 
 def links_of(subject: Subject) -> frozenset[Link]:

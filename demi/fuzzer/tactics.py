@@ -16,11 +16,16 @@ from typing import TypeVar
 
 from demi.core.events import INTERRUPT, Event, External, Item, Kind, Program, Wait
 from demi.core.world import CALLS, LOOP, World
-from demi.fuzzer.plan import FuzzPlan, is_request
+from demi.fuzzer.plan import FuzzPlan, holds_input, is_request
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.strategies.base import Draws, Strategy, make_strategy
 from demi.scheduler.strategies.delays import MAX_DELAY_SECONDS, Delayer, FaultPlacer, LoopStaller
-from demi.scheduler.strategies.interruptions import LoopInterrupter, Pauser, WorkerSpreader
+from demi.scheduler.strategies.interruptions import (
+    InputHolder,
+    LoopInterrupter,
+    Pauser,
+    WorkerSpreader,
+)
 from demi.scheduler.strategies.preemption import (
     Aim,
     CountingPreempter,
@@ -96,6 +101,9 @@ def strategy_for_run(
     if capabilities.turns != LOOP:
         return _Tactician(world, plan, seed, shape, numbers).wrap(strategy)
     draws = Draws(seed, _INTERRUPTION_STREAM)
+    if holds_input(world, plan, seed) and (count := len([*program.externals()])) > 1:
+        held = max(1 + draws.below(count - 1) for _ in range(2))  # Later ones find more going on.
+        return InputHolder(strategy, held, draws, numbers)
     if not draws.below(PLAIN_RUN_INTERVAL):
         return strategy
     budget = 1 + draws.below(profile.interruptions)

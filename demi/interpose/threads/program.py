@@ -93,6 +93,8 @@ class Program:
     late: bool = True
     environment: Mapping[str, str] | None = field(default=None, repr=False)
     free_threaded: bool = False
+    tentative_switches: bool = False
+    """demi has chosen `switches`, so a violation that follows a preemption is only a possible one."""
 
     def __post_init__(self) -> None:
         if self.free_threaded and not self.switches:
@@ -199,6 +201,12 @@ class Image:
         )
         imported = {str(origin).partition(".")[0] for origin in origins}
         return {*self.roots} | (imported & self.modules.keys()) - sys.stdlib_module_names - {"demi"}
+
+    def source_bytes(self, package: str) -> int:
+        """Return the size of the source files that this node has imported from a package."""
+        modules = (module for name, module in self.modules.items() if under(name, (package,)))
+        files = {getattr(module, "__file__", None) or "" for module in modules}
+        return sum(Path(file).stat().st_size for file in files if Path(file).is_file())
 
     def takes_name(self) -> bool:
         """Return whether the main function takes an argument, which is the node's name."""

@@ -6,7 +6,7 @@ import weakref
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from math import inf
 from typing import Any
 
@@ -57,6 +57,9 @@ DOUBLINGS = 6  # a step is taken to have 2, 4, 8 ... 64 statements
 MAX_FOLDED_EVENTS = 100_000  # in one `time_passes`; threads can wake each other for ever
 
 _TURN = "its turn to resume"
+_UNREQUESTED_PREEMPTION = (
+    "a thread is preempted between statements of a module that is not in switches"
+)
 
 
 class ThreadsWorld(ThreadLifecycle, ThreadsInside):
@@ -322,8 +325,16 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         """Describe the run so far; see `SupportsDiagnostics`."""
         if any(image.program.switches for image in self._images):
             return super().diagnostics()
-        modules = sorted({name for image in self._images for name in image.own_packages()})
-        return replace(super().diagnostics(), uninstrumented_modules=modules)
+        return replace(super().diagnostics(), uninstrumented_modules=self._package_sizes)
+
+    @cached_property
+    def _package_sizes(self) -> dict[str, int]:
+        sizes = {
+            name: image.source_bytes(name)
+            for image in self._images
+            for name in image.own_packages()
+        }
+        return dict(sorted(sizes.items()))
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
         """See `SupportsPlaces`."""
@@ -430,6 +441,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         """Tell the strategy which events resume preempted threads, and the reader where they stand."""
         resumes = [event for event, task in self._resumes.items() if task in host.preempted]
         self.current.preempted = sorted(resumes)
+        if self._images[host.index].program.tentative_switches:
+            self._condition = self._condition or _UNREQUESTED_PREEMPTION
         for place in host.stopped_at:
             self._log.append(THREAD_STOPPED_PREFIX + place.description)
             if place.needs_free_threading:

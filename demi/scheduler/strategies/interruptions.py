@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol, cast
 
-from demi.core.events import INTERRUPT, Event, Kind
+from demi.core.events import FIRST_EXTERNAL, INTERRUPT, Event, Kind
 from demi.core.world import SECONDS, TURNS, Step, World
 from demi.interpose.network.faults import PAUSE, WORKERS
 from demi.scheduler.strategies.base import Draws, Strategy
@@ -18,6 +18,8 @@ from demi.scheduler.strategies.wrappers import RUNS_CODE, InputNumbers, Inserter
 
 MAX_TURNS = 4
 """The most turns after which an event is interrupted. Fewer are likelier."""
+MAX_HOLDING_ATTEMPTS = 8
+"""How many steps may end before the turn at which a held input was to arrive."""
 WAIT_PROBABILITY = 0.9
 """How likely the slow node lets the others go first while it has only one event."""
 PAUSE_PROBABILITY = 0.1
@@ -68,6 +70,50 @@ class LoopInterrupter(Inserter):
         if elsewhere and draws.unit() < WAIT_PROBABILITY:
             return draws.choice(elsewhere)
         return event
+
+
+class InputHolder(Inserter):
+    """Gives the inputs before one as early as possible, and that one between two turns of a later step.
+
+    This is how a cancellation or a shutdown meets a task that has been woken but has not run yet, after
+    other inputs have filled a queue. `held` is the position of that input among those of the run.
+    """
+
+    def __init__(self, inner: Strategy, held: int, draws: Draws, numbers: InputNumbers) -> None:
+        super().__init__(inner, MAX_HOLDING_ATTEMPTS, draws, numbers)
+        self._inputs_before = held
+        self._held: Event | None = None
+        self._is_aiming = False  # The last step was to be interrupted.
+        self._probability = 1 / (1 + draws.below(4))
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if self._budget and not self._planned:
+            if self._is_aiming and last is not None and last.stopped:
+                self._planned, self._budget = [self._held] if self._held else [], 0
+            self._is_aiming = False
+            inputs = [event for event in enabled if event[0] >= FIRST_EXTERNAL]
+            inputs.sort(key=lambda event: event[2])
+            if self._budget and inputs and self._inputs_before:
+                self._inputs_before -= 1
+                self._inner.choose(inputs[:1], last)  # It must see every step.
+                return inputs[0]
+            self._held = inputs[0] if inputs else None
+        return super().choose(enabled, last)
+
+    def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        internal = [event for event in enabled if event[0] < FIRST_EXTERNAL]
+        return internal if self._budget and internal else enabled
+
+    def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        held, draws = self._held, self._draws
+        if event[0] >= FIRST_EXTERNAL or held is None or held[1] != event[1]:
+            return event
+        if draws.unit() >= self._probability:
+            return event
+        self._is_aiming = True
+        return self._insert(
+            INTERRUPT, {TURNS: 1 + draws.below(1 + draws.below(2 * MAX_TURNS))}, event
+        )
 
 
 class Pauser(Inserter):
