@@ -101,9 +101,9 @@ def strategy_for_run(
     if capabilities.turns != LOOP:
         return _Tactician(world, plan, seed, shape, numbers).wrap(strategy)
     draws = Draws(seed, _INTERRUPTION_STREAM)
-    if holds_input(world, plan, seed) and (count := len([*program.externals()])) > 1:
-        held = max(1 + draws.below(count - 1) for _ in range(2))  # Later ones find more going on.
-        return InputHolder(strategy, held, draws, numbers)
+    labels = [external.label for external in program.externals()]
+    if len(labels) > 1 and holds_input(world, plan, seed):
+        return InputHolder(strategy, labels, draws, numbers)
     if not draws.below(PLAIN_RUN_INTERVAL):
         return strategy
     budget = 1 + draws.below(profile.interruptions)

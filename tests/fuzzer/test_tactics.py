@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -240,14 +242,79 @@ def test_a_process_that_dies_during_the_survey_is_reported_with_a_trace(tmp_path
     assert found.violation.fingerprint == "crash/ProcessDied"
 
 
-def test_a_search_without_switches_names_them_as_what_is_missing(tmp_path):
+def test_switches_are_advised_only_for_what_is_too_large_to_try(tmp_path, monkeypatch):
     def missing_in(**options):
         target = program(tmp_path, AUGMENTED, **options).target
         with Subject(target, {}) as subject:
             return missing_settings(subject, make_plan(target, {}, (), "", 3, 0), RunStats())
 
+    assert missing_in() == missing_in(switches=("racing",)) == {}
+    monkeypatch.setattr("demi.fuzzer.instrumentation.SOURCE_BYTES_MAX", 10)
     assert missing_in() == {"switches": "racing"}
-    assert missing_in(switches=("racing",)) == {}
+
+
+IN_A_COMPREHENSION = """
+sessions = {1: "ann", 2: "bob"}
+def names():
+    return [name for name in sessions.values()]
+def add():
+    sessions[3] = "eve"
+def main():
+    together(names, add)
+"""
+
+
+def test_a_race_without_a_lock_is_possible_without_switches_and_certain_with_them(tmp_path):
+    target = program(tmp_path, IN_A_COMPREHENSION)
+    assert not demi.fuzz(target, runs=64, seed=0, minimize=False)
+    (found,) = demi.fuzz(target, runs=64, seed=0, strict=True).violations
+    assert found.best.violation.severity is Severity.POSSIBLE
+    assert interrupts(found.best)[0]["at"] == "racing.names+1 loop"
+    (certain,) = demi.fuzz(target, runs=64, settings={"switches": "racing"}).violations
+    assert certain.violation.severity is Severity.FAILURE
+
+
+def test_a_cancellation_meets_a_waiter_that_has_just_been_woken():
+    async def app(host):
+        host.state = SimpleNamespace(waiters=[], tasks=[], is_taken=False, open=0)
+
+    target = demi.services("gate", {"app": app}, items=(3, 6))
+
+    async def use(me):
+        me.open += 1
+        try:
+            if me.is_taken:
+                me.waiters.append(woken := asyncio.Event())
+                try:
+                    await woken.wait()
+                except asyncio.CancelledError:  # One that was woken must pass its turn on.
+                    me.waiters = [other for other in me.waiters if other is not woken]
+                    me.is_taken &= not woken.is_set()
+                    raise
+            me.is_taken = True
+            try:
+                await asyncio.sleep(0.1)
+            finally:
+                me.is_taken = bool(me.waiters)
+                me.waiters and me.waiters.pop(0).set()
+        finally:
+            me.open -= 1
+
+    @target.input("app", weight=2)
+    def request(host):
+        host.state.tasks.append(asyncio.create_task(use(host.state)))
+
+    @target.input("app")
+    def cancel(host):
+        for task in [task for task in host.state.tasks if not task.done()][:1]:
+            task.cancel()
+
+    @target.eventually
+    def requests_end(view):
+        return "requests hang" if view["app"] and view["app"].open else None
+
+    holding_seeds = [64, 160, 256, 352, 448, 544]
+    assert any(demi.fuzz(target, seed=seed, runs=32, minimize=False) for seed in holding_seeds)
 
 
 @needs_processes

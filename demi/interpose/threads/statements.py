@@ -44,7 +44,10 @@ def _before_statement(index: int) -> None:
 
 
 def _before_store(operand: object, index: int) -> object:
-    """Offer a preemption after `a.b += operand` has loaded `a.b`, and before it stores the sum."""
+    """Offer a preemption inside a statement, such as before `a.b += operand` stores its sum.
+
+    Unlike a statement it is not counted, so that the counts in stored traces keep their meaning.
+    """
     if CURRENT.watching is not None:
         CURRENT.watching.reach(_places[index])
     return operand
@@ -66,7 +69,9 @@ class _Instrumenter(ast.NodeTransformer):
             self._scopes.append(node.name)
             self._function_line = None if isinstance(node, ast.ClassDef) else node.lineno
         super().generic_visit(node)
-        if self._function_line is not None:
+        if self._function_line is not None and isinstance(node, ast.comprehension):
+            node.ifs.insert(0, self._iteration_hook(node))
+        elif self._function_line is not None:
             for field in ("body", "orelse", "finalbody"):
                 block = getattr(node, field, None)
                 if isinstance(block, list):
@@ -74,6 +79,19 @@ class _Instrumenter(ast.NodeTransformer):
         self._function_line = outer_line
         del self._scopes[depth:]
         return node
+
+    def _iteration_hook(self, loop: ast.comprehension) -> ast.expr:
+        """Return a true condition that offers a preemption in each round of a comprehension."""
+        line = loop.iter.lineno
+        name = place_name(".".join(self._scopes), line - (self._function_line or 0))
+        place = Place(
+            f"{name} loop",
+            f"the next round of the comprehension at {self._file}:{line} in {self._scopes[-1]}",
+            *accessed_names(ast.Expr(loop.iter), self._variables),
+        )
+        return _call(
+            _STORE_HOOK, place, loop.iter, ast.copy_location(ast.Constant(True), loop.iter)
+        )
 
     def _with_call(self, statement: ast.stmt) -> list[ast.stmt]:
         """Return a statement preceded by a call of the preemption hook."""

@@ -73,31 +73,39 @@ class LoopInterrupter(Inserter):
 
 
 class InputHolder(Inserter):
-    """Gives the inputs before one as early as possible, and that one between two turns of a later step.
+    """Gives most inputs as early as possible, and one between two turns of a later step.
 
     This is how a cancellation or a shutdown meets a task that has been woken but has not run yet, after
-    other inputs have filled a queue. `held` is the position of that input among those of the run.
+    other inputs have filled a queue. `labels` are those of the run's inputs, which must all be offered
+    at its start.
     """
 
-    def __init__(self, inner: Strategy, held: int, draws: Draws, numbers: InputNumbers) -> None:
+    def __init__(
+        self, inner: Strategy, labels: Sequence[str], draws: Draws, numbers: InputNumbers
+    ) -> None:
         super().__init__(inner, MAX_HOLDING_ATTEMPTS, draws, numbers)
-        self._inputs_before = held
+        label = draws.choice(
+            sorted(set(labels))
+        )  # A rare kind of input is held as often as another.
+        self._held_position = draws.choice(
+            [at for at, other in enumerate(labels) if other == label]
+        )
+        also_same_kind = len(set(labels)) == 1 or not draws.below(3)
+        self._early = {at for at, other in enumerate(labels) if also_same_kind or other != label}
+        self._early.discard(self._held_position)
         self._held: Event | None = None
         self._is_aiming = False  # The last step was to be interrupted.
         self._probability = 1 / (1 + draws.below(4))
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if self._budget and not self._planned:
-            if self._is_aiming and last is not None and last.stopped:
-                self._planned, self._budget = [self._held] if self._held else [], 0
+            if self._is_aiming and last is not None and last.stopped and self._held is not None:
+                self._planned, self._budget = [self._held], 0
             self._is_aiming = False
-            inputs = [event for event in enabled if event[0] >= FIRST_EXTERNAL]
-            inputs.sort(key=lambda event: event[2])
-            if self._budget and inputs and self._inputs_before:
-                self._inputs_before -= 1
-                self._inner.choose(inputs[:1], last)  # It must see every step.
-                return inputs[0]
-            self._held = inputs[0] if inputs else None
+            inputs = {event[2]: event for event in enabled if event[0] >= FIRST_EXTERNAL}
+            if self._budget and (early := self._early & inputs.keys()):
+                return self._inner.choose([inputs[min(early)]], last)
+            self._held = inputs.get(self._held_position)
         return super().choose(enabled, last)
 
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
