@@ -39,6 +39,7 @@ from demi.interpose.framing.recognize import check_formats
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.launch import missing
 from demi.interpose.processes.program import NodeOutput, Server, split_command, unknown_names
+from demi.interpose.processes.start_date import START_DATE
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
 from demi.interpose.threads.watchdog import WALL_SECONDS
@@ -346,7 +347,7 @@ class _Processes:
     pipeline = "deviations"
     faults: Mapping[str, Make] = ALL_WORLDS | PROCESSES
     extras: Sequence[str] = ()
-    unlisted: Sequence[str] = ("search_start",)
+    unlisted: Sequence[str] = ("search_start", START_DATE)
 
     def __init__(
         self,
@@ -440,6 +441,7 @@ class _Processes:
             timers=config.get("timers", self._timers),
             beside=self._folder,
             one_machine=self._one_machine,
+            start_date=str(config.get(START_DATE, "")),
         )
         files = [*self._sources, *(file for own in sdk_files.values() for file in own)]
         world.declared_assertions = [*declared_assertions(files)]

@@ -288,6 +288,14 @@ class SupportsConditions(Protocol):
 
 
 @runtime_checkable
+class SupportsDerivedSettings(Protocol):
+    """A world that chooses settings by itself where none are given. Traces record them like the others."""
+
+    def derived_settings(self) -> Mapping[str, str]:
+        """Return the settings that the world has chosen."""
+
+
+@runtime_checkable
 class SupportsNodeTime(Protocol):
     """A world whose nodes have virtual clocks."""
 

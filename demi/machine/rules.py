@@ -48,6 +48,9 @@ class Rules:
     closes_clock_page: bool = False
     """A process that closes all its descriptors closes that of demi's clock, too, so that every look at
     the clock is a system call in the programs that it starts."""
+    opaque_tls: bool = False
+    """TLS between processes is not recognized, and their runs begin in November 2023 whatever their
+    certificates say."""
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
@@ -83,6 +86,7 @@ _VERSION_2 = Rules(
     machine=2,
     default_server_paths=True,
     host_shows_through=True,
+    opaque_tls=True,
     closes_clock_page=True,
     endless_polling=True,
     unbounded_pools=True,

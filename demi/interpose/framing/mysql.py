@@ -91,7 +91,7 @@ class _Talk:
     def asked(self, buffer: bytearray) -> Iterator[Frame]:
         """Yield the complete client messages in `buffer`: first the login, then commands.
 
-        Raises FramingError if the client switches to TLS.
+        Up to machine version 2, raises FramingError if the client switches to TLS.
         """
         while end := _packet_end(buffer, 0):
             data = bytes(buffer[:end])
@@ -99,9 +99,12 @@ class _Talk:
                 label = "login" if len(self._waiting) == 1 else "data"
                 if self._short is None:
                     can = int.from_bytes(data[4:8], "little")
-                    if can & _TLS and end == _HEAD + 32:
+                    if not (can & _TLS and end == _HEAD + 32):
+                        self._short = bool(can & _SHORT)
+                    elif self._as_version_2:
                         raise FramingError("MySQL goes on with TLS")
-                    self._short = bool(can & _SHORT)
+                    else:  # The login follows inside TLS.
+                        label = "tls?"
                 del buffer[:end]
                 yield Frame(label, FramedMessage(data, _login))
                 continue

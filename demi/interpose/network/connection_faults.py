@@ -112,7 +112,8 @@ class MessageActions:
         packet, lane = self.packet(event), self._net.lane_of(event)
         half = len(packet.data) // 2
         first, rest = packet.data[:half], packet.data[half:]
-        self._net.replace(event, WirePacket(DATA, f"part of {packet.label}", rest, packet.call))
+        part = WirePacket(DATA, f"part of {packet.label}", rest, packet.call)
+        self._net.replace(event, replace(part, record_type=packet.record_type))
         if seconds is None or seconds:
             if packet.kind:
                 self._net.notes.append((ARRIVED, lane.src, lane.dst, packet))

@@ -15,12 +15,22 @@ from errno import ECONNREFUSED
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from demi.core.calls import REQUEST, RESPONSE
 from demi.core.world import Step
 from demi.interpose.framing.base import MakeDecoder
+from demi.interpose.framing.tls import is_client_hello
 from demi.interpose.network.datagrams import DATAGRAM, DatagramSocket
 from demi.interpose.network.ports import Ports
 from demi.interpose.network.streams import StreamSocket, WirePacket
+from demi.interpose.network.tls import (
+    WINDOW_FULL,
+    SecretQuery,
+    TlsDirection,
+    TlsSession,
+    window_full_packet,
+)
 from demi.machine.addresses import EVERYWHERE, is_local
 from demi.machine.lanes import LaneNet
 from demi.machine.rules import NEWEST, Rules
@@ -81,7 +91,28 @@ class NodeSocket(StreamSocket):
             exchange = self.framing.exchange
             if exchange is None or not exchange.calls:
                 self.serving = self.host.serving
+            if self.out.tls is not None or (is_client_hello(data) and self._begin_tls()):
+                self._write_tls(data)
+                return
         StreamSocket.writes(self, data)
+
+    def _begin_tls(self) -> bool:
+        """Look inside the connection from now on, if that is possible with this kind of node."""
+        find = self.wires.find_tls_secret
+        if find is None or self.framing.answers or self.framing.pending:
+            return False
+        session = TlsSession(partial(find, self.out.src, self.out.dst))
+        self.out.tls, self.inn.tls = TlsDirection(session, False), TlsDirection(session, True)
+        return True
+
+    def _write_tls(self, data: bytes) -> None:
+        parts = self.out.tls.decrypt(data)
+        for part in parts if self.room > 0 else [*parts, window_full_packet()]:
+            if isinstance(part, WirePacket):
+                self.flush()
+                self.push(part)
+            elif part:
+                StreamSocket.writes(self, part)
 
     def receive(self, packet: WirePacket) -> bool:
         op, kind = packet.op, packet.kind
@@ -90,6 +121,13 @@ class NodeSocket(StreamSocket):
         elif kind == RESPONSE:
             self.serving = self.asked.pop(packet.call, self.serving)
         self.host.serving = self.serving
+        if op == DATA and self.joined and self.inn.tls is not None:
+            packet = replace(packet, data=self.inn.tls.encrypt(packet))
+            if packet.record_type == WINDOW_FULL:
+                self.credit = 0
+                if not self.buffer:
+                    self.has_read()
+                return not self.gone
         if op == DATA and self.state in OPEN and not self.gone:
             self.fill(packet.data)
             self.ports.changed(self)
@@ -147,6 +185,8 @@ class NodePorts(Ports):
     first = inside = False
     foreign = False  # may programs name machines that are not of this network?
     cut_off = ECONNREFUSED
+    find_tls_secret: Callable[[int, int, SecretQuery], bytes | None] | None = None
+    """Searches a client's and a server's memory. Without it, TLS is not recognized."""
 
     def __init__(
         self, kernel: Any, net: LaneNet, rules: Rules, *,

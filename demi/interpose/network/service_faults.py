@@ -150,7 +150,9 @@ class ServiceFaults(ExternalEvents):
                 fits = wire.datagram(packet) or (packet.kind == REQUEST and word == DUPLICATE)
             else:
                 fits = packet.kind == REQUEST or (word == REFUSE and wire.connects(packet))
-            if fits:
+            if fits and word == DUPLICATE and getattr(wire.way(event), "tls", None):
+                self._world.notices.add("duplicate is not injected into TLS connections")
+            elif fits:
                 if word in NOT_HTTP2 and packet.call and http2.first_frame(packet.data) >= 0:
                     self._left_out(word, external, packet.label)
                     continue

@@ -47,6 +47,8 @@ class WirePacket(msgspec.Struct, frozen=True):
     kind: str = ""
     read: Any = None
     args: Any = None
+    record_type: int = 0
+    """On a TLS connection, how to encrypt `data` if it is not the application's; see `tls.py`."""
 
 
 OUTCOME = (

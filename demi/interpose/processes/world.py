@@ -33,8 +33,16 @@ from demi.interpose.processes.lifecycle import Observe, ProcessView
 from demi.interpose.processes.node import NAP, ProcessNode, Stall
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.program import NodeOutput, Server, Workspace
+from demi.interpose.processes.start_date import (
+    START_DATE,
+    choose_date,
+    find_certificates,
+    format_date,
+    parse_date,
+)
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.targeted_faults import AimedFaults
+from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.machine.lanes import MODEL
 from demi.machine.tcp import ENDLESS, PACKET
 
@@ -101,6 +109,7 @@ class ProcessWorld(ProcessInspection):
         timers: str = "ordered",
         beside: Path = Path("/nowhere"),
         one_machine: bool = False,
+        start_date: str = "",
     ) -> None:
         self.names: Sequence[str] = node_names(servers)
         self.index = {name: i for i, name in enumerate(self.names)}
@@ -127,6 +136,8 @@ class ProcessWorld(ProcessInspection):
         self._servers = [*servers.values()]
         self.speech = [NodeOutput(server) for server in self._servers]
         self._beside = beside
+        self._given_date = parse_date(start_date) if start_date else None
+        self._certificates = find_certificates(self._servers, beside)
         self._observe = observe
         self._inputs = dict(inputs or {})
         self.kernel = self._make_kernel()
@@ -156,6 +167,7 @@ class ProcessWorld(ProcessInspection):
         self._place = self._place or Workspace()
         self._calls_before_run = self.kernel.traps
         self.kernel.reset(seed)
+        self._set_start_date()
         self._place.empty()
         self._no_messages()
         self._active = 0  # when something was last seen to happen, in nanoseconds
@@ -180,6 +192,32 @@ class ProcessWorld(ProcessInspection):
         step.log = tuple(self._log)
         self._log.clear()
         return step
+
+    def _start_date(self) -> int:
+        if self._given_date is not None:
+            return self._given_date
+        return EPOCH_SECONDS if self.rules.opaque_tls else choose_date(self._certificates)
+
+    def _set_start_date(self) -> None:
+        date = self._start_date()
+        for host in self.kernel.hosts:
+            host.start_date = date
+        if self._given_date is not None and any(
+            date < period.first for period in self._certificates
+        ):
+            self.notices.add(
+                f"runs begin at {START_DATE}={format_date(date)}, when a certificate is not yet valid"
+            )
+
+    def derived_settings(self) -> Mapping[str, str]:
+        """See `SupportsDerivedSettings`."""
+        date = self._start_date()
+        is_chosen = self._given_date is None and date != EPOCH_SECONDS
+        return (
+            {START_DATE: format_date(date)}
+            if is_chosen and self.capabilities.how == "processes"
+            else {}
+        )
 
     def reseed(self, seed: int) -> None:
         """Let the rest of a run depend on its own seed, after a `SharedStart`."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 import time
 import weakref
-from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, NamedTuple, TypeVar
 
@@ -539,6 +539,9 @@ class BranchingWorld:
 
     def diagnostics(self) -> RunDiagnostics:
         return self._ask("diagnostics")  # type: ignore[no-any-return]
+
+    def derived_settings(self) -> Mapping[str, str]:
+        return self._world.derived_settings()
 
     def qualify(self, violation: Violation) -> Violation:
         self._catch_up()

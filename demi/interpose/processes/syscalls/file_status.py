@@ -20,7 +20,6 @@ from demi.interpose.processes.file_identity import (
     inode_of_path,
     portable_path,
 )
-from demi.interpose.processes.node import EPOCH
 from demi.interpose.processes.process import Thread
 from demi.interpose.processes.ptrace import NAMES, NR, R8, R10, RDI, RDX, RSI
 from demi.interpose.processes.syscalls.basic import node_of, number
@@ -31,7 +30,6 @@ BLOCK_BYTES = 4096
 _AT_FDCWD = -100
 _SECOND = 10**9
 _TIME = struct.Struct("<qq")  # seconds and nanoseconds
-_START_OF_RUN = _TIME.pack(*divmod(EPOCH, _SECOND))
 
 
 class Layout(NamedTuple):
@@ -93,7 +91,7 @@ def answer_status(
         _hide_file_system(thread, status, layout, number(folder), path_address)
     for offset in layout.times:
         if _nanoseconds(status, offset) >= node.born:
-            status[offset : offset + _TIME.size] = _START_OF_RUN
+            status[offset : offset + _TIME.size] = _TIME.pack(node.start_date, 0)
     if status != original:
         process.write(address, bytes(status))
     return 0

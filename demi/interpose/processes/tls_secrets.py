@@ -1,0 +1,122 @@
+"""Find the secret of a TLS connection in the memory of the processes at its ends.
+
+Both ends keep it as long as the connection lasts, and both are stopped whenever demi looks. So demi tries the
+byte strings in their memory that look random until one decrypts a record. This needs neither a key log nor
+knowledge of the TLS library. The caches here change only the order of the attempts, never their result.
+"""
+
+from __future__ import annotations
+
+import mmap
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from demi.interpose.framing.tls import can_decrypt
+from demi.interpose.network.tls import SecretQuery
+from demi.interpose.notices import Notices
+from demi.interpose.processes.node import ProcessNode
+from demi.interpose.processes.process import Process, mapped
+
+MAX_FAILED_SEARCHES = 6
+"""In one run, between two nodes. A library that discards its secrets would cost a scan per connection."""
+_NEAR_BYTES, _CHUNK_BYTES, _WORD_BYTES = 2048, 1 << 15, 8
+_MAX_REGION_BYTES, _MAX_CACHE_ENTRIES = 1 << 36, 50_000
+_HIGH_BITS = bytes(byte >> 7 for byte in range(256))
+
+_secrets_by_record: dict[bytes, bytes] = {}
+_candidates_by_chunk: dict[tuple[int, int], list[bytes]] = {}
+
+
+class SecretFinder:
+    """Searches the nodes of one run."""
+
+    def __init__(self, nodes: Sequence[ProcessNode], notices: Notices) -> None:
+        self._nodes, self._notices = nodes, notices
+        self._failures = Counter[tuple[int, int]]()
+
+    def find(self, client: int, server: int, query: SecretQuery) -> bytes | None:
+        """Return the secret of a connection between two nodes, or None if it cannot be found."""
+        if not can_decrypt():
+            self._notices.add("to see the messages inside TLS: pip install 'demi-debugger[tls]'")
+            return None
+        if self._failures[client, server] >= MAX_FAILED_SEARCHES:
+            return None
+        ends = [self._nodes[client], self._nodes[server]]
+        # A server often starts a process for each connection, so the newest ones come first.
+        processes = [process for node in ends for process in reversed(node.processes)]
+        secret = _secrets_by_record.get(query.record[-32:])
+        secret = secret or next(filter(query.fits, _candidates(processes, query)), None)
+        if secret is None:
+            self._failures[client, server] += 1
+            return None
+        self._failures[client, server] = 0
+        if len(_secrets_by_record) > _MAX_CACHE_ENTRIES:
+            _secrets_by_record.clear()
+        _secrets_by_record[query.record[-32:]] = secret
+        return secret
+
+
+def _candidates(processes: Sequence[Process], query: SecretQuery) -> Iterator[bytes]:
+    """Yield the possible secrets in the memory of some processes, the likeliest ones first."""
+    if len(_candidates_by_chunk) > _MAX_CACHE_ENTRIES:
+        _candidates_by_chunk.clear()
+    tried: set[bytes] = set()
+    for candidates in _candidate_groups(processes, query):
+        new = [candidate for candidate in candidates if candidate not in tried]
+        tried.update(new)
+        yield from new
+
+
+def _candidate_groups(processes: Sequence[Process], query: SecretQuery) -> Iterator[list[bytes]]:
+    size, parts = query.size, []
+    for process in processes:  # OpenSSL keeps the secrets of TLS 1.3 next to the client's random.
+        for part in _resident_memory(process):
+            parts.append(part)
+            for found in re.finditer(re.escape(query.client_random), part):
+                start = max(0, found.start() - _NEAR_BYTES) // _WORD_BYTES * _WORD_BYTES
+                for shift in (0, _WORD_BYTES // 2):
+                    yield _random_strings(part[start + shift : found.end() + _NEAR_BYTES], size)
+    unchanged = []
+    for part in parts:  # A new secret is usually in memory that has changed since the last search.
+        for start in range(0, len(part), _CHUNK_BYTES):
+            chunk = part[start : start + _CHUNK_BYTES + size]
+            key = hash(chunk), size
+            if key in _candidates_by_chunk:
+                unchanged.append(_candidates_by_chunk[key])
+            else:
+                _candidates_by_chunk[key] = _random_strings(chunk, size)
+                yield _candidates_by_chunk[key]
+    yield from unchanged
+
+
+def _resident_memory(process: Process) -> Iterator[bytes]:
+    """Yield the pages of a process's heaps and stacks that it has used."""
+    with open(f"/proc/{process.pid}/pagemap", "rb", buffering=0) as pagemap:
+        for region in mapped(process.pid, " rw-p "):
+            if region.inode or region.last - region.first > _MAX_REGION_BYTES:
+                continue
+            pagemap.seek(region.first // mmap.PAGESIZE * _WORD_BYTES)
+            entries = pagemap.read((region.last - region.first) // mmap.PAGESIZE * _WORD_BYTES)
+            # The two highest bits of an entry say that its page is present or swapped.
+            for run in re.finditer(rb"[\x40-\xff]+", entries[7::_WORD_BYTES]):
+                address = region.first + run.start() * mmap.PAGESIZE
+                yield process.read(address, len(run[0]) * mmap.PAGESIZE)
+
+
+def _random_strings(memory: bytes, size: int) -> list[bytes]:
+    """Return the strings of a size that begin at a multiple of 8 and look random."""
+    # Pointers and small numbers end in two zero bytes, which a random word hardly ever does.
+    words = len(memory) // _WORD_BYTES
+    ends = [int.from_bytes(memory[byte::_WORD_BYTES][:words], "little") for byte in (6, 7)]
+    is_dense = (ends[0] | ends[1]).to_bytes(words, "little")
+    found = []
+    for run in re.finditer(rb"[^\0]{%d,}" % (size // _WORD_BYTES), is_dense):
+        dense = memory[run.start() * _WORD_BYTES : run.end() * _WORD_BYTES]
+        high_bits = b"" if dense.isascii() else dense.translate(_HIGH_BITS)
+        for start in range(0, len(high_bits) - size + 1, _WORD_BYTES):
+            if size // 8 < high_bits.count(1, start, start + size) < size - size // 8:
+                candidate = dense[start : start + size]
+                if len(set(candidate)) > size * 2 // 3:
+                    found.append(candidate)
+    return found
