@@ -1,12 +1,11 @@
-"""Intercepted processes: whole runs with clients, and long ones of three etcd servers and of Redis.
+"""What a run of a search costs for intercepted processes, with checkpoints and from a cold start.
 
-    python benchmarks/processes.py [--steps 1500] [--hunt 20] [--runs 1000] [--beside PYTHON]
+    python benchmarks/processes.py [SYSTEM ...] [--seeds 20] [--cold 20] [-j 2] [--json]
 
-CPU seconds of demi and of the programs together; the ordinary schedule: the first message, else the first
-timer.  A whole run starts a service and sends it four requests by curl from two clients; each has a seed of
-its own, as in a hunt.  Go is needed for one of them.  --beside: the same with the demi of another Python, in
-turns, as a machine may be busy.  --runs: what demi itself keeps after so many runs of the target `seats`,
-each with new processes: memory, open files, children.
+Each system makes the runs that `demi fuzz` would make for some seeds: first with checkpoints, in `-j`
+workers, and then the first `--cold` of them from a cold start. A hash of all events, bytes, log lines and
+times must be equal in both ways, or the exit code is 1. Times are CPU seconds of demi and the programs
+together. Systems that are not installed are left out. `DEMI_MACHINE_CODE=0` measures without that shortcut.
 """
 
 from __future__ import annotations
@@ -14,27 +13,34 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shutil
 import statistics
-import subprocess
 import sys
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+import time
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext, suppress
 from hashlib import sha256
-from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from rich.console import Console
 from rich.table import Table
 
-from demi.core.events import External, Kind
+import demi
+from demi.core.branching import starting_cold
+from demi.core.errors import TargetError
+from demi.core.events import Event
 from demi.core.target import Target, configure
-from demi.interpose.processes.program import Server
-from demi.interpose.processes.world import ProcessWorld
-from demi.targets.etcd import target as etcd
-from demi.targets.redis import target as redis
-from demi.targets.seats import target as seats
+from demi.core.world import Step, World, now_of
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.run import one_run
+from demi.fuzzer.survey import shape_of
+from demi.fuzzer.warm_up import start_of
+from demi.interpose.notices import take_notices
+from demi.interpose.processes import process, ptrace
+from demi.interpose.processes.checkpoints import frozen
+from demi.scheduler.execute import Subject
+from demi.scheduler.workers import Workers
+from demi.servers.installed import require_program
+from demi.targets import apache_spark, etcd, patroni, rabbitmq
 
 UVICORN = """
 async def app(scope, receive, send):
@@ -42,202 +48,180 @@ async def app(scope, receive, send):
         await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"2")]})
         await send({"type": "http.response.body", "body": b"ok"})
 """
-SQLITE = """
-import sqlite3
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+JAVA = """
+import com.sun.net.httpserver.HttpServer;
+import java.net.InetSocketAddress;
+import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicInteger;
 
-class Handler(BaseHTTPRequestHandler):
-    def do_GET(self):
-        with sqlite3.connect("orders.db") as orders:
-            orders.execute("insert into orders values (1)")
-        self.send_response(200)
-        self.send_header("Content-Length", "0")
-        self.end_headers()
-        print("ordered", flush=True)
-
-    def log_message(self, *args):
-        pass
-
-sqlite3.connect("orders.db").execute("create table orders(n)")
-ThreadingHTTPServer(("", 8000), Handler).serve_forever(1000)
-"""
-GO = """
-package main
-
-import ("fmt"; "net/http")
-
-func main() {
-    n := 0
-    http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-        n++
-        fmt.Println("value", n)
-        fmt.Fprintln(w, n)
-    })
-    panic(http.ListenAndServe(":8000", nil))
+public class Counter {
+    public static void main(String[] arguments) throws Exception {
+        var count = new AtomicInteger();
+        var server = HttpServer.create(new InetSocketAddress(8000), 0);
+        server.createContext("/", exchange -> {
+            byte[] body = String.valueOf(count.incrementAndGet()).getBytes();
+            exchange.sendResponseHeaders(200, body.length);
+            exchange.getResponseBody().write(body);
+            exchange.close();
+        });
+        server.setExecutor(Executors.newFixedThreadPool(4));
+        server.start();
+    }
 }
 """
-REQUESTS = ("c1", "c2", "c1", "c2")
-EVENTS = 30  # after a request, at most
 
 
-def spent() -> float:
-    """CPU seconds of this process and of the programs that it has ended."""
-    return sum(os.times()[:4])
+def service(name: str, server: demi.Server) -> Target:
+    """Return a target in which two clients send four requests to a web service."""
+    nodes = {"server": server, "c1": None, "c2": None}
+    builder = demi.processes(name, nodes, items=(4, 4), steps=80)
+
+    @builder.input("c1", "c2")
+    def get() -> str:
+        return "curl -s http://{server}:8000/"
+
+    return builder.target
 
 
-@contextmanager
-def services() -> Iterator[dict[str, Server]]:
-    """Name -> service."""
-    python = sys.executable
-    found = {
-        "uvicorn": Server(
-            [python, "-m", "uvicorn", "--host", "{server}", "--port", "8000", "hello:app"],
-            files={"hello.py": UVICORN},
-        ),
-        "Python, SQLite": Server([python, "orders.py"], files={"orders.py": SQLITE}),
-    }
-    with tempfile.TemporaryDirectory(dir=Path.home()) as folder:
-        if shutil.which("go"):
-            (Path(folder) / "count.go").write_text(GO)
-            subprocess.run(["go", "build", "count.go"], cwd=folder, check=True)
-            found["Go"] = Server(f"{folder}/count")
-        yield found
+def uvicorn_service() -> Target:
+    command = [sys.executable, "-m", "uvicorn", "--host", "{server}", "hello:app"]
+    return service("uvicorn", demi.Server(command, files={"hello.py": UVICORN}))
 
 
-def hunt(server: Server, runs: int) -> tuple[float, str]:
-    """CPU seconds of each run after the first, and a digest of all that happened in them."""
-    world = ProcessWorld(
-        {"server": server, "c1": Server(), "c2": Server()},
-        inputs={"get": lambda args: "curl -s http://{server}:8000/"},
-    )
-    said, begin = sha256(), 0.0
-    for seed in range(runs + 1):
-        step = world.reset(seed)
-        if seed == 1:
-            begin = spent()
-        said.update(repr(step.log).encode())
-        for number, client in enumerate(REQUESTS):
-            world.offer([External(Kind.INJECT, (client,), "get", nth=1 + number // 2)])
-            for _ in range(EVENTS):
-                event = next((one for one in world.enabled() if one[0] != Kind.TIMER), None)
-                if event is None:
-                    break
-                step = world.take(event)
-                said.update(repr((event, step.log, step.sent)).encode())
-    world.close()
-    return (spent() - begin) / runs, said.hexdigest()[:8]
+def jvm_service() -> Target:
+    """Return a service that the JVM compiles from its source, with the JIT and no options."""
+    command = [require_program("java"), "Counter.java"]
+    return service("jvm", demi.Server(command, files={"Counter.java": JAVA}))
 
 
-def running(world: ProcessWorld) -> float:
-    """CPU seconds that the programs have used which run now."""
-    programs = [one.pid for host in world.kernel.hosts for one in host.processes]
-    threads = [one for pid in programs for one in Path(f"/proc/{pid}/task").glob("*/schedstat")]
-    return sum(int(one.read_text().split()[0]) for one in threads) / 1e9
+SYSTEMS: dict[str, Callable[[], Target]] = {
+    "uvicorn": uvicorn_service,
+    "jvm": jvm_service,
+    "etcd": lambda: etcd.target.target,
+    "patroni": lambda: patroni.target.target,
+    "rabbitmq": lambda: rabbitmq.target.target,
+    "spark": lambda: apache_spark.target.target,
+}
 
 
-def long_run(target: Target, steps: int) -> dict[str, Any]:
-    """Events, calls answered, CPU seconds of the boot and behind it, and a digest of what came in."""
-    world = target.make(configure(target))
-    assert isinstance(world, ProcessWorld)
-    world.reset(0)
-    world.reset(0)
-    begin = spent()
-    world.reset(0)  # the time of programs is known when they have ended: that of the boot before
-    boot = spent() - begin
-    begin, done = spent() + running(world), 0
-    with getattr(world, "together", nullcontext)():  # as the scheduler does
-        while done < steps and (events := world.enabled()):
-            world.take(events[0])
-            done += 1
-    calls = world.kernel.traps
-    said = sha256(repr((calls, world.now)).encode())
-    for host in world.kernel.hosts:
-        said.update(host.history())
-    run = spent() + running(world) - begin
-    world.close()
+class CpuMeter:
+    """Adds up the CPU time of this process and of those that it traces.
+
+    `getrusage` would miss restored processes, which are not children of this one.
+    """
+
+    def __init__(self) -> None:
+        self._ended = 0.0
+        process.reap = frozen.reap = self._reap  # type: ignore[attr-defined,assignment]
+
+    def _reap(self, tid: int) -> None:
+        with suppress(OSError):  # Only the first thread of a process has its clock.
+            os.waitid(os.P_PID, tid, os.WEXITED | os.WSTOPPED | os.WNOWAIT | ptrace.WALL)
+            self._ended += time.clock_gettime(~tid << 3 | 2)
+        ptrace.reap(tid)
+
+    def read(self, world: Any) -> float:
+        """End the programs of a world's run, and return the seconds so far."""
+        world.kernel.reset(0)
+        return time.process_time() + self._ended
+
+
+class RunHash:
+    """An observer that hashes a run."""
+
+    def __init__(self, world: World) -> None:
+        self._world, self.hash = world, sha256()
+
+    def began(self, boot: Step) -> None:
+        self.after(boot)
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        self.hash.update(repr((event, [*enabled], self._world.fingerprint(event))).encode())
+
+    def after(self, step: Step) -> None:
+        self.hash.update(repr((step.sent, step.log, now_of(self._world))).encode())
+
+
+class Run(NamedTuple):
+    """The measurement of one run."""
+
+    seconds: float
+    digest: str
+    events: int
+    start_seconds: float
+    """What the worker has spent on its first start, with the checkpoint."""
+
+
+def make_runner(target: Target) -> Callable[[tuple[int, bool]], Run]:
+    """In a worker, prepare a search, and return the function that makes its run for (seed, is_cold)."""
+    meter, config = CpuMeter(), configure(target)
+    subject, plan = Subject(target, config), make_plan(target, config, (), "", 3, 0)
+    began = time.process_time()
+    start_of(subject)
+    start_seconds = meter.read(subject.world) - began
+    shape_of(subject, plan)
+
+    def run(task: tuple[int, bool]) -> Run:
+        (seed, is_cold), observer = task, RunHash(subject.world)
+        before = meter.read(subject.world)
+        with starting_cold(subject.world) if is_cold else nullcontext():
+            outcome = one_run(subject, plan, seed, observer)
+        seconds, digest = meter.read(subject.world) - before, observer.hash.hexdigest()[:12]
+        for line in (*take_notices(subject.world), f"{task} {digest} {seconds:.2f} s"):
+            print(f"{target.name}: {line}", file=sys.stderr, flush=True)
+        return Run(seconds, digest, outcome.steps, start_seconds)
+
+    return run
+
+
+def measure(target: Target, seeds: int, cold_seeds: int, workers: int) -> dict[str, Any]:
+    tasks = [
+        *((seed, False) for seed in range(seeds)),
+        *((seed, True) for seed in range(cold_seeds)),
+    ]
+    runs: dict[tuple[int, bool], Any] = {}
+    with Workers(workers, lambda: make_runner(target)) as pool:
+        for task in tasks:
+            pool.submit(task)
+        while len(runs) < len(tasks):
+            runs.update(pool.answers(1.0))
+    compared = [(runs[seed, False], runs[seed, True]) for seed in range(cold_seeds)]
     return {
-        "events": done, "calls": calls, "boot": boot, "run": run, "digest": said.hexdigest()[:8],
-    }  # fmt: skip
+        "start": round(runs[0, False].start_seconds, 2),
+        "events": round(statistics.mean(run.events for run in runs.values())),
+        "cold run": round(statistics.mean(cold.seconds for _, cold in compared), 3),
+        "branch": round(statistics.mean(runs[seed, False].seconds for seed in range(seeds)), 3),
+        "equal hashes": sum(branch.digest == cold.digest for branch, cold in compared),
+        "of": cold_seeds,
+    }
 
 
-def held() -> list[str]:
-    """Memory in MB, open files, and children of this process."""
-    pages = int(Path("/proc/self/statm").read_text().split()[1])
-    children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
-    files = len(os.listdir("/proc/self/fd")) - 1
-    return [f"{pages * 4096 / 1e6:.1f}", f"{files}", f"{len(children)}"]
-
-
-def many(runs: int) -> Table:
-    """What is held after 10 runs, and after all."""
-    table = Table("after runs", "memory, MB", "open files", "children")
-    world = seats.target.make(configure(seats.target))
-    for number in range(1, runs + 1):
-        world.reset(number)
-        world.offer(seats.target.profile({}).prefix)  # type: ignore[arg-type]  # two inputs
-        for _ in range(30):
-            if world.enabled():
-                world.take(world.enabled()[0])
-        if number in (10, runs):
-            table.add_row(f"{number}", *held())
-    world.close()
-    return table
-
-
-def measure(runs: int, steps: int) -> dict[str, dict[str, Any]]:
-    """Name of a system -> what it took, in milliseconds of a run or of 1,000 events."""
-    found: dict[str, dict[str, Any]] = {}
-    with services() as known:
-        for name, server in known.items() if runs else ():
-            seconds, said = hunt(server, runs)
-            found[f"{name}, a run"] = {"ms": 1e3 * seconds, "digest": said}
-    for builder in (etcd, redis) if steps else ():
-        told = long_run(builder.target, steps)
-        found[f"{builder.target.name}, 1,000 events"] = {
-            "ms": 1e6 * told["run"] / told["events"],
-            **told,
-        }
-    return found
-
-
-def main() -> None:
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--steps", type=int, default=1500)
-    parser.add_argument("--hunt", type=int, default=20)
-    parser.add_argument("--runs", type=int, default=0)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--beside", default="")
+    parser.add_argument("systems", nargs="*", metavar="SYSTEM", help=", ".join(SYSTEMS))
+    parser.add_argument("--seeds", type=int, default=20)
+    parser.add_argument("--cold", type=int, default=20)
+    parser.add_argument("-j", type=int, default=1)
     parser.add_argument("--json", action="store_true")
     given = parser.parse_args()
+    if not SYSTEMS.keys() >= {*given.systems} or min(given.seeds, given.cold, given.j) < 1:
+        parser.error(f"name some of {', '.join(SYSTEMS)}, and give positive numbers")
+    results = {}
+    for name in given.systems or SYSTEMS:
+        try:
+            cold_seeds = min(given.cold, given.seeds)
+            results[name] = measure(SYSTEMS[name](), given.seeds, cold_seeds, given.j)
+        except TargetError as error:
+            print(f"{name} is left out: {error}", file=sys.stderr)
     if given.json:
-        print(json.dumps(measure(given.hunt, given.steps)))
-        return
-    variants = {
-        "all": (sys.executable, {}),
-        "no copies": (sys.executable, {"DEMI_COPIES": "0"}),
-        "no machine code": (sys.executable, {"DEMI_MACHINE_CODE": "0"}),
-    }
-    if given.beside:
-        variants["the other"] = given.beside, {}
-    rounds: dict[str, list[dict[str, Any]]] = {name: [] for name in variants}
-    for number in range(given.rounds):
-        for name in [*variants][:: -1 if number % 2 else 1]:
-            python, settings = variants[name]
-            command = [python, __file__, "--json", f"--hunt={given.hunt}", f"--steps={given.steps}"]
-            said = subprocess.run(
-                command, check=True, stdout=subprocess.PIPE, env={**os.environ, **settings}
-            ).stdout
-            rounds[name].append(json.loads(said))
-    table = Table("milliseconds", *variants)
-    for system, one in rounds["all"][0].items():
-        for name in ("no copies", "no machine code"):
-            assert one["digest"] == rounds[name][0][system]["digest"], "the runs differ"
-        took = [statistics.median(one[system]["ms"] for one in rounds[name]) for name in variants]
-        table.add_row(system, *[f"{one:.0f}" for one in took])
-    Console().print(table)
-    if given.runs:
-        Console().print(many(given.runs))
+        print(json.dumps(results))
+    elif results:
+        table = Table("system", *next(iter(results.values())))
+        for name, result in results.items():
+            table.add_row(name, *map(str, result.values()))
+        Console().print(table)
+    return any(result["equal hashes"] < result["of"] for result in results.values())
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

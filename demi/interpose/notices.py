@@ -60,6 +60,7 @@ class Notices:
     def __init__(self) -> None:
         self._texts: dict[str, None] = {}
         self._taken = self._modules = 0
+        self._listed: dict[str, dict[str, bool]] = {}  # heading -> item -> whether it was taken
         self._looks: dict[str, int] = {}
         self._others = False  # are compiled packages imported that might start threads?
         self._native = native_threads()
@@ -69,6 +70,10 @@ class Notices:
         for text in texts:
             if len(self._texts) < NOTICES_MAX:
                 self._texts[text] = None
+
+    def add_item(self, heading: str, item: str) -> None:
+        """Add a minor point. All that are new under one heading are taken as a single text."""
+        self._listed.setdefault(heading, {}).setdefault(item, False)
 
     def look(self, start: str = "") -> None:
         """Has compiled code started threads?  Asked within runs, as some end with what the program did.
@@ -96,6 +101,10 @@ class Notices:
     def take(self) -> tuple[str, ...]:
         """What came up since the last time."""
         self._compare()
+        for heading, items in self._listed.items():
+            if not all(items.values()):
+                self.add(f"{heading}: {', '.join(item for item in items if not items[item])}")
+                items.update(dict.fromkeys(items, True))
         if self._taken == len(self._texts):
             return ()
         new = tuple(self._texts)[self._taken :]

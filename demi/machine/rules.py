@@ -42,7 +42,8 @@ class Rules:
     digest. Removing or replacing that file has no effect on the database."""
     host_shows_through: bool = False
     """Processes see the host's inode numbers, directory order, core and counters in `/proc`, get a fixed
-    PATH, and read the same 64 KB at every open of `/dev/urandom`."""
+    PATH and no bytecode cache, may set any option of a socket, and read the same 64 KB at every open of
+    `/dev/urandom`."""
     endless_polling: bool = False
     """A process that polls an empty connection in a loop is not suspended, and so ends the run."""
     closes_clock_page: bool = False
@@ -51,6 +52,8 @@ class Rules:
     opaque_tls: bool = False
     """TLS between processes is not recognized, and their runs begin in November 2023 whatever their
     certificates say."""
+    hexadecimal_message_pack: bool = False
+    """Chunks and HTTP bodies in MessagePack are shown in hexadecimal."""
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
@@ -86,6 +89,7 @@ _VERSION_2 = Rules(
     machine=2,
     default_server_paths=True,
     host_shows_through=True,
+    hexadecimal_message_pack=True,
     opaque_tls=True,
     closes_clock_page=True,
     endless_polling=True,

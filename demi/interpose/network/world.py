@@ -23,6 +23,7 @@ from demi.core.events import DELAY, Event, Kind
 from demi.core.invariant import Violation
 from demi.core.world import Capabilities, RunDiagnostics, Step
 from demi.interpose.framing.base import MakeDecoder
+from demi.interpose.framing.message_pack import with_message_pack
 from demi.interpose.framing.recognize import shown
 from demi.interpose.network.lifecycle import Lifecycle
 from demi.interpose.network.machine_v1 import SilentPorts
@@ -206,7 +207,8 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         """What a message says, as JSON or text."""
         read = packet.read if self._show is shown else None
         try:
-            return to_json((read or self._show)(packet.data))
+            said = to_json((read or self._show)(packet.data))
+            return said if self.rules.hexadecimal_message_pack else with_message_pack(said)
         except Exception:  # a chunk, or a message of another kind
             return packet.data.hex()
 

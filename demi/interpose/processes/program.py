@@ -229,6 +229,42 @@ def link_node_modules(words: Sequence[str], folder: Path, beside: Path) -> None:
         link.symlink_to(nearest_modules)
 
 
+_MODULE_NAME = re.compile(r"([A-Za-z_]\w*)(\.\w+)*(:[\w.()]+)?")
+
+
+def copy_packages(words: Sequence[str], folder: Path, beside: Path) -> None:
+    """Copy the project's own Python packages that a command names, as in `-m app.main` or `app.main:app`.
+
+    A script brings those that it imports. They lie beside the target, in `src` there, or around it.
+    """
+    names = []
+    for option, word in zip(["", *words], words, strict=False):
+        if word.endswith(".py") and os.path.isfile(beside / word):
+            names += _imported(beside / word)
+        elif (match := _MODULE_NAME.fullmatch(word)) and (match[3] or option in ("-m", "-A")):
+            names.append(match[1])
+    for name in names:
+        for root, path in _package_files(beside, name):
+            if not (folder / path).exists():
+                (folder / path).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copy(root / path, folder / path)
+
+
+@cache
+def _package_files(beside: Path, name: str) -> tuple[tuple[Path, str], ...]:
+    """Return the files of a project's package or module and of those that it imports, with their root."""
+    outermost = beside.resolve()
+    while (outermost / "__init__.py").is_file() and outermost != outermost.parent:
+        outermost = outermost.parent
+    is_installed = outermost.name.endswith("-packages") or name == "demi"
+    for root in (beside, beside / "src", *([] if is_installed else [outermost])):
+        if (root / f"{name}.py").is_file() or (root / name / "__init__.py").is_file():
+            return tuple(
+                (root, path) for path in _with_modules(root, _module_files(root, name), root)
+            )
+    return ()
+
+
 def copy_files(words: Sequence[str], folder: Path, beside: Path) -> None:
     """Copy the files that a command names and that lie in `beside`, unless they are there.
 
@@ -247,17 +283,23 @@ def copy_files(words: Sequence[str], folder: Path, beside: Path) -> None:
 @cache
 def with_imports(beside: Path, name: str) -> tuple[str, ...]:
     """A file and, for a script in Python, what it imports from its own folder, and so on."""
-    home, found, left = (beside / name).parent, dict[Path, None](), [beside / name]
+    return _with_modules(beside, [beside / name], (beside / name).parent)
+
+
+def _with_modules(root: Path, files: Sequence[Path], home: Path) -> tuple[str, ...]:
+    """Return some files and all that they import from `home`, relative to `root`."""
+    found, left = dict[Path, None](), [*files]
     while left:
         path = left.pop()
-        if path in found:
-            continue
-        found[path] = None
-        for module in _imported(path):
-            package = home / module
-            inside = [one for one in package.rglob("*") if "__pycache__" not in one.parts]
-            left += [one for one in (*inside, home / f"{module}.py") if one.is_file()]
-    return tuple(str(path.relative_to(beside)) for path in found)
+        if path not in found:
+            found[path] = None
+            left += [file for module in _imported(path) for file in _module_files(home, module)]
+    return tuple(str(path.relative_to(root)) for path in found)
+
+
+def _module_files(home: Path, module: str) -> list[Path]:
+    inside = [path for path in (home / module).rglob("*") if "__pycache__" not in path.parts]
+    return [path for path in (*inside, home / f"{module}.py") if path.is_file()]
 
 
 def _imported(path: Path) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -82,6 +83,15 @@ def test_a_program_prints_what_it_prints_on_linux(
     assert held(words, tmp_path) == by_hand(words, tmp_path)
 
 
+def test_random_socket_options_are_as_on_linux(tmp_path: Path) -> None:
+    try:
+        socket.socket(socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6")
+    words = [sys.executable, "-S", str(Path(__file__).with_name("socket_options.py")), "150"]
+    assert held(words, tmp_path) == by_hand(words, tmp_path)
+
+
 def test_a_node_has_an_interface_with_its_address(programs: Path, tmp_path: Path) -> None:
     assert held([f"{programs}/interfaces", "eth0"], tmp_path) == [
         "eth0 11043 hardware 1 02:42:0a:00:00:01",
@@ -111,6 +121,9 @@ for kind in ((2, 2, 136), (40, 1, 0)):
     except OSError as error: print(error.errno)
 try: socket.socket(10, 2).setsockopt(41, 66, 1)
 except OSError as error: print(error.errno)
+for option in (30, 36):
+    try: socket.socket().setsockopt(6, option, 1)
+    except OSError: pass
 """
 
 
@@ -126,6 +139,7 @@ def test_sockets_and_options_that_no_node_has_are_refused_by_name() -> None:
         "n1 asks for sockets of UDP-Lite, which it does not have",
         "n1 asks for sockets of the family VSOCK, which it does not have",
         "n1 asks for the socket option IPV6_RECVTCLASS, which it does not have",
+        "programs do without these features, which is usually harmless",
     ]
 
 

@@ -15,6 +15,7 @@ import resource
 import stat
 
 from demi.interpose.processes.assertions import OUTPUT_PATH
+from demi.interpose.processes.bytecode import cached_bytecode
 from demi.interpose.processes.machine_files import (
     RANDOM_DEVICES,
     RandomDevice,
@@ -92,7 +93,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> 
         return of_machine
     if flags & _WRITES:
         _note_stray(thread, folder, asked)
-    other = _instead(node, asked, flags) or (asked if asked != given else None)
+    other = _instead(node, process, asked, flags) or (asked if asked != given else None)
     if asked.startswith(_CLOCK) or (
         other is None and asked.startswith("/proc/") and not is_stable(asked)
     ):
@@ -164,11 +165,13 @@ def _open_one_more(thread: Thread, flags: int) -> int:
     return result if opened >= 0 else opened
 
 
-def _instead(node: ProcessNode, asked: str, flags: int) -> str | None:
+def _instead(node: ProcessNode, process: Process, asked: str, flags: int) -> str | None:
     """What is opened in the place of a path; None: what it names."""
     if not flags & (_WRITES | os.O_PATH):
         if asked.rstrip("/") == "/proc":
             return list_processes(node)
+        if asked.endswith(".pyc") and not node.network.rules.host_shows_through:
+            return cached_bytecode(node, process, asked)
         if listed := node.listed.get(asked.rstrip("/")):
             return listed
     return node.substitute(asked) or (asked if asked.startswith("/proc/self") else None)

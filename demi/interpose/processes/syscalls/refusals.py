@@ -28,6 +28,13 @@ _FAMILIES = {
 }
 
 
+_OPTIMIZATIONS = "TCP_FASTOPEN_CONNECT TCP_INQ TCP_ZEROCOPY_RECEIVE SO_ZEROCOPY UDP_SEGMENT UDP_GRO"
+HARMLESS = frozenset(
+    ["a timer of processor time", *(f"the socket option {name}" for name in _OPTIMIZATIONS.split())]
+)
+"""What programs try only to be faster or to limit themselves. These share one note, without stacks."""
+
+
 def refuse(thread: Thread, what: str, code: int) -> int:
     """An error, which the run names with the place in the program."""
     node_of(thread).refused.setdefault(what, stack_of(thread))

@@ -97,7 +97,16 @@ _STREAM, _DATAGRAM, _SEQPACKET = 1, 2, 5
 _KIND = 0xF
 _SOL_SOCKET, _SO_TYPE, _SO_ERROR, _SO_SNDBUF, _SO_RCVBUF = 1, 3, 4, 7, 8
 _SO_ACCEPTCONN, _SO_PROTOCOL, _SO_DOMAIN, _SO_PEERCRED = 30, 38, 39, 17
-_ONLY_IPV6, _LINGER = (41, 26), (_SOL_SOCKET, 13)
+_IPPROTO_TCP, _IPPROTO_IPV6 = 6, 41
+_ONLY_IPV6, _LINGER = (_IPPROTO_IPV6, 26), (_SOL_SOCKET, 13)
+_SWITCHES = {
+    _ONLY_IPV6,
+    *(
+        (_SOL_SOCKET, option) for option in (2, 6, 9, 15)
+    ),  # REUSEADDR, BROADCAST, KEEPALIVE, REUSEPORT
+    *((_IPPROTO_TCP, option) for option in (1, 3)),  # NODELAY, CORK
+}
+"""Options that read as 0 or 1, whatever number was set."""
 _REUSE, _SHARE = (_SOL_SOCKET, 2), (_SOL_SOCKET, 15)
 _SO_RCVTIMEO = 20, 66
 _SO_SNDTIMEO = 21, 67
@@ -304,6 +313,23 @@ def shutdown(thread: Thread, fd: int, how: int, *_: int) -> int:
     return code
 
 
+def _has_level(opened: Socket, level: int) -> bool:
+    """Return whether a socket has the protocol to which a level of options belongs."""
+    if opened.family == UNIX:
+        return level == _SOL_SOCKET
+    if level == _IPPROTO_IPV6:
+        return opened.family != INET
+    return level != _IPPROTO_TCP or opened.kind != _DATAGRAM
+
+
+def _check_option(opened: Socket, level: int, option: int, value: bytes) -> int:
+    """Return the error with which Linux refuses to set an option, or 0."""
+    if not _has_level(opened, level):
+        return -errno.EOPNOTSUPP if opened.family == UNIX else -errno.ENOPROTOOPT
+    is_too_late = (level, option) == _ONLY_IPV6 and opened.thing.local[1]
+    return -errno.EINVAL if is_too_late or ((level, option) in _SWITCHES and len(value) < 4) else 0
+
+
 def setsockopt(
     thread: Thread, fd: int, level: int, option: int, at: int, size: int, *_: int
 ) -> int:
@@ -313,8 +339,13 @@ def setsockopt(
     value = thread.process.read(at, number(size))
     if code := refuse_option(thread, level, option, any(value)):
         return code
-    if (level, option) == _ONLY_IPV6 and opened.family == INET:
-        return 0 if node_of(thread).network.rules.host_shows_through else -errno.ENOPROTOOPT
+    if node_of(thread).network.rules.host_shows_through:
+        if (level, option) == _ONLY_IPV6 and opened.family == INET:
+            return 0
+    elif code := _check_option(opened, level, option, value):
+        return code
+    elif (level, option) in _SWITCHES:
+        value = int(any(value[:4])).to_bytes(4, "little")
     opened.options[level, option] = value
     if level == _SOL_SOCKET and option in _SO_RCVTIMEO + _SO_SNDTIMEO and len(value) >= 16:
         seconds, micro = struct.unpack("qq", value[:16])
@@ -340,6 +371,8 @@ def getsockopt(
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
+    if not (_has_level(opened, level) or node_of(thread).network.rules.host_shows_through):
+        return -errno.ENOPROTOOPT if opened.family == INET6 else -errno.EOPNOTSUPP
     value = opened.options.get((level, option), bytes(4))
     if level == _SOL_SOCKET:
         known = {
