@@ -482,7 +482,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Lines": "demi.interpose.framing.base:Lines",
         "whole_frames": "demi.interpose.framing.base:whole_frames",
         "Buffered": "demi.interpose.framing.base:Buffered",
-        "named": "demi.interpose.framing.base:named",
+        "named": "demi.interpose.framing.base:compute_label",
         "fit": "demi.interpose.framing.base:fit",
         "Read": "demi.interpose.framing.base:Read",
         "FramedMessage": "demi.interpose.framing.base:FramedMessage",

@@ -258,8 +258,10 @@ def first_program(profile: Profile, names: Sequence[str], seed: int) -> tuple[in
 
 def _run_in_this_process(request: dict[str, Any]) -> dict[str, Any]:
     """Do the work of a child process: write the trace, and return the result as JSON data."""
-    from demi.scheduler.execute import execute
-    from demi.scheduler.replay import check_determinism
+    from demi.fuzzer.warm_up import execute_from_start, start_of
+    from demi.scheduler.execute import Recording
+    from demi.scheduler.outcome import Observer, Outcome
+    from demi.scheduler.replay import repeat_and_compare
     from demi.scheduler.strategies.base import make_strategy
     from demi.trace.codec import save
 
@@ -275,15 +277,23 @@ def _run_in_this_process(request: dict[str, Any]) -> dict[str, Any]:
         seed, program = first_program(profile, subject.world.names, request["seed"])
         strategy = make_strategy(profile.strategy, profile)
         steps = min(profile.steps, request["steps"])
-        trace, divergence = check_determinism(subject, strategy, program, seed, steps)
+        # A slow start is paid once in each process; comparing the processes checks it.
+        start = start_of(subject)
+
+        def run(steps: int, observer: Observer | None = None) -> Outcome:
+            session = subject.session(seed)
+            return execute_from_start(
+                subject, start, strategy, session, program=program, steps=steps, observer=observer
+            )
+
+        recording = Recording(subject)
+        trace = recording.trace(run(steps, recording), seed, strategy.name)
+        divergence = repeat_and_compare(subject, trace)
         save(trace, Path(request["folder"]) / "trace.jsonl")
         call = ""
         if divergence is not None:
             length = divergence.step + 1
-            call = _first_call(
-                subject.world,
-                lambda: execute(subject, strategy, seed, program=program, steps=length),
-            )
+            call = _first_call(subject.world, lambda: run(length - start.found_steps))
         subject.world.close()
     except DemiError as error:
         return {

@@ -71,13 +71,14 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
         return HuntResult(
             int(data["runs"]),
             int(data["steps"]),
-            tuple(map(_found, data["found"])),
+            tuple(map(_read_found_run, data["found"])),
             dict(data["others"]),
-            refused=tuple(map(_refused, data["refused"])),
+            refused=tuple(map(_read_refused_runs, data["refused"])),
             notices=tuple(data["notices"]),
             ends=dict(data["ends"]),
             advisories=tuple(
-                Advisory(_found(entry), int(entry["count"])) for entry in data.get("advisories", ())
+                Advisory(_read_found_run(entry), int(entry["count"]))
+                for entry in data.get("advisories", ())
             ),
             activity=RunStats(
                 int(activity["runs"]),
@@ -116,12 +117,12 @@ def _found_to_data(found: FoundRun) -> dict[str, Any]:
     }
 
 
-def _found(data: Mapping[str, Any]) -> FoundRun:
+def _read_found_run(data: Mapping[str, Any]) -> FoundRun:
     violation = violation_from_json(data["violation"])
     return FoundRun(int(data["number"]), int(data["seed"]), violation, int(data["steps"]))
 
 
-def _refused(data: Mapping[str, Any]) -> RefusedRuns:
+def _read_refused_runs(data: Mapping[str, Any]) -> RefusedRuns:
     kind = _ERRORS.get(data["kind"], ContractError)
     error = kind(data["what"], where=data["where"], remedy=data["remedy"])
     return RefusedRuns(error, int(data["count"]), int(data["number"]))

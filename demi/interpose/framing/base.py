@@ -102,7 +102,7 @@ class Header:
         size = len(data)
         if not self.size <= size <= FRAME_MAX or self.total(data[: self.size]) != size:
             return None
-        frame = Frame(named(self.label, data), data)
+        frame = Frame(compute_label(self.label, data), data)
         _remember(self._known, frame)
         return frame
 
@@ -119,7 +119,7 @@ class Header:
                     break
                 message = bytes(buffer[at : at + whole])
                 at += whole
-                yield Frame(named(self.label, message), message)
+                yield Frame(compute_label(self.label, message), message)
         finally:
             del buffer[:at]
 
@@ -167,7 +167,7 @@ class Lines:
         end = self.end
         if not data.endswith(end) or data.find(end) < len(data) - len(end):
             return None
-        frame = Frame(named(self.label, data[: -len(end)]), data)
+        frame = Frame(compute_label(self.label, data[: -len(end)]), data)
         if self.label is first_word:  # others may count, or look at a clock
             _remember(self._known, frame)
         return frame
@@ -178,7 +178,7 @@ class Lines:
             scan.offset = 0
             line = bytes(buffer[: at + len(self.end)])
             del buffer[: at + len(self.end)]
-            yield Frame(named(self.label, line[: -len(self.end)]), line)
+            yield Frame(compute_label(self.label, line[: -len(self.end)]), line)
         scan.offset = max(0, len(buffer) - len(self.end) + 1)
         if len(buffer) > FRAME_MAX:
             raise FramingError(f"{len(buffer)} bytes without an end of line")
@@ -252,7 +252,9 @@ class Buffered:
         return Frame("part", bytes(self._buffer[given:])), len(self._buffer)
 
 
-def named(label: Label, message: bytes, report: Callable[[str], object] = lambda why: None) -> str:
+def compute_label(
+    label: Label, message: bytes, report: Callable[[str], object] = lambda why: None
+) -> str:
     """Label a message. If the label function fails, call `report` and return "message"."""
     try:
         text = label(message)

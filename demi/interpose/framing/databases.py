@@ -26,7 +26,7 @@ from demi.interpose.framing.base import (
     Pair,
     ScanPosition,
     WireProtocol,
-    named,
+    compute_label,
     value_of,
 )
 
@@ -71,7 +71,7 @@ def _commands(scan: _RespScan, buffer: bytearray) -> Iterator[Frame]:
             return
         data = bytes(buffer[:end])
         del buffer[:end]
-        yield Frame(named(_command, data), FramedMessage(data, read))
+        yield Frame(compute_label(_command, data), FramedMessage(data, read))
 
 
 class _Replies:
@@ -103,7 +103,7 @@ class _Replies:
             label = _command if self._replica and data[0] in b"*\n" else _reply
             if data.startswith((b"+FULLRESYNC", b"+CONTINUE")):
                 self._replica, self._snapshot = True, data.startswith(b"+FULLRESYNC")
-            yield Frame(named(label, data), FramedMessage(data, read))
+            yield Frame(compute_label(label, data), FramedMessage(data, read))
 
 
 def _snapshot_end(buffer: bytearray) -> int:
@@ -278,7 +278,7 @@ class _Direction(Buffered):
         """Return the unsent part of an incomplete message, labelled by what it contains so far."""
         data = bytes(self._buffer)
         try:
-            label = named(self._label, data) if any(postgres_messages(data)) else "part"
+            label = compute_label(self._label, data) if any(postgres_messages(data)) else "part"
         except FramingError:  # `feed` says so
             label = "part"
         return Frame(label, data[given:]), len(data)
@@ -295,7 +295,7 @@ class _Direction(Buffered):
                 yield Frame(word, FramedMessage(data, partial(_fixed_text, word)))
             else:
                 read = _read_response if self._answers else _asked
-                yield Frame(named(self._label, data), FramedMessage(data, read))
+                yield Frame(compute_label(self._label, data), FramedMessage(data, read))
 
     def _end(self, buffer: bytearray) -> tuple[int, str]:
         """Return where the first request or response ends (0 if incomplete), and its label if it is

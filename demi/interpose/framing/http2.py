@@ -31,8 +31,8 @@ from demi.interpose.framing.base import (
     Pair,
     Read,
     WireProtocol,
+    compute_label,
     json_or_text,
-    named,
     value_of,
     whole_frames,
 )
@@ -391,7 +391,7 @@ class _Direction:
         self._gathered.clear()
         if half is None or half.call is None:
             return names, lambda data: names
-        return named(lambda data: half.label(), b""), half.read
+        return compute_label(lambda data: half.label(), b""), half.read
 
 
 def first_frame(data: bytes) -> int:

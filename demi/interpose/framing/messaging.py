@@ -33,8 +33,8 @@ from demi.interpose.framing.base import (
     Pair,
     Readable,
     WireProtocol,
+    compute_label,
     json_or_text,
-    named,
     value_of,
 )
 
@@ -142,7 +142,7 @@ def frame_label(data: bytes, content: bytes | None = None) -> str:
     if kind == "text" and (content is not None or not data[0] & 0x40):
         said = read_frame(data, content)
         if isinstance(said, dict) and isinstance(said.get("type"), str):
-            return named(lambda data: str(said["type"]), b"")
+            return compute_label(lambda data: str(said["type"]), b"")
     return kind
 
 
@@ -195,7 +195,7 @@ def _cut(buffer: bytearray) -> Iterator[Frame]:
                 return
         data = bytes(buffer[:end])
         del buffer[:end]
-        yield Frame(named(_nats_label, data), FramedMessage(data, _read_nats))
+        yield Frame(compute_label(_nats_label, data), FramedMessage(data, _read_nats))
     if len(buffer) > LINE_MAX:
         raise FramingError(f"no end of line was found in {len(buffer)} bytes")
 
@@ -272,7 +272,7 @@ class _Talk:
                 after = at + 2 + int.from_bytes(data[at : at + 2], "big")
                 self._version = data[after] if after < len(data) else 4
             read_it = partial(_read_mqtt, version=self._version)
-            yield Frame(named(_mqtt_label, data), FramedMessage(data, read_it))
+            yield Frame(compute_label(_mqtt_label, data), FramedMessage(data, read_it))
 
 
 def _layout(buffer: bytes | bytearray) -> tuple[int, int] | None:

@@ -274,7 +274,7 @@ def could_answer(node: ProcessNode, thread: Thread) -> None:
     """A thread is at a call that it could have answered itself: if that is so often, it will."""
     process = thread.process
     site = thread.machine.regs[RIP] - SYSCALL_SIZE
-    if site in process.sites or process.youth is not None:
+    if site in process.sites or process.startup is not None:
         return
     process.answerable[site] = often = process.answerable.get(site, 0) + 1
     if often == _OFTEN and process.clocks and node.debugger is None and not OFF:

@@ -199,7 +199,6 @@ BELOW_STACK = 256
 SYSCALL_SIZE = 2
 """Bytes of the instruction that makes a system call; a thread that is stopped there is behind it."""
 SYSCALL_STOP = signal.SIGTRAP | 0x80
-_SIBLING = 0x208000 | signal.SIGCHLD  # CLONE_PARENT, and CLONE_CHILD_CLEARTID
 
 
 @cache
@@ -405,30 +404,6 @@ class Registers:
         result = signed(regs[RAX])
         regs[:] = kept
         return result
-
-    def fork(self, clears: int, *, trapped: bool) -> int:
-        """The process copies itself: the id of the copy, which is a child of ours and has not run; 0: none.
-
-        trapped: the thread is stopped at a call, and not behind one.  clears: as `Thread.clears`.  The thread
-        is behind a call afterwards.
-        """
-        regs = self.regs
-        kept: Any = regs[:]
-        for register, value in zip(_ARGUMENTS, (_SIBLING, 0, 0, clears, 0), strict=False):
-            regs[register] = value
-        if trapped:
-            regs[NR] = NUMBERS["clone"]
-        else:
-            regs[RIP], regs[RAX], regs[NR] = kept[RIP] - 2, NUMBERS["clone"], SKIPPED
-            self.go_on(changed=True, to_exit=True)
-        made, status = 0, self.go_on(changed=trapped, to_exit=True)
-        while status >> 8 != SYSCALL_STOP:
-            if status >> 16 in (FORK, CLONE):
-                made = self.message()
-                os.waitpid(made, WALL)
-            status = self.go_on(to_exit=True)
-        regs[:] = kept
-        return made
 
     def repeat(self, regs: list[Any]) -> None:
         """The thread, which is behind a call, is about to make it, with the registers that it had there."""

@@ -208,7 +208,7 @@ def _is_known(thread: Thread) -> bool:
     process = thread.process
     return thread.name in _NAMES and not (
         thread.result is not None or thread.signaled or thread.mask_at or thread.machine.at_calls
-        or process.loops or process.youth is not None
+        or process.loops or process.startup is not None
     )  # fmt: skip
 
 

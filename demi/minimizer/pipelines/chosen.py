@@ -29,6 +29,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from demi.core.branching import shared_start_of
 from demi.core.events import FIRST_EXTERNAL, INTERRUPT, NEXT_TURN, TIME_PASSES, Event, parse_id
 from demi.core.world import Step, World
 from demi.minimizer.certificate import RemovalResult, why_of, without
@@ -323,7 +324,10 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
     """Each event as early as the run still fails, with all that follow it; a short run stays as it is."""
     if len(run.plan) <= SHORT:
         return run
-    for at in range(len(problem.best.moments)):
+    # An event that moves into a shared warm-up would cost a cold start for every try.
+    start = shared_start_of(problem.subject.world)
+    first = start.inputs + 1 if start is not None and not start.seeds else 0
+    for at in range(first, len(problem.best.moments)):
         events = problem.best.moments
         if at >= len(events):  # one was absent
             break

@@ -235,8 +235,8 @@ def uname(thread: Thread, at: int, *_: int) -> int:
 
 
 def sysinfo(thread: Thread, at: int, *_: int) -> int:
-    young = thread.process.youth is not None  # and may be copied at another time
-    uptime = 0 if young else node_of(thread).time.now // 10**9
+    is_starting = thread.process.startup is not None
+    uptime = 0 if is_starting else node_of(thread).time.now // 10**9
     state = struct.pack(
         "<10QHxxxxxxQQI", uptime, 0, 0, 0, _MEMORY, _MEMORY // 2, 0, 0, 0, 0, 10, 0, 0, 1
     )
@@ -311,9 +311,9 @@ def rseq(thread: Thread, *_: int) -> int:
 
 
 def getrandom(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
-    process, youth = thread.process, thread.process.youth
-    if size and youth is not None:
-        process.write(at, youth.getrandom(process, size, flags))
+    process, startup = thread.process, thread.process.startup
+    if size and startup is not None:
+        process.write(at, startup.getrandom(process, size, flags))
     elif size:
         process.write(at, node_of(thread).random.randbytes(size))
     return size
