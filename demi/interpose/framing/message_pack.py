@@ -125,7 +125,7 @@ def _as_json(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return [*map(_as_json, value)]
     if isinstance(value, bytes | msgspec.msgpack.Ext):
-        return value_of(bytes(getattr(value, "data", value)))
+        return value_of(value if isinstance(value, bytes) else bytes(value.data))
     is_plain = value is None or isinstance(value, int | str)
     return value if is_plain or (isinstance(value, float) and math.isfinite(value)) else str(value)
 
@@ -144,7 +144,7 @@ def _guess_values(data: bytes) -> Any:
 
     Most bytes are valid MessagePack by chance, but such a map hardly ever is.
     """
-    values, has_map = [], False
+    values, has_map = list[Any](), False
     while data and len(values) < _MAX_GUESSED_VALUES:
         try:
             end = _Scan().find_end(data)
