@@ -33,7 +33,10 @@ _IMPORTS_DEMI = re.compile(rb"^\s*(import|from)\s+demi\b", re.M)
 
 
 def is_server_command(spec: str) -> bool:
-    """Tell whether a target name is a command line, such as `uvicorn app.main:app`."""
+    """Tell whether a target name is a command line, such as `uvicorn app.main:app` or `./server`."""
+    is_program = spec.startswith(("./", "/")) and Path(spec).is_file() and os.access(spec, os.X_OK)
+    if is_program and not spec.lower().endswith((".py", ".toml", ".yaml", ".yml")):
+        return True
     return " " in spec and not Path(spec.partition(":")[0]).exists()
 
 

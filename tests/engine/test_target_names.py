@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 import demi
 from demi.core.errors import UnknownTargetError
+from demi.interpose.processes.launch import missing
 from demi.testing import FailedTest, HuntRequest, PytestOptions, hunt_for
 from demi.trace.codec import digest, load
 
-from .front_ends import run_json
+from .conftest import TESTS
+from .front_ends import Output, run_json
+
+needs_processes = pytest.mark.skipif(bool(missing()[0]), reason=missing()[0])
 
 RUNS = 400
 BUG = {"forgetful": True}
@@ -26,7 +32,14 @@ def smallest_in(folder: Path) -> Path:
 def assert_same_result(folder: Path, name: str, settings: dict[str, object], bug: str = "") -> None:
     """Search with each front end, and compare the minimized traces byte for byte."""
     options = [f"--set={key}={value}" for key, value in settings.items()]
-    done = run_json("fuzz", name, "--seed", 0, "-n", RUNS, "-j", 1, "--bug", bug, *options)
+    words = ["fuzz", name, "--seed", "0", "-n", str(RUNS), "-j", "1", "--bug", bug, *options]
+    ended = subprocess.run(
+        [sys.executable, "-m", "demi", "--json", *words],
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+    )
+    done = Output(ended.returncode, ended.stdout)
     assert done.code == 1, done.text
     (violation,) = done.all("violation")
     from_command = load(Path((violation["minimized"] or violation)["saved"]))
@@ -58,6 +71,62 @@ def test_a_configured_name_with_its_settings(project_folder: Path) -> None:
 @pytest.mark.slow
 def test_an_installed_name(project_folder: Path) -> None:
     assert_same_result(project_folder, "raft", {}, bug="45")
+
+
+PROGRAM = "read line; echo got; read line; echo got again; read line"
+TOML = f"""
+[servers.a]
+command = ["sh", "-c", "{PROGRAM}"]
+fatal = "again"
+[inputs.poke]
+run = "poke"
+"""
+COMPOSE = f"""
+services:
+  a: {{ command: [sh, -c, "{PROGRAM}"] }}
+x-demi:
+  servers: {{ a: {{ fatal: again }} }}
+  inputs: {{ poke: {{ run: poke }} }}
+"""
+
+
+@needs_processes
+@pytest.mark.parametrize(
+    ("name", "file", "text"),
+    [
+        ("servers.toml", "servers.toml", TOML),
+        ("compose.yaml", "compose.yaml", COMPOSE),
+        ("checks", "checks/serial_driver_a", "#!/bin/sh\nexit 1\n"),
+    ],
+    ids=["toml", "compose", "test commands"],
+)
+def test_a_description_of_processes(project_folder: Path, name: str, file: str, text: str) -> None:
+    pytest.importorskip("yaml")
+    (project_folder / file).parent.mkdir(exist_ok=True)
+    (project_folder / file).write_text(text, "utf-8")
+    (project_folder / file).chmod(0o755)
+    assert_same_result(project_folder, name, {})
+
+
+SERVED = """
+import redis, os
+from fastapi import FastAPI
+app, store = FastAPI(), redis.Redis.from_url(os.environ["REDIS_URL"])
+@app.post("/hits")
+def hit():
+    store.set("hits", int(store.get("hits") or 0) + 1)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["seats_app.py", "seats_app:app", "uvicorn served:app"])
+def test_a_web_application(project_folder: Path, name: str) -> None:
+    if " " in name and (missing()[0] or not shutil.which("redis-server")):
+        pytest.skip("it needs native processes and Redis")
+    shutil.copy(TESTS.parent / "examples" / "seats_app.py", project_folder)
+    (project_folder / "served.py").write_text(SERVED, "utf-8")
+    (project_folder / ".env").write_text("REDIS_URL=redis://localhost/0\n" * (" " in name), "utf-8")
+    assert_same_result(project_folder, name, {})
 
 
 def test_an_unknown_name_is_the_same_error(project_folder: Path) -> None:

@@ -118,8 +118,9 @@ def episodes_of(events: Sequence[Chosen]) -> list[list[Group]]:
 
 
 def tail_steps(run: ShorterRun) -> int:
-    """Return for how many steps after its last planned event a candidate is given to fail as a run did."""
-    return int(1.5 * (len(run.plan) - max(run.chosen or (0,)))) + 300
+    """Return for how many steps after its last input a candidate is given to fail as a run did."""
+    last = max((at for at, event in enumerate(run.plan) if event.external is not None), default=0)
+    return int(1.25 * (len(run.plan) - last)) + 300
 
 
 def interchangeable_nodes(profile: Profile, names: Sequence[str]) -> dict[str, list[str]]:
@@ -136,10 +137,11 @@ def interchangeable_nodes(profile: Profile, names: Sequence[str]) -> dict[str, l
 def remove_episodes(problem: Problem, run: ShorterRun) -> Asking:
     """Remove whole episodes, then kinds of inputs and faults, then ever smaller stretches of them."""
     profile = problem.subject.target.profile(problem.subject.config)
-    kinds = [kind for kind in map(_kind_of, groups_of(run.moments)) if kind != f"ext:{INTERRUPT}"]
+    externals = [event for event in run.moments if event.external is not None]
+    kinds = [kind for kind in map(_kind_of, groups_of(externals)) if kind != f"ext:{INTERRUPT}"]
     is_long = profile.strategy == EPISODES or len(kinds) > LONG_RUN_GROUPS
-    has_clock = bool(run.moments) and run.moments[-1].moment[0] > 0
-    if not (is_long and has_clock) or any(event.external is None for event in run.moments):
+    has_clock = bool(externals) and externals[-1].moment[0] > 0
+    if not (is_long and has_clock):
         return run
     remover = _Remover(problem, profile)
     yield from remover.remove_whole_episodes(EPISODE_ATTEMPTS)
@@ -166,7 +168,9 @@ class _Remover:
         self._tried: set[tuple[object, ...]] = set()
 
     def _drawn(self) -> list[Chosen]:
-        return [event for event in self._problem.best.moments if event.name not in self._fixed]
+        """Return the drawn inputs and faults. Events out of turn make no sense in another run."""
+        moments = self._problem.best.moments
+        return [event for event in moments if event.external and event.name not in self._fixed]
 
     def remove_whole_episodes(self, attempts: int) -> Questioning[None]:
         """Keep as few of the last episodes as possible, and then remove single ones from among them."""

@@ -392,16 +392,18 @@ def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
 def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
     """How a plan of chosen events is followed."""
     steps = max(len(problem.first.plan), len(problem.best.plan))
-    tail = tail_steps(problem.best) if steps > LONG_RUN_STEPS else steps
-    return lambda events: Scheduled(events, steps, tail)
+    if steps <= LONG_RUN_STEPS:
+        return lambda events: Scheduled(events, steps)
+    tail = tail_steps(problem.best)
+    return lambda events: Scheduled(events, steps + tail, tail)
 
 
 DEVIATIONS = Pipeline(
     "inputs and events out of turn, the rest in the ordinary order: for clusters of processes",
     once={
         "deviations": read_deviations,
-        "turns": remove_deviations,
         "episodes": remove_episodes,
+        "turns": remove_deviations,
         "inputs": remove_inputs,
         "interruptions": remove_interruptions,
         "waits": shorten_waits,
