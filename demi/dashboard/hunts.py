@@ -21,6 +21,7 @@ from typing import Any
 
 import msgspec
 
+from demi.confinement.scope import own_process
 from demi.core.errors import DemiError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.engine.status import running
@@ -29,6 +30,7 @@ POINTS_MAX = 240  # of a curve: as many as there are pixels for
 OUTPUT_MAX = 20_000  # characters of a hunt's output that are shown; its end says what came out
 END_SECONDS = 10.0  # for a hunt to save what it found when the server ends
 FILE = re.compile(r"[\w./-]+\.(?:py|toml|ya?ml)(?::\w+)?")
+MODULE = re.compile(r"\w+(?:\.\w+)*:\w+")
 OPTIONS = ("runs", "max-time", "strategy", "seed", "bug")  # of a hunt that is started here
 
 
@@ -146,8 +148,11 @@ class Hunts:
         if target in self.names:
             return
         file = self.root / target.rpartition(":")[0] if ":" in target else self.root / target
+        is_module = bool(MODULE.fullmatch(target)) and not FILE.fullmatch(target)
+        if is_module:
+            file = self.root / f"{target.partition(':')[0].replace('.', '/')}.py"
         inside = file.resolve().is_relative_to(self.root.resolve())
-        if not (FILE.fullmatch(target) and inside and file.is_file()):
+        if not ((is_module or FILE.fullmatch(target)) and inside and file.is_file()):
             raise UsageError(
                 f"there is no target {target!r} in this project",
                 where="a new search",
@@ -265,6 +270,7 @@ def main() -> None:
     The target's own output is discarded. EVENT may be empty. The alternative run is saved in
     FOLDER.
     """
+    own_process()  # Only then is an application confined when it is loaded.
     answers = os.dup(1)
     nothing = os.open(os.devnull, os.O_WRONLY)
     os.dup2(nothing, 1)

@@ -20,6 +20,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from demi.confinement.scope import own_process
 from demi.core.errors import (
     DemiError,
     DivergenceError,
@@ -324,6 +325,7 @@ def _first_call(world: World, run: Callable[[], object]) -> str:
 
 
 if __name__ == "__main__":
+    own_process()  # Only then is an application confined when it is loaded.
     request = json.load(sys.stdin)
     answer_path = Path(request["folder"]) / "answer.json"
     text = json.dumps(_run_in_this_process(request))

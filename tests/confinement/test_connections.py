@@ -246,6 +246,23 @@ def test_every_command_that_runs_the_application_is_confined(site):
     assert not list(site.temporary.iterdir())
 
 
+ASK = """
+import pathlib, sys
+from demi.dashboard.hunts import Asker
+answer = Asker(pathlib.Path.cwd()).ask(pathlib.Path(sys.argv[1]), 3, "app:app", "")
+assert answer.events and not answer.problem, answer
+"""
+
+
+def test_a_what_if_question_of_the_dashboard_is_confined(site):
+    server = write_client(site, "ctypes")
+    (site.project / "app.py").write_text(RACY)
+    assert site.demi("run", "app:app", "--seed", "1")[0] in (0, 1)
+    (trace,) = site.project.glob("traces/*.jsonl")
+    assert site.python("-c", ASK, str(trace)) == (0, "")
+    assert server.connections == 0
+
+
 WRITER = """
 import ctypes
 from flask import Flask
