@@ -144,6 +144,7 @@ class KnownRun:
         searched: The run with which the last full search ended.
         far: The number of long searches so far.
         far_events: The length of the run at the last long search.
+        seconds_to_fail: The virtual time from the original's last input or fault to its violation.
     """
 
     plain: bool = False
@@ -154,6 +155,7 @@ class KnownRun:
     searched: ShorterRun | None = None
     far: int = 0
     far_events: int = 0
+    seconds_to_fail: float = 0.0
 
 
 Problem_contra = TypeVar("Problem_contra", contravariant=True)

@@ -18,9 +18,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from demi.core.events import INTERRUPT, External, number
+from demi.core.events import INTERRUPT, Event, External, number
 from demi.core.target import EPISODES, Profile, offer
-from demi.core.world import Step, World
+from demi.core.world import Step, World, now_of
 from demi.minimizer.engine import Asking, Plans, Questioning
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
@@ -38,6 +38,8 @@ EPISODE_ATTEMPTS, LAST_ATTEMPTS = 8, 4
 """How often a candidate is tried that lacks whole episodes, and in the end one that lacks one group."""
 DELAY_SECONDS = 0.137
 """Every second attempt starts so much later. It is no multiple of the usual periods of timers."""
+EXTRA_PATIENCE_SECONDS = 6.0
+"""A candidate may take so much longer than the original to fail after its last event."""
 SAMPLES_PER_CHOICE = 64
 
 Group = tuple[Chosen, ...]
@@ -49,7 +51,8 @@ class ByRole(Scheduled):
 
     Args:
         plan: The events with their moments.
-        tail: How many steps the run goes on after the last of them.
+        steps: The step limit.
+        patience: For how many virtual seconds the run goes on after the last planned event.
         peers: For each node, the nodes that may take its place, including itself.
         fixed: The ids of the events that the target prescribes, which are never renamed.
         rotation: By how many places the nodes other than the busiest are rotated at first.
@@ -58,12 +61,14 @@ class ByRole(Scheduled):
     def __init__(
         self,
         plan: Sequence[Chosen],
-        tail: int,
+        steps: int,
+        patience: float,
         peers: Mapping[str, Sequence[str]],
         fixed: frozenset[str],
         rotation: int,
     ) -> None:
-        super().__init__(plan, 1 << 62, tail)
+        super().__init__(plan, steps)
+        self._deadline = max((event.moment[0] for event in plan), default=0.0) + patience
         self._peers, self._fixed, self._rotation = peers, fixed, rotation
         drawn = [event for event in plan if event.name not in fixed]
         self._starts = {episode[0][0].name for episode in episodes_of(drawn)}
@@ -73,6 +78,10 @@ class ByRole(Scheduled):
         self._counts = Counter(name.rpartition("#")[0] for name in self._fixed)
         self._rotation_left = self._rotation
         return super().begin(world, seed, boot)
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        is_over = self._at >= len(self._events) and now_of(self._world) > self._deadline
+        return None if is_over else super().choose(enabled, last)
 
     def _adapt(self, planned: Chosen) -> Chosen:
         if planned.external is None or planned.name in self._fixed:
@@ -115,12 +124,6 @@ def episodes_of(events: Sequence[Chosen]) -> list[list[Group]]:
         episodes[-1].append(group)
         end = max(end, group[-1].moment[0])
     return episodes
-
-
-def tail_steps(run: ShorterRun) -> int:
-    """Return for how many steps after its last input a candidate is given to fail as a run did."""
-    last = max((at for at, event in enumerate(run.plan) if event.external is not None), default=0)
-    return int(1.25 * (len(run.plan) - last)) + 300
 
 
 def interchangeable_nodes(profile: Profile, names: Sequence[str]) -> dict[str, list[str]]:
@@ -206,10 +209,11 @@ class _Remover:
         best = self._problem.best
         if sum(map(len, groups)) >= len(self._drawn()):
             return False
-        tail = tail_steps(best)
+        steps = 2 * len(self._problem.first.plan)
+        patience = self._problem.known.seconds_to_fail + EXTRA_PATIENCE_SECONDS
 
         def follow(attempt: tuple[list[Chosen], int]) -> ByRole:
-            return ByRole(attempt[0], tail, self._peers, self._fixed, attempt[1])
+            return ByRole(attempt[0], steps, patience, self._peers, self._fixed, attempt[1])
 
         yield Plans(self._attempts(groups, attempts), follow=follow)
         return self._problem.best.size[0] < best.size[0]

@@ -45,7 +45,7 @@ from demi.minimizer.engine import (
 )
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
-from demi.minimizer.passes.episodes import Group, groups_of, remove_episodes, tail_steps
+from demi.minimizer.passes.episodes import Group, groups_of, remove_episodes
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
 from demi.minimizer.passes.internals import remove_chunks
 from demi.minimizer.pipelines.default import Pipeline, Whys, certified
@@ -199,8 +199,8 @@ SOONER_MAX = (
 )
 PRECISION = 16  # a wait is shortened to a sixteenth of it
 
-LONG_RUN_STEPS = 1000
-"""In a longer run, a candidate that has not failed soon after its last event is given up."""
+LONG_RUN_STEPS, LONG_RUN_SLACK = 1000, 1.25
+"""The candidates of a longer run are limited by the length of the best run, not that of the original."""
 
 SHORT = 40  # events; they fit on a screen
 
@@ -215,7 +215,10 @@ def _observed(problem: Problem, run: ShorterRun) -> Deviations:
 
 def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
     """The run as its inputs and what came out of turn."""
-    found = _observed(problem, run).found()
+    finder = _observed(problem, run)
+    found = finder.found()
+    inputs = [event.moment[0] for _, event in found if event.external is not None]
+    problem.known.seconds_to_fail = finder.events[-1].moment[0] - inputs[-1] if inputs else 0.0
     chosen, moments = tuple(at for at, _ in found), tuple(one for _, one in found)
     problem.better(replace(run, chosen=chosen, moments=moments))
     return problem.best
@@ -391,11 +394,10 @@ def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
 
 def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
     """How a plan of chosen events is followed."""
-    steps = max(len(problem.first.plan), len(problem.best.plan))
-    if steps <= LONG_RUN_STEPS:
-        return lambda events: Scheduled(events, steps)
-    tail = tail_steps(problem.best)
-    return lambda events: Scheduled(events, steps + tail, tail)
+    steps = len(problem.first.plan)
+    if steps > LONG_RUN_STEPS:
+        steps = int(LONG_RUN_SLACK * len(problem.best.plan)) + LONG_RUN_STEPS // 2
+    return lambda events: Scheduled(events, steps)
 
 
 DEVIATIONS = Pipeline(

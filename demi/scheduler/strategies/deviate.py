@@ -191,17 +191,16 @@ class Scheduled(Lenient):
     """Follows the default schedule, except that the events of `plan` happen at their moments.
 
     A planned event waits for its moment, and is left out if it does not exist by then. After a run,
-    `taken` holds those that happened, with their actual moments, and `positions` their steps. The run ends
-    after `steps` steps, or `tail` steps after the last planned event.
+    `taken` holds those that happened, with their actual moments, and `positions` their steps.
     """
 
     name = "ordinary"
     alone = True
     results = (*Lenient.results, "taken", "positions")
 
-    def __init__(self, plan: Sequence[Chosen], steps: int, tail: int = _NEVER) -> None:
+    def __init__(self, plan: Sequence[Chosen], steps: int) -> None:
         super().__init__(())
-        self._events, self._most, self._tail = plan, steps, tail
+        self._events, self._most = plan, steps
         self._waits = {one.name for one in plan if one.external is None}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -210,7 +209,7 @@ class Scheduled(Lenient):
         self.taken: list[Chosen] = []
         self.positions: list[int] = []
         self._senders = RecentSenders()
-        self._done, self._end = -1, min(self._most, _NEVER if self._events else self._tail)
+        self._done = -1
         return super().begin(world, seed, boot)
 
     @property
@@ -221,7 +220,7 @@ class Scheduled(Lenient):
         self._done += 1
         if last is not None:
             self._note(last)
-        if self._done >= self._end:
+        if self._done >= self._most:
             return None
         ordinary = self._ordinary(enabled)
         while self._at < len(self._events):
@@ -233,8 +232,6 @@ class Scheduled(Lenient):
             event = self._find(one, enabled)
             (self.absent if event is None else self.used).append(self._at)
             self._at += 1
-            if self._at == len(self._events):
-                self._end = min(self._most, self._done + self._tail)
             if event is not None:
                 self.taken.append(Chosen(one.name, one.choice, self._clock.moment, self._busiest()))
                 self.positions.append(self._done)
