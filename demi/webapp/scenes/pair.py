@@ -119,6 +119,11 @@ class Pair:
                 self._sequential[order, variant] = execution.record()
         return self._sequential[order, variant]
 
+    def adopt_repetitions(self, other: Pair) -> None:
+        """Take over the variants of an equal pair's sequential runs, which only show generated values."""
+        if other.start is self.start:
+            self._sequential |= {key: run for key, run in other._sequential.items() if key[1]}
+
     def _check(self, view: View) -> Detail | None:
         assert isinstance(view, SceneWorld)
         return self.checker.check(view.execution.record()) if view.quiescent() else None

@@ -10,6 +10,7 @@ from demi.core.errors import DemiError
 from demi.core.invariant import Severity, Violation
 from demi.history.serial import OTHERS
 from demi.trace.codec import encode
+from demi.trace.model import Trace
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.scenes.execution import Execution, RunRecord
 from demi.webapp.scenes.messages import (
@@ -244,10 +245,9 @@ class Racer:
 
     def _report_race(self, search: PairSearch, pair: Pair, violation: Violation) -> None:
         """Record a violation on new workers, and add its trace to the report."""
-        is_proven = not self._scene.workers.may_reuse
-        with self._scene.workers.reusing(False):
-            if not is_proven:
-                search = self._repeat_on_new_workers(search, pair, violation)
+        if self._scene.workers.may_reuse:
+            trace = self._record_on_new_workers(search, pair, violation)
+        else:
             trace = search.minimal_trace(violation.fingerprint)
         if trace is None:
             self._skip("an anomaly appeared once and did not repeat")
@@ -257,16 +257,15 @@ class Racer:
             Race(violation.fingerprint, violation.severity, pair.config.test, encode(trace))
         )
 
-    def _repeat_on_new_workers(
-        self, search: PairSearch, pair: Pair, violation: Violation
-    ) -> PairSearch:
-        """Return a search that has found the same violation, with sequential runs of its own."""
-        fresh = PairSearch(self._pair(pair.partner, pair.config))
-        fresh.run(search.found[violation.fingerprint][1])
-        repeated = fresh.found.get(violation.fingerprint)
-        if repeated is None or repeated[0].severity is not violation.severity:
+    def _record_on_new_workers(self, search: PairSearch, pair: Pair, violation: Violation) -> Trace:
+        """Repeat a violation, and the sequential orders that it is compared with, without reuse."""
+        with self._scene.workers.reusing(False):
+            fresh = self._pair(pair.partner, pair.config)
+            fresh.adopt_repetitions(pair)
+            trace = search.minimal_trace(violation.fingerprint, fresh)
+        if not (trace and trace.violation and trace.violation.severity is violation.severity):
             raise StaleWorkerError
-        return fresh
+        return trace
 
 
 def _outline(record: RunRecord) -> tuple[list[int], list[str]]:

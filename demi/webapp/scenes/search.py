@@ -58,10 +58,9 @@ class PairSearch:
             by_request.append([(first, ((first, ordinal),)) for ordinal in points])
         return [schedule for group in zip_longest(*by_request) for schedule in group if schedule]
 
-    def _subject(self, tables: Collection[str]) -> Subject:
-        return Subject(
-            self._pair.target, replace(self._pair.config, tables=sorted(tables)).as_settings()
-        )
+    def _subject(self, tables: Collection[str], pair: Pair | None = None) -> Subject:
+        pair = pair or self._pair
+        return Subject(pair.target, replace(pair.config, tables=sorted(tables)).as_settings())
 
     def run(self, schedule: Schedule) -> None:
         """Run a schedule, and enter its violation in `found`."""
@@ -105,8 +104,11 @@ class PairSearch:
                     self.found[violation.fingerprint] = violation, schedule
         return result.complete
 
-    def minimal_trace(self, fingerprint: str) -> Trace | None:
-        """Record a finding with the fewest context switches and tables. None if it does not repeat."""
+    def minimal_trace(self, fingerprint: str, pair: Pair | None = None) -> Trace | None:
+        """Record a finding with the fewest context switches and tables. None if it does not repeat.
+
+        The runs are made with `pair` instead of the searched one, if it is given.
+        """
         violation, (first, preemptions) = self.found[fingerprint]
         smaller = (
             (kept[0][0], kept)
@@ -117,7 +119,7 @@ class PairSearch:
         focuses = [involved] if involved and involved != self._contested else []
         for schedule in (*islice(smaller, MAX_MINIMIZING_RUNS), (first, preemptions)):
             for tables in (*focuses, self._contested):
-                with self._subject(tables) as subject:
+                with self._subject(tables, pair) as subject:
                     recording = Recording(subject)
                     outcome = execute(subject, Preemptions(*schedule), 0, observer=recording)
                     if (
