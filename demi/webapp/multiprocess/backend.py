@@ -45,7 +45,8 @@ from demi.webapp.multiprocess.deployment import SETUP_NODE, Deployment
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
 from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
 from demi.webapp.multiprocess.recorded import client_result, looks_into, state_results
-from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_write
+from demi.webapp.multiprocess.task_queues import JobSwitch
+from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_own_statement, is_write
 from demi.webapp.results import positions_of
 
 MAX_EVENTS_PER_RESPONSE = (
@@ -223,9 +224,12 @@ class ProcessBackend:
     def _note_traffic(self, heard: Heard, event: Event) -> None:
         receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
         if {receiver, sender} <= self.deployment.servers.keys():
-            payload = self.world.payload(event)
-            fields = payload if isinstance(payload, dict) else {"data": payload}
-            heard.messages.append({**fields, "to_server": receiver in self.deployment.databases})
+            to_server = receiver in self.deployment.databases
+            heard.messages.append({**self._fields_of(event), "to_server": to_server})
+
+    def _fields_of(self, message: Event) -> dict[str, Any]:
+        payload = self.world.payload(message)
+        return payload if isinstance(payload, dict) else {"data": payload}
 
     def _until(self, true: Callable[[], bool], most: int = MAX_EVENTS_PER_RESPONSE) -> None:
         """Let things happen until something is true, or an invariant of a recorded run is broken."""
@@ -440,8 +444,21 @@ class ProcessBackend:
         finally:
             self._shift_clocks(-shift)
 
+    def _including_jobs(self, switch: Switch) -> JobSwitch:
+        """Return a strategy that can also make its switch in a job of the first request."""
+        world, deadline = self.world, self.world.now + JOB_SECONDS
+
+        def is_statement(event: Event) -> bool:
+            is_to_database = world.names[event[1]] in self.deployment.databases
+            return is_to_database and is_own_statement(self._fields_of(event))
+
+        service = world.index[self.deployment.service]
+        return JobSwitch(switch, is_statement, lambda: world.now < deadline, service)
+
     def _at_once(self, scenario: Scenario, strategy: Strategy) -> ServiceRun:
         session, setup = self._set_up(scenario)
+        if self.deployment.workers and isinstance(strategy, Switch):
+            strategy = self._including_jobs(strategy)
         self._choose_as(strategy)
         pending = self._begin_requests(session, scenario.at_once)
         try:

@@ -14,8 +14,10 @@ from demi.history.operations import INVOKE
 from demi.history.serial import OUTGOING, HttpResult, Scenario, ServiceRequest, ServiceRun
 from demi.history.serial_invariant import Serial
 from demi.importers.http_session import HttpSession
+from demi.servers.rows.redis import TABLE as REDIS_KEYS
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.config import CLIENTS, GRADED_RULES, RULES
+from demi.webapp.multiprocess.task_queues import is_bookkeeping_key
 from demi.webapp.results import describe_request, positions_of, table_results, with_location
 from demi.webapp.verdict import WebChecker
 
@@ -32,6 +34,9 @@ def state_results(shown: Mapping[str, Any], rules: int = GRADED_RULES) -> list[H
     """Return what the query of one store has printed as pieces of state."""
     if rules >= GRADED_RULES:  # a query prints null for an empty table
         shown = {name: rows or [] for name, rows in shown.items()}
+        if REDIS_KEYS in shown:
+            kept = [row for row in shown[REDIS_KEYS] if not is_bookkeeping_key(row["key"])]
+            shown = {**shown, REDIS_KEYS: kept}
     tables = {name: rows for name, rows in shown.items() if not name.startswith(OUTGOING)}
     effects = (HttpResult(name, 200, shown[name]) for name in sorted(shown.keys() - tables.keys()))
     return [*table_results(tables), *effects]

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from demi.webapp.accesses import Access, redis_accesses, sql_accesses
+from demi.webapp.multiprocess.task_queues import is_bookkeeping_key, is_queue_key
 
 UNNAMED_TABLE = "(prepared)"
 """Stands for the table of a statement that was prepared in an earlier request."""
@@ -23,6 +24,18 @@ def is_write(message: Mapping[str, Any]) -> bool:
     return bool(message["to_server"]) and (
         sql.upper().startswith("COMMIT") or any(entry.writes for entry in accesses)
     )
+
+
+def is_own_statement(message: Mapping[str, Any]) -> bool:
+    """Tell whether a message to a database may concern the application's data, and not a task queue."""
+    words = message.get("data")
+    if not isinstance(words, list):
+        return True
+    return not all(is_queue_key(_key_of(access)) for access in redis_accesses([*map(str, words)]))
+
+
+def _key_of(access: Access) -> str:
+    return access.table.removeprefix("redis ")
 
 
 def accesses_in_traffic(messages: Sequence[Any]) -> Iterator[Access]:
@@ -45,5 +58,6 @@ def accesses_in_traffic(messages: Sequence[Any]) -> Iterator[Access]:
             )
             pending = []
         elif isinstance(fields.get("data"), list) and fields.get("to_server"):
-            yield from redis_accesses([str(word) for word in fields["data"]])
+            accesses = redis_accesses([str(word) for word in fields["data"]])
+            yield from (access for access in accesses if not is_bookkeeping_key(_key_of(access)))
     yield from pending
