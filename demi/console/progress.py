@@ -9,11 +9,13 @@ forked into the workers.
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import subprocess
 import sys
 import termios
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -22,6 +24,7 @@ from demi.console.writer import WIDTH, Line, layout, wants_color
 from demi.core.formatting import clock, count, pace
 from demi.core.quoting import visible
 from demi.engine.status import ProgressStats, StatusFile
+from demi.webapp.slow_start import listening_to_starts
 
 if TYPE_CHECKING:
     from rich.live import Live
@@ -32,6 +35,8 @@ PLAIN_SECONDS = 10.0  # some CI services kill a job that is silent for long
 FIRST_SECONDS = 1.0  # the first line comes early, to show that the search is running
 
 LIVE_SECONDS = 0.25
+
+STANDARD_ERROR = 2
 
 
 class ProgressLine:
@@ -110,6 +115,22 @@ class ProgressLine:
         """Pass the figures of a search to the full screen or the dashboard."""
         if self._status_file is not None:
             self._status_file.update(now)
+
+
+@contextlib.contextmanager
+def showing_slow_start(name: str, quiet: bool) -> Iterator[None]:
+    """Print progress lines while a web application inside this context is slow to start."""
+
+    def show(cpu_seconds: int) -> None:
+        line = f"fuzz {visible(name)[:40]}  starting, {cpu_seconds} CPU seconds so far\n"
+        standard_error.write(line.encode())
+
+    if quiet or sys.__stderr__ is None:
+        yield
+        return
+    # While the application runs, `sys.stderr` and `os.write` are its own.
+    with io.FileIO(STANDARD_ERROR, "w", closefd=False) as standard_error, listening_to_starts(show):
+        yield
 
 
 def describe_search(name: str, seed: int, stats: ProgressStats) -> str:

@@ -159,7 +159,11 @@ def classify_result(result: HuntResult, is_inconclusive: bool) -> HuntVerdict:
 def why_inconclusive(finished: HuntFinished) -> Inconclusive | None:
     """Return why the runs of a search could not have shown a violation, or None if they could."""
     job = finished.job
-    return missing_invariant_warning(job.subject, job.plan) or finished.result.blind
+    return (
+        missing_invariant_warning(job.subject, job.plan)
+        or finished.result.blind
+        or driver_for(job.subject.target).why_inconclusive(finished.result)
+    )
 
 
 def missing_invariant_warning(

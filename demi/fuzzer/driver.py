@@ -18,6 +18,7 @@ from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.base import make_strategy
 
 if TYPE_CHECKING:
+    from demi.fuzzer.diagnostics import Inconclusive
     from demi.fuzzer.plan import FuzzPlan
     from demi.fuzzer.results import Block, HuntResult
     from demi.fuzzer.run import RunSpan
@@ -100,6 +101,9 @@ class SearchDriver(Protocol):
     ) -> str:
         """Say what a search without a finding has tried, or return "" if the counts say it all."""
 
+    def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
+        """Return why a search could not have found anything, if only this driver can tell."""
+
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
         """Return notes to show at the end of a search, whatever it has found."""
 
@@ -161,6 +165,9 @@ class DefaultDriver:
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int
     ) -> str:
         return ""
+
+    def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
+        return None
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
         return ()

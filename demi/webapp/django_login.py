@@ -1,4 +1,4 @@
-"""Let clients log in to a Django application that has no user yet.
+"""Prepare a Django application for a search, and let clients log in although it has no user yet.
 
 The server that demi puts around the application answers one more path. A request to it creates a superuser
 and a session in the run's copy of the database, as Django's test client does with `force_login`. Because it
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import importlib
 import json
+import logging
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -37,10 +38,53 @@ def with_test_login(app: WsgiApp) -> WsgiApp:
             )
         finally:
             importlib.import_module("django.db").close_old_connections()
+        _warm_up(app, environ, cookie)
         start_response("200 OK", [("content-type", "application/json"), ("set-cookie", cookie)])
         return [json.dumps(body).encode()]
 
     return serve
+
+
+def _warm_up(app: WsgiApp, environ: dict[str, Any], cookie: str) -> None:
+    """Send the new user's first request through the middleware, to a path that has no view.
+
+    Middleware often creates a profile or settings on first use. A user who has signed up has these rows;
+    without them, their race would appear under every operation and hide all others.
+    """
+    debug = vars(importlib.import_module("django.views.debug"))
+    not_found = importlib.import_module("django.http").HttpResponseNotFound
+    request = {"REQUEST_METHOD": "GET", "CONTENT_LENGTH": "0", "HTTP_COOKIE": cookie}
+    slow_page, debug["technical_404_response"] = (
+        debug["technical_404_response"],
+        lambda *_: not_found(),
+    )
+    try:
+        response: Any = app(environ | request, lambda *_: None)
+        getattr(response, "close", lambda: None)()
+    finally:
+        debug["technical_404_response"] = slow_page
+
+
+def simplify_error_reports() -> None:
+    """Answer an exception with its name, and log it only to streams and files.
+
+    With `DEBUG`, Django's page is slow to render, shows the settings, and has memory addresses that no
+    replay repeats. A log handler that stores or mails the error would turn each error into wrong state.
+    """
+    server_error = importlib.import_module("django.http").HttpResponseServerError
+
+    def respond(request: Any, kind: type, *_: Any, status_code: int = 500) -> Any:
+        return server_error(kind.__name__, content_type="text/plain", status=status_code)
+
+    vars(importlib.import_module("django.views.debug"))["technical_500_response"] = respond
+    for logger in ("django.request", "django", ""):
+        for handler in logging.getLogger(logger).handlers:
+            if not isinstance(handler, logging.StreamHandler):
+                handler.addFilter(_is_not_about_a_request)
+
+
+def _is_not_about_a_request(record: logging.LogRecord) -> bool:
+    return record.name != "django.request"
 
 
 def _log_in(request: Any) -> tuple[str, dict[str, str]]:

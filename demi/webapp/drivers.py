@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from demi.core.target import Config, Scope
+from demi.fuzzer.diagnostics import Inconclusive
 from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.fuzzer.plan import FuzzPlan
 from demi.scheduler.execute import Subject
@@ -35,6 +36,15 @@ class WebDriver(DefaultDriver):
     ) -> str:
         funnel = Funnel.of(result.activity.funnel)
         return funnel.describe_coverage() if funnel else ""
+
+    def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
+        funnel = Funnel.of(result.activity.funnel)
+        if funnel is None or not funnel.failed or funnel.pairs or funnel.wrote or funnel.accepted:
+            return None
+        return Inconclusive(
+            "every writing operation that was tried failed even alone, so nothing was raced",
+            "allow more runs or time, or supply what they need with --login, --header or --setup",
+        )
 
     def closing_notes(self, config: Config, result: HuntResult) -> Sequence[str]:
         funnel = Funnel.of(result.activity.funnel)

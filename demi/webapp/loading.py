@@ -17,7 +17,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
-from demi.webapp.django_login import is_django, with_test_login
+from demi.webapp.django_login import is_django, simplify_error_reports, with_test_login
 from demi.webapp.route_tables import find_applications, framework_of
 
 _FACTORY_NAME = re.compile(r"(create|make|get|build|init)_?\w*app\w*|\w*app\w*_factory", re.I)
@@ -92,6 +92,7 @@ def prepare_for_serving(app: Any) -> Any:
     if interface != "aiohttp" and is_django(app):
         if interface == "asgi":  # under WSGI, each request has a thread for all of its middleware
             app = importlib.import_module("django.core.wsgi").get_wsgi_application()
+        simplify_error_reports()
         return with_test_login(app)
 
     async def asgi(scope: Any, receive: Any, send: Any) -> None:

@@ -1,6 +1,7 @@
 """Decide which scenario each run of a search tests, so that the budget goes where requests conflict.
 
-1. Each operation is probed and raced against itself, which is where most races are.
+1. Each operation is probed and raced against itself, which is where most races are. A large
+   application gets one scenario for each operation before any gets a second.
 2. The pairs whose statements conflict twice follow, those on rarely used tables first.
 3. From then on, these pairs come again with other values, and every fourth scenario is one of the other
    pairs. None is dropped, because requests may also share memory or files.
@@ -112,14 +113,21 @@ class Ordering:
 
     def _generate(self) -> Iterator[Visit]:
         likely: list[Pair] = []
+        postponed: list[Visit] = []
         for operation in self.operations():
             probe, pair = self.prober.probe(operation), Pair(operation, operation)
+            visits = []
             if self._may_conflict(operation, operation):
                 likely.append(pair)
-                yield Visit(pair, probe.variant, SCHEDULES_PER_SCENARIO)
-                yield Visit(pair, probe.variant ^ 1, SCHEDULES_PER_SCENARIO)
-            else:  # one run, so that the search reports progress and checks its time between probes
-                yield Visit(pair, probe.variant, 1)
+                visits = [
+                    Visit(pair, probe.variant ^ odd, SCHEDULES_PER_SCENARIO) for odd in (0, 1)
+                ]
+            if self.catalog.is_large:  # a short search should reach every operation that writes
+                urgent = 0 if self._is_opaque(operation) else 1
+                visits, postponed = visits[:urgent], postponed + visits[urgent:]
+            # At least one run, so that the search reports progress and checks its time between probes.
+            yield from visits or [Visit(pair, probe.variant, 1)]
+        yield from postponed
         for operation in [
             pair.first for pair in likely if pair.first.method in ("POST", "PUT", "PATCH")
         ]:
@@ -169,7 +177,7 @@ class Ordering:
         """May it keep state where no statement shows it?"""
         probe = self.prober.probe(operation)
         if operation.method == "GET":
-            return not self.prober.sees_database and "{" in operation.path  # it may count visitors
+            return not self.catalog.has_tables and "{" in operation.path  # it may count visitors
         return probe.outcome != Outcome.FAILED and not any(
             access.writes for access in self._accesses(operation)
         )
@@ -184,7 +192,7 @@ class Ordering:
         )
 
     def _rank_conflicting_pairs(self) -> list[Pair]:
-        if not self.prober.sees_database:
+        if not self.catalog.has_tables:
             return [pair for pair in self._all_pairs() if pair.relation != Relation.IDENTICAL]
         users: dict[str, list[ApiOperation]] = defaultdict(list)
         positions = {operation: index for index, operation in enumerate(self.operations())}

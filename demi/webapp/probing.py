@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cached_property
+from http import HTTPStatus
 
 from demi.history.serial import HttpResult, Scenario
 from demi.importers.swagger import URLENCODED
@@ -72,8 +73,6 @@ class Prober:
         self.catalog, self.backend = catalog, backend
         self.probes: dict[ApiOperation, Probe] = {}
         self.runs = 0
-        self.sees_database = False
-        """Some request has sent a statement. Otherwise the state is in memory, and statuses must do."""
         self._under_way: set[ApiOperation] = set()
         self._bookkeeping: set[str] = set()
         """Tables that even refused requests write, such as a log of visits."""
@@ -82,7 +81,7 @@ class Prober:
     def _run(self, scenario: Scenario) -> Observation:
         self.runs += 1
         observation = self.backend.observe(scenario)
-        self.sees_database |= bool(observation.accesses)
+        self.catalog.has_tables |= bool(observation.accesses)
         return observation
 
     # ---- logging in
@@ -266,13 +265,15 @@ class Prober:
         """A form that is shown again has status 200, so for pages only a write counts."""
         if probe.outcome != Outcome.ACCEPTED:
             return probe.outcome == Outcome.WROTE
-        return operation.method == "GET" or not (probe.accesses and self.sees_database)
+        return operation.method == "GET" or not (probe.accesses and self.catalog.has_tables)
 
     def _alternatives(
         self, operation: ApiOperation, style: RequestStyle, probe: Probe
     ) -> Iterator[tuple[RequestStyle, int]]:
         """Yield the styles and variants that may get further than a probe, the likeliest first."""
         status = probe.response.status
+        if status == HTTPStatus.METHOD_NOT_ALLOWED:
+            return
         if asks_for_login(probe.response):
             if status == 403 and not operation.documented:  # perhaps for want of a CSRF token
                 yield replace(style, fill="merged", media_type="application/json"), 0

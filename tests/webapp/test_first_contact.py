@@ -29,6 +29,7 @@ def demi(folder: Path, *arguments: str, python: str = sys.executable, **variable
         timeout=900,
         check=False,
     )
+    print(done.stdout, done.stderr)
     return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
 
 
@@ -160,3 +161,47 @@ def test_a_command_needs_no_database_server(tmp_path):
     files = {"server.py": SERVER, "api.json": '{"paths": {"/claim": {"post": {}}}}'}
     code, records = fuzz(tmp_path, files, "python -S server.py", "--api", "api.json", "-n", "1")
     assert code == 1, records
+
+
+REMEMBERING_DJANGO = """
+import functools
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.db import connection
+from django.http import JsonResponse
+from django.urls import path
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}
+settings.configure(DEBUG=True, SECRET_KEY="secret", ROOT_URLCONF=__name__, DATABASES={"default": database})
+application = get_wsgi_application()
+
+def query(sql):
+    with connection.cursor() as cursor:
+        return cursor.execute(sql).fetchall()
+
+@functools.cache
+def prepare():
+    query("CREATE TABLE IF NOT EXISTS claims (token UNIQUE)")
+
+def claim(request):
+    prepare()
+    if request.method != "POST" or query("SELECT * FROM claims"):
+        return JsonResponse({}, status=409)
+    query("INSERT INTO claims VALUES (1)")
+    return JsonResponse({})
+
+urlpatterns = [path("claim", claim)]
+"""
+
+
+def test_neither_a_cached_function_nor_the_debug_page_keeps_a_django_run_from_replaying(tmp_path):
+    result = fuzz(tmp_path, {"shop.py": REMEMBERING_DJANGO}, "shop:application", "-n", "30")
+    assert_found_and_replays(tmp_path, result, "shop:application")
+
+
+def test_a_search_that_ends_before_any_request_has_succeeded_is_no_pass(tmp_path):
+    source = KIOSK.replace("ROUTES", "40").replace(
+        'lambda: "")', 'lambda: ("", 403), methods=["POST"])'
+    )
+    code, records = fuzz(tmp_path, {"kiosk.py": source}, "kiosk:create_app()", "-n", "2")
+    assert code == 5, records

@@ -115,12 +115,10 @@ def fuzz(
       --host NAME            Use only this host's requests of a HAR file.
       --worker COMMAND       Run this background worker too; repeatable.
       --with SERVER          Start this database for it, such as postgres.
-      --worker COMMAND       Run this background worker beside it; repeatable.
-      --setup FILE|COMMAND   Create its initial data with this; repeatable.
-      --host NAME            Send this as the Host header.
     """
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize
+    from demi.console.progress import showing_slow_start
     from demi.engine.hunt import run_hunt, verdict_of
 
     session: CommandSession = context.obj
@@ -149,13 +147,14 @@ def fuzz(
         counts_coverage=ui or session.is_watched,
     )
     wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
-    prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)
-    with prepared.subject:
-        with HuntReporter(session, prepared, ui) as reporter:
-            finished = run_hunt(prepared, reporter)
-        finished.raise_error()
-        session.writer.emit(summarize(prepared, finished))
-        return int(verdict_of(finished).exit_code)
+    with showing_slow_start(target, session.quiet or ui):
+        prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)
+        with prepared.subject:
+            with HuntReporter(session, prepared, ui) as reporter:
+                finished = run_hunt(prepared, reporter)
+            finished.raise_error()
+            session.writer.emit(summarize(prepared, finished))
+            return int(verdict_of(finished).exit_code)
 
 
 def prepare_from_options(

@@ -74,6 +74,8 @@ def _werkzeug(module: Any) -> None:
 def _django(module: Any) -> None:
     """Lower the cost of Django's password hashers to their minimum."""
     module.PBKDF2PasswordHasher.iterations = 1
+    # The hash of an existing user keeps its iterations, and every run checks the same password.
+    module.pbkdf2 = functools.lru_cache(maxsize=64)(module.pbkdf2)
     argon2 = module.Argon2PasswordHasher
     argon2.time_cost, argon2.memory_cost, argon2.parallelism = 1, 8, 1
     module.BCryptSHA256PasswordHasher.rounds = 4

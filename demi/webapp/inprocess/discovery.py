@@ -30,12 +30,14 @@ from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.python.sandbox import refuse_unprotected_clients
 from demi.scheduler.outcome import Observer
 from demi.webapp.django_login import is_django
+from demi.webapp.inprocess.caches import FunctionCaches, clear_django_model_caches
 from demi.webapp.inprocess.schema import make_tables, objects_of
 from demi.webapp.loading import MissingNameError, evaluate_name, interface_of
 from demi.webapp.route_tables import find_applications, framework_of
 from demi.webapp.routes import document_of, web_sockets
+from demi.webapp.slow_start import reporting_start
 
-SHARED = ("sqlmodel",)  # packages that keep a registry of the program's classes
+SHARED = ("sqlmodel", "alchemical")  # packages that keep a registry of the program's classes
 SMALL_MODULES_MAX, SMALL_PATHS_MAX = 20, 20
 TEMPLATES_MAX = 80
 IMPORT_SECONDS = 300.0  # of a program with large packages, on a busy machine
@@ -78,6 +80,11 @@ class AppInfo:
             engine.pool = engine.pool.recreate()
         return app
 
+    def clear_caches(self) -> None:
+        """Forget what earlier runs have cached in an application that is not imported again."""
+        _function_caches[self.place].clear()
+        clear_django_model_caches()
+
     def _restore_files(self) -> None:
         for folder in self.folders:
             os.makedirs(folder, exist_ok=True)
@@ -111,6 +118,7 @@ class StartError(TargetError):
 _inspected: set[str] = set()
 _first_imports: dict[str, tuple[Any, list[Any]]] = {}
 """The object and the SQLAlchemy engines of each application that is imported once."""
+_function_caches: dict[str, FunctionCaches] = {}
 
 
 def prepare_process(info: AppInfo) -> None:
@@ -123,6 +131,7 @@ def prepare_process(info: AppInfo) -> None:
         inspect_app(info.place, info.is_imported_once)
 
 
+@reporting_start()
 def inspect_app(place: str, may_import_once: bool = False) -> AppInfo | None:
     """Import an application; return None if the name is not one. Raises whatever the program raises."""
     confine_application()
@@ -162,6 +171,8 @@ def inspect_app(place: str, may_import_once: bool = False) -> AppInfo | None:
                 info = replace(
                     info, files=host.written_files(), folders=tuple(sorted(host.disk.dirs))
                 )
+            if not info.roots and place not in _function_caches:
+                _function_caches[place] = FunctionCaches(name.partition(".")[0])
             found.append(info)
         except Exception as error:
             failed.append(error)

@@ -11,6 +11,7 @@ from demi.interpose.random_stream import Stream, stream_seed
 from demi.webapp.backend import Observation
 from demi.webapp.inprocess.backend import InProcessBackend
 from demi.webapp.inprocess.forks import Result, Template
+from demi.webapp.slow_start import reporting_start
 
 CACHED_RUNS_MAX = 64
 _Question = tuple[Scenario, tuple[int, ...], int]
@@ -38,7 +39,8 @@ class ForkedBackend(InProcessBackend):
             if world is None or world.loop is not loop or loop.steps != steps:
                 super().close()
                 world = self._world = self._make(lambda: 0.0)
-            self._template = Template(world, self._place)
+            with reporting_start():
+                self._template = Template(world, self._place)
         return self._template
 
     def adopt_template(self, world: Any) -> bool:

@@ -44,7 +44,7 @@ def make_tables(app: Any, roots: Collection[str]) -> None:
         if is_django(app):
             _migrate_django()
         elif not _create_flask_tables(app) and not _migrates_itself(roots):
-            _create_sqlalchemy_tables()
+            _create_sqlalchemy_tables(app)
         if "sqlalchemy.orm" in sys.modules:
             with suppress(
                 Exception
@@ -91,15 +91,28 @@ def _migrates_itself(roots: Collection[str]) -> bool:
     return any(id(value) in wanted for module in own for value in vars(module).values())
 
 
-def _create_sqlalchemy_tables() -> None:
+def _database_urls(outer: Any) -> list[Any]:
+    """Return the URLs of SQLAlchemy's engines or, if none exists yet, those in Flask's settings."""
+    if engines := objects_of("sqlalchemy.engine", "Engine"):
+        return [engine.url for engine in engines]
+    return [
+        sys.modules["sqlalchemy.engine"].make_url(value)
+        for _, app in find_applications(outer)
+        if framework_of(app) == "flask.Flask" and "sqlalchemy.engine" in sys.modules
+        for name, value in app.config.items()
+        if "DATABASE" in name and isinstance(value, str) and value.startswith("sqlite:")
+    ]
+
+
+def _create_sqlalchemy_tables(app: Any) -> None:
     schemas = [
         metadata
         for metadata in objects_of("sqlalchemy", "MetaData")
         if metadata.tables and str(metadata.schema).lower() not in _SYSTEM_SCHEMAS
     ]
-    for engine in objects_of("sqlalchemy.engine", "Engine"):
-        path = engine.url.database
-        if engine.url.get_backend_name() == "sqlite" and path and "memory" not in path:
+    for url in _database_urls(app):
+        path = url.database
+        if url.get_backend_name() == "sqlite" and path and "memory" not in path:
             plain = importlib.import_module("sqlalchemy").create_engine(f"sqlite:///{path}")
             for metadata in schemas:
                 metadata.create_all(

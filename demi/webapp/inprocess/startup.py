@@ -5,7 +5,6 @@ The application runs with its threads and its SQLite files. The clients are host
 
 from __future__ import annotations
 
-import importlib
 import os
 from collections.abc import Callable
 from inspect import Parameter, Signature
@@ -36,6 +35,7 @@ from demi.webapp.config import (
     lines_of_setting,
 )
 from demi.webapp.exceptions import describe_exception
+from demi.webapp.inprocess.caches import clear_django_memory_caches
 from demi.webapp.inprocess.discovery import (
     IMPORT_SECONDS,
     STEPS_MAX,
@@ -79,7 +79,9 @@ def build_services(
         if prepare is not None:
             prepare(look.module(host), given=config)
         if not (look.roots or look.is_imported_once):
-            _clear_django_caches()
+            clear_django_memory_caches()
+        if not look.roots and config[RULES] >= GRADED_RULES:
+            look.clear_caches()
         app = await look.load(host)
         await serve(host, prepare_for_serving(app))
         for hook in () if SETUP in options.get("settings", {}) else lines_of_setting(config, SETUP):
@@ -102,13 +104,6 @@ def build_services(
         isolate=look.roots, prepare=begin, threads=True, databases=look.databases, clients=CLIENTS,
         life=LIFE_SECONDS, **own, **slow_start,
     )  # fmt: skip
-
-
-def _clear_django_caches() -> None:
-    """Django is imported only once, so its caches in memory would survive from run to run."""
-    for cache in importlib.import_module("django.core.cache").caches.all():
-        if type(cache).__name__ == "LocMemCache":
-            cache.clear()
 
 
 def _run_hook(hook: str, app: Any, host: Host) -> None:

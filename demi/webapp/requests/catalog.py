@@ -16,6 +16,7 @@ from demi.webapp.requests.producers import DESTROYS, Producers, path_shape
 from demi.webapp.requests.values import Optionals
 from demi.webapp.routes import HAS_PAGES, LEFT_OUT
 
+SMALL_OPERATIONS_MAX = 20
 _INFRASTRUCTURE = re.compile(
     r"/(docs|redoc|swagger[\w-]*|openapi|metrics|health\w?|static/\{[^/]*\})(\.\w+)?/?$"
 )
@@ -87,8 +88,15 @@ class Catalog:
         """How clients log in. Probing replaces this guess by a method that works."""
         self.api_style = RequestStyle()
         """The first guess for an undocumented API. Probing may find that it needs a page's CSRF token."""
+        self.has_tables = False
+        """Whether a probe has sent a statement. Otherwise the state is in memory, and statuses must do."""
         self.styles: dict[ApiOperation, RequestStyle] = {}
         """The styles that probing has found to work."""
+
+    @property
+    def is_large(self) -> bool:
+        """Whether it keeps its state in tables, and has too many operations to test each thoroughly."""
+        return self.has_tables and len(self.known) > SMALL_OPERATIONS_MAX
 
     def _leave_out_special(self, operations: Sequence[ApiOperation]) -> None:
         written = {operation.resource for operation in operations if operation.method != "GET"}

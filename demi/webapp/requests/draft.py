@@ -40,7 +40,8 @@ DRAWS = 8
 """Requests that are drawn where one with a certain property is wanted."""
 CHAIN_MAX = 3
 """Producers of producers."""
-FINAL_READS_MAX = 6
+FINAL_READS_MAX, LARGE_FINAL_READS_MAX = 6, 1
+"""The reads of a large application are slow, and seldom show more than its tables do."""
 RELATED_MAX = 12
 """Operations that are considered for a preparation or for the final reads."""
 _IDEMPOTENCY = re.compile(r"idempot")
@@ -160,7 +161,9 @@ class Draft:
         has_landed = any(
             entry["path"] == REDIRECT and entry.get("user", 0) == user for entry in self.setup
         )
-        if (not pages or "{" in operation.path) and not has_landed:
+        # The GET of an API's path is no page, so its CSRF token must come from the home page.
+        needs_home = not pages or "{" in operation.path or not self.catalog.is_page(operation)
+        if needs_home and not has_landed:
             start = {key: request[key] for key in ("host", "user") if key in request}
             self._add_page({**start, "operation": "GET /", "path": "/"})
             self._add_page({**start, "operation": "GET (redirect)", "path": REDIRECT})
@@ -264,7 +267,7 @@ class Draft:
             if usable:
                 yield request
                 count += 1
-            if count == FINAL_READS_MAX:
+            if count == (LARGE_FINAL_READS_MAX if self.catalog.is_large else FINAL_READS_MAX):
                 return
 
 

@@ -1,0 +1,128 @@
+"""First contact with applications and task queues from PyPI, each pinned in an environment of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from demi.core.errors import ExitCode
+
+from .test_first_contact import demi, needs_processes, needs_redis
+
+pytestmark = pytest.mark.slow
+REPOSITORY = Path(__file__).parents[2]
+WORKERS = Path(__file__).with_name("workers")
+
+
+def install(folder: Path, *packages: str) -> Path:
+    """Install demi beside some packages, as a user would, and return the folder of their programs."""
+    uv, programs = [sys.executable, "-m", "uv", "--quiet"], folder / "environment/bin"
+    subprocess.run([*uv, "venv", "--python", sys.executable, programs.parent], check=True)
+    command = [*uv, "pip", "install", "--python", programs / "python", "-e", REPOSITORY, *packages]
+    subprocess.run(command, check=True)
+    return programs
+
+
+def fuzz(project: Path, programs: Path, *arguments: str, **variables: str):
+    options = "--seed", "0", "-j", "1", "--no-minimize"
+    path = f"{programs}{os.pathsep}{os.environ['PATH']}"
+    python = str(programs / "python")
+    return demi(project, "fuzz", *arguments, *options, python=python, PATH=path, **variables)
+
+
+def assert_writes_were_raced(result) -> None:
+    code, records = result
+    assert code in (ExitCode.OK, ExitCode.VIOLATION), records
+    assert re.search(r"[1-9]\d* wrote to a database.*pairs raced: [1-9]", json.dumps(records)), (
+        records
+    )
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    (tmp_path / "project").mkdir()
+    return tmp_path / "project"
+
+
+def test_i_hate_money_on_flask(tmp_path, project):
+    programs = install(tmp_path, "ihatemoney==7.2.1")
+    settings = project / "settings.cfg"
+    settings.write_text(f'SQLALCHEMY_DATABASE_URI = "sqlite:///{project}/money.db"\n')
+    target, variables = (
+        "ihatemoney.wsgi:application",
+        {"IHATEMONEY_SETTINGS_FILE_PATH": str(settings)},
+    )
+    assert_writes_were_raced(fuzz(project, programs, target, "-n", "8", **variables))
+    assert not (project / "money.db").exists()
+
+
+DJOSER_SITE = """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.urls import include, path
+
+apps = "django.contrib.auth django.contrib.contenttypes django.contrib.sessions"
+settings.configure(
+    SECRET_KEY="secret", ALLOWED_HOSTS=["*"], ROOT_URLCONF=__name__,
+    INSTALLED_APPS=[*apps.split(), "rest_framework", "rest_framework.authtoken", "djoser"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "users.db"}},
+    REST_FRAMEWORK={"DEFAULT_AUTHENTICATION_CLASSES": ["rest_framework.authentication.TokenAuthentication"]},
+)
+application = get_wsgi_application()
+urlpatterns = [path("api/", include("djoser.urls")), path("api/", include("djoser.urls.authtoken"))]
+"""
+
+
+def test_djoser_on_django(tmp_path, project):
+    programs = install(tmp_path, "djoser==2.3.3", "django~=5.2.0")
+    (project / "users.py").write_text(DJOSER_SITE)
+    assert_writes_were_raced(fuzz(project, programs, "users:application", "-n", "8"))
+
+
+KINTO_ADMIN = """
+from pyramid.request import Request
+from wsgi import app
+
+account = {"data": {"password": "secret"}}
+Request.blank("/v1/accounts/admin", method="PUT", json=account).get_response(app)
+"""
+
+
+def test_kinto_on_pyramid(tmp_path, project):
+    programs = install(tmp_path, "kinto==26.5.0")
+    backends = "--backend", "memory", "--cache-backend", "memory"
+    subprocess.run([programs / "kinto", "init", *backends], cwd=project, check=True)
+    wsgi = 'from pyramid.paster import get_app\napp = get_app("config/kinto.ini")\n'
+    (project / "wsgi.py").write_text(wsgi)
+    (project / "admin.py").write_text(KINTO_ADMIN)
+    options = "--setup", "admin.py", "--login", "admin:secret", "-n", "12"
+    code, records = fuzz(project, programs, "wsgi:app", *options)
+    assert code in (ExitCode.OK, ExitCode.VIOLATION), records
+    assert re.search(r"logged in as admin.*pairs raced: [1-9]", json.dumps(records)), records
+
+
+@needs_processes
+@needs_redis
+@pytest.mark.parametrize(
+    ("packages", "arguments"),
+    [
+        ("celery==5.7.0 packaging redis flask pyyaml", ["compose.yaml"]),
+        ("rq==3.1.0 flask", ["with_rq:app", "--worker", "rq worker"]),
+        ("arq==0.25.0 fastapi uvicorn", ["with_arq:app", "--worker", "arq with_arq.Settings"]),
+    ],
+    ids=["Celery in a Compose file", "RQ", "arq"],
+)
+def test_a_job_races_with_a_request_but_not_with_itself(tmp_path, packages, arguments):
+    programs = install(tmp_path, *packages.split())
+    project = Path(shutil.copytree(WORKERS, tmp_path / "project"))
+    code, records = fuzz(project, programs, *arguments)
+    assert code == ExitCode.VIOLATION, records
+    (violation,) = (record for record in records if record["type"] == "violation")
+    assert "POST /deliveries + POST /orders" in violation["fingerprint"]
