@@ -245,6 +245,7 @@ class Racer:
 
     def _report_race(self, search: PairSearch, pair: Pair, violation: Violation) -> None:
         """Record a violation on new workers, and add its trace to the report."""
+        trace: Trace | None
         if self._scene.workers.may_reuse:
             trace = self._record_on_new_workers(search, pair, violation)
         else:
