@@ -213,6 +213,7 @@ def make_app(words: Sequence[str] = ()) -> typer.Typer:
 
 
 def _load_command(name: str, location: str) -> Callable[..., object]:
+    """Import and return the function of a command, from a module or an entry point."""
     if location == ENTRY_POINT:
         return load_entry_point("demi.commands", name)
     module, _, attribute = location.partition(":")

@@ -87,6 +87,7 @@ def is_parser_error(error: BaseException) -> bool:
 
 
 def _explain_parser_error(error: BaseException, session: CommandSession) -> tuple[Message, int]:
+    """Return the message and exit code for a mistake that the option parser found."""
     what = str(error.format_message()) if hasattr(error, "format_message") else str(error)
     context = getattr(error, "ctx", None)
     words = str(getattr(context, "command_path", "") or "demi").split()[1:]
@@ -99,6 +100,7 @@ def _explain_parser_error(error: BaseException, session: CommandSession) -> tupl
 def _explain_internal_error(
     error: BaseException, text: str, session: CommandSession
 ) -> tuple[Message, int]:
+    """Write an error report, and return the message and exit code for a bug in demi."""
     code = int(ExitCode.INTERNAL)
     what = f"internal error in demi: {': '.join(name_and_message(error))}"[:400]
     return failure(
@@ -115,6 +117,7 @@ def write_error_report(text: str) -> str:
 
 
 def _write_report(text: str) -> str:
+    """Write a traceback with the version and command line to a temporary file, and return its name."""
     with tempfile.NamedTemporaryFile(
         "w", prefix="demi-error-", suffix=".txt", delete=False, encoding="utf-8"
     ) as file:

@@ -253,6 +253,9 @@ def serve() -> int:
 
 
 async def _serve() -> int:
+    """Run the MCP server until it ends or a signal arrives, stop running commands, and return the
+    exit code.
+    """
     stopped = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)

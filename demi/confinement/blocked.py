@@ -131,6 +131,7 @@ def report_blocked(connection: BlockedConnection, frame: FrameType | None = None
 
 
 def _notify(connection: BlockedConnection) -> None:
+    """Pass a blocked connection to each listener, newest first."""
     for listener in _listeners[::-1]:
         listener(connection)
 

@@ -63,6 +63,7 @@ class ExplorationProgress:
         self._line.update(f"{self._title}  {done}{rate}  {progress.seconds:.0f} s")
 
     def _show_parallel(self, progress: ParallelProgress) -> None:
+        """Show the progress of an exploration that runs in several processes."""
         total, done = progress.total, progress.finished_subtrees
         self._warn_if_endless(total.executions, total.cut)
         counts = {"executions": total.executions, "blocked": total.blocked, "subtrees": done}
@@ -74,12 +75,14 @@ class ExplorationProgress:
         )
 
     def _warn_if_endless(self, finished: int, cut: int) -> None:
+        """Warn once if several runs were cut off and none has finished."""
         if self._may_be_endless and not finished and cut >= ENDLESS_AFTER_RUNS:
             self._may_be_endless = False
             self._warnings.append(f"{ENDLESS}; try --bound timers=4")
             self._line.remark(Line("endless", f"{self._warnings[0]}. The search continues", "warn"))
 
     def _stats(self, progress: SearchProgress) -> ProgressStats:
+        """Convert an exploration's progress to the figures for the full screen and the dashboard."""
         elapsed = self._line.elapsed
         left = max(0.0, self._seconds - elapsed) if self._seconds else -1.0
         if progress.states:
@@ -223,6 +226,7 @@ class ExplorationSummary:
         return lines, commands
 
     def _exhausted(self) -> Line:
+        """Return the result line for an exploration that finished without a violation."""
         result = self.result
         scope = "anywhere" if result.complete else "within these bounds"
         scope += f", {result.given}" if result.given else ""

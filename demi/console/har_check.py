@@ -127,6 +127,7 @@ def _check_recording(
     from demi.webapp.inprocess.har_check import changed_since, repeats
 
     def unknown(why: str, longer: bool = False) -> _ServiceVerdict:
+        """Return the verdict `unknown` with a reason."""
         return _ServiceVerdict("unknown", ExitCode.NOTHING, "warn", f"unknown: {why}", None, longer)
 
     judge = HistoryJudge(repeats(target, service), int(seconds * REQUESTS_A_SECOND))

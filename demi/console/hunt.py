@@ -91,6 +91,7 @@ class HuntReporter:
                 session.writer.detail(finding_message(event.match))
 
     def _show_start(self, prepared: PreparedHunt) -> None:
+        """Announce the search with its target, strategy and seed."""
         target, settings = prepared.loaded.target, prepared.settings
         self._session.writer.note(
             started(
@@ -106,6 +107,7 @@ class HuntReporter:
         )
 
     def _open_progress(self, job: HuntJob) -> None:
+        """Open the progress display for a search."""
         self._display.close()
         cluster = self._prepared.settings.on if job.cluster else ""
         title = search_title(self._prepared.loaded.target.name, job.plan, job.workers, cluster)
@@ -120,6 +122,7 @@ class HuntReporter:
         line.update(describe_search(self._prepared.loaded.target.name, job.plan.seed, stats))
 
     def _show_stop(self, event: SearchStopped) -> None:
+        """Close the progress display, and print the search's notices and new kinds of errors."""
         self._display.close()
         session, result = self._session, event.result
         session.show_notices(result.notices)

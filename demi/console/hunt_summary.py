@@ -178,6 +178,7 @@ def _describe_runs(plan: FuzzPlan, result: HuntResult) -> str:
 
 
 def _other_violation_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
+    """Return a line for each other violation that occurred, with its number of runs."""
     others = sorted(result.others.items())
     if plan.each:
         return [Line("in all", f"{plural(runs, 'run')} showed {name}") for name, runs in others]

@@ -241,6 +241,7 @@ def advisory_without_trace(violation: Violation, seed: int, masker: Masker) -> M
 
 
 def _grade_data(violation: Violation) -> dict[str, object]:
+    """Return a violation's severity, group, advice and table as JSON data."""
     detail = violation.detail
     rows = [list(row) for row in detail.rows]
     severity = violation.severity.value
@@ -382,6 +383,7 @@ def diverged(
 
 
 def _divergence_row(row: str) -> Line:
+    """Convert one row of a divergence's description to a labelled output line."""
     word, _, text = row.strip().partition("  ")
     if row.startswith("  ") and text:
         return Line(word, text.strip(), "warn")

@@ -61,6 +61,7 @@ def report_races(
 
 
 def _why_nothing_was_raced(report: SceneReport) -> str:
+    """Explain why no request of the test session could be raced."""
     if not report.requests:
         return f"no test sent a request with {CLIENTS}, and none used the fixture demi_race"
     if not report.database_requests:
@@ -78,6 +79,7 @@ def _why_nothing_was_raced(report: SceneReport) -> str:
 
 
 def _grade(kept: KeptRace) -> str:
+    """Return the kind of a race for the summary table, or `accepted` if the user has accepted it."""
     if kept.violation.severity is Severity.ACCEPTED:
         return "accepted"
     return kept.violation.detail.key.partition(":")[0]
@@ -89,10 +91,12 @@ def _reference(kept: KeptRace) -> object:
 
 
 def _view_command(kept: KeptRace) -> str:
+    """Return the command that shows a race's trace, or `not saved`."""
     return command("view", _reference(kept)) if kept.path else "not saved"
 
 
 def _describe_race(kept: KeptRace) -> Iterator[str]:
+    """Yield the summary lines for one race: its kind, cause, test and next commands."""
     detail = kept.violation.detail
     number = f" (finding {kept.match.finding.id})" if kept.match else ""
     title, _, place = detail.key.partition(": ")
@@ -121,6 +125,7 @@ def _describe_race(kept: KeptRace) -> Iterator[str]:
 
 
 def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
+    """Yield the summary lines on skipped operations, grouped by reason."""
     by_reason = defaultdict[str, list[str]](list)
     for skip in sorted(report.skips):
         if skip.is_partial or skip.operation not in report.raced:
@@ -138,6 +143,7 @@ def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
 
 
 def _labelled(label: str, text: str, wrap: bool = True) -> list[str]:
+    """Return text as wrapped lines, with `label` in the first column of the first."""
     parts = (
         textwrap.wrap(text, WIDTH - LABEL_WIDTH, break_long_words=False, break_on_hyphens=False)
         if wrap
@@ -150,4 +156,5 @@ def _labelled(label: str, text: str, wrap: bool = True) -> list[str]:
 
 
 def _cut(text: str, width: int) -> str:
+    """Shorten text to `width` characters, ending with an ellipsis."""
     return text if len(text) <= width else text[: width - 1] + "…"

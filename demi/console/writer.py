@@ -121,6 +121,7 @@ class HumanWriter:
         """Do nothing, since text output has no closing line."""
 
     def _print(self, message: Message, stream: IO[str]) -> None:
+        """Write a message's lines to a stream, masked, wrapped and coloured."""
         colored = wants_color(self._color, stream)
         encoding = getattr(stream, "encoding", None) or "utf-8"
         for line in message.lines:
@@ -129,6 +130,7 @@ class HumanWriter:
         stream.flush()  # forked workers must not inherit half a text
 
     def _mask(self, line: Line) -> Line:
+        """Return a line with its secrets masked."""
         if not self.masker.has_secrets:
             return line
         text = self.masker.text(line.text)
@@ -162,6 +164,7 @@ class JsonWriter:
         self._write(Message(SUMMARY, {"verdict": data["verdict"], "outcome": outcome, **data}))
 
     def _write(self, message: Message) -> None:
+        """Write a message as one line of JSON, with its secrets masked."""
         data = {"type": message.type, "schema": SCHEMAS.get(message.type, SCHEMA), **message.data}
         data = self.masker.data(data) if self.masker.has_secrets else data
         self._out.write(msgspec.json.encode(data).decode() + "\n")

@@ -211,6 +211,7 @@ def explore(
     )
 
     def on_progress(now: SearchProgress | engine.ParallelProgress) -> None:
+        """Pass the number of executions so far to the caller's `progress` function."""
         if progress is not None and isinstance(now, SearchProgress):
             progress("explore", now.executions)
 
@@ -342,6 +343,7 @@ class _UnknownName(UnknownTargetError, UsageError):
 
 @contextmanager
 def _unknown_names() -> Iterator[None]:
+    """Turn errors about an unknown target inside the context into `_UnknownName`."""
     try:
         yield
     except (UnknownTargetError, TargetRequiredError) as error:
@@ -349,6 +351,7 @@ def _unknown_names() -> Iterator[None]:
 
 
 def _seconds(given: Seconds) -> float:
+    """Convert a time limit given as a number or as text such as `2m` to seconds."""
     return float(parse("max_time", given, "max_time")) if isinstance(given, str) else given
 
 
@@ -364,6 +367,7 @@ def _configured_targets() -> Configuration:
 
 @_unknown_names()
 def _load(target: Targets) -> tuple[Project, LoadedTarget]:
+    """Load a target given by name, path or object, and return it with its project."""
     is_name = isinstance(target, str | Path)
     project = Project(configuration=_configured_targets() if is_name else Configuration())
     loaded = project.load(target)
@@ -374,6 +378,7 @@ def _load(target: Targets) -> tuple[Project, LoadedTarget]:
 
 
 def _subject(target: Target, config: dict[str, Any]) -> Subject:
+    """Build a target's world, after checking that this process has the hash seed it needs."""
     from demi.scheduler.execute import Subject
 
     require(target.hash_seed)
@@ -415,6 +420,7 @@ def _trace(run: Recorded, target: Targets | None) -> tuple[Trace, Target]:
 
 
 def _load_recorded(name: str, target: Targets | None) -> LoadedTarget:
+    """Load the target for a trace: the given `target`, or else the one that the trace names."""
     if target:
         is_name = isinstance(target, str | Path)
         configuration = _configured_targets() if is_name else Configuration()
@@ -427,6 +433,7 @@ def _load_recorded(name: str, target: Targets | None) -> LoadedTarget:
 
 
 def _found(target: Target, trace: Trace, minimized: Trace | None) -> Found:
+    """Wrap a violating trace and its minimized form, if any, as a `Found`."""
     from demi.minimizer.certificate import minimality
 
     run, seed = Run(trace, target), trace.header.seed
@@ -443,6 +450,7 @@ def _minimize(
     max_replays: int = 0,
     seconds: float = 0.0,
 ) -> Trace:
+    """Minimize a trace in memory and return the minimized trace."""
     from demi.engine.minimize import minimize_trace
     from demi.minimizer.model import Budget
 

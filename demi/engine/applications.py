@@ -119,6 +119,7 @@ def load_application(module: str, attribute: str, folder: Path, spec: str) -> Ta
     place, recorded = f"{module}:{attribute}", _recorded.get()
 
     def load_as_processes(restart: Restart) -> Target | None:
+        """Build the target that runs the application as real processes, or None if it is no application."""
         if restart.reason == _NO_APPLICATION:
             return None
         with guarded_import(spec):

@@ -82,6 +82,7 @@ def bisect_versions(
     tested: dict[int, Reproduction] = {}
 
     def fails(index: int) -> bool | None:
+        """Test the version at `index`, once, and return whether it fails; None if it cannot be tested."""
         if index not in tested:
             on_start(index)
             checkout = provide(index)
@@ -157,14 +158,14 @@ def list_releases(package: str, between: str) -> list[str]:
     if listed is None:
         without = "No module named pip" in output
         raise UsageError(
-            f"pip names no releases of {package}: {failure or 'no answer'}",
+            f"pip lists no releases of {package}: {failure or 'no answer'}",
             where="--releases",
             remedy="python -m ensurepip" if without else "check the name and the connection",
         )
     names = listed[1].split(", ")[::-1]
     first, last = _range_indices(between, names) if between else (0, len(names) - 1)
     if first >= last:
-        raise UsageError("the first end is not before the last", where="--between")
+        raise UsageError("the start of the range does not come before its end", where="--between")
     return names[first : last + 1]
 
 
@@ -209,6 +210,7 @@ def install_releases(package: str, versions: Sequence[str], folder: Path | None)
     python = f"{sys.implementation.cache_tag}"
 
     def provide(index: int) -> Checkout | str:
+        """Install the release at `index` if needed; return (folder, environment) or an error text."""
         path = (kept / "releases" / f"{package}-{versions[index]}-{python}").resolve()
         if not path.is_dir():
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -228,6 +230,7 @@ def install_releases(package: str, versions: Sequence[str], folder: Path | None)
 
 
 def _first_on_path(*folders: Path) -> dict[str, str]:
+    """Return a copy of the environment with `folders` at the front of `PYTHONPATH`."""
     already = os.environ.get("PYTHONPATH")
     path = os.pathsep.join([*map(str, folders), *([already] if already else [])])
     return {**os.environ, "PYTHONPATH": path}
@@ -284,6 +287,7 @@ def check_out_commits(shas: Sequence[str], build: str, target: str) -> Iterator[
         _git(top, "worktree", "add", "--detach", str(tree), shas[0])
 
         def provide(index: int) -> Checkout | str:
+            """Check out and build the commit at `index`; return (folder, environment) or an error text."""
             _git(tree, "checkout", "--quiet", "--force", "--detach", shas[index])
             if file.is_file() and file.is_relative_to(top):
                 copy = tree / file.relative_to(top)

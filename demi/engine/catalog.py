@@ -44,6 +44,7 @@ def list_targets(configuration: Configuration) -> list[CatalogEntry]:
 
 
 def _read_description(source: str, folder: Path) -> str:
+    """Return the first paragraph of a target module's docstring, without importing it."""
     module = source.partition(":")[0]
     file = folder / module if module.endswith(".py") else _find_module(module, folder)
     if file is None:

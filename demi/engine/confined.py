@@ -47,6 +47,7 @@ class _Origin:
     folder: Path
 
     def load(self) -> Target:
+        """Load the target again from the folder in which it was first loaded."""
         with contextlib.chdir(self.folder):
             loaded = load_target(self.spec, read_configuration(self.folder))
         remember_origin(loaded, self.folder)
@@ -79,6 +80,7 @@ class _Reloading:
         return getattr(self._original(), name)
 
     def _original(self) -> Any:
+        """Return the real value of the field, loading the target again on first use."""
         if self.origin not in _reloaded:
             _reloaded[self.origin] = self.origin.load()
         value = getattr(_reloaded[self.origin], self.field)
@@ -86,6 +88,7 @@ class _Reloading:
 
 
 def _portable(value: object, stand_in: _Reloading) -> object:
+    """Return `value` if it is picklable data, and otherwise the stand-in that reloads it."""
     try:
         pickle.dumps(value)
     except (pickle.PicklingError, AttributeError, TypeError):
@@ -95,6 +98,7 @@ def _portable(value: object, stand_in: _Reloading) -> object:
 
 
 def _reduce_target(target: Target) -> Any:
+    """Pickle a target, replacing its functions with stand-ins that reload them on demand."""
     origin = _origins.get(target.name)
     values: list[object] = []
     for field in fields(target):

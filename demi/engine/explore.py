@@ -271,6 +271,7 @@ def run_deepening(
     started = time.monotonic()
 
     def explore_round(bounds: Bounds) -> Result:
+        """Explore with one value of the growing bound, within the time that is left."""
         left = max(0.001, procedure.seconds - (time.monotonic() - started))
         limited = replace(procedure, seconds=left if procedure.seconds else 0.0)
         return run_exploration(job, limited, bounds, on_progress)

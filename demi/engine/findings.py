@@ -113,6 +113,7 @@ def process_violation(
 def _minimize(
     prepared: PreparedHunt, listener: Listener, finding: MinimizedViolation
 ) -> MinimizedViolation:
+    """Minimize a saved violation within the budget, and return it with the result or the error."""
     from demi.engine.minimize import OutOfTime, minimize_trace
     from demi.minimizer.model import Budget
 

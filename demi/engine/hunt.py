@@ -92,6 +92,7 @@ def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntF
     existing_files = set(Path(settings.out).glob("*")) if mode.new_only else set()
 
     def handle(event: HuntEvent) -> None:
+        """Pass an event to the listener, and delete the new trace files of an already known finding."""
         listener(event)
         if isinstance(event, KnownFindingSkipped):  # the store already has a trace of it
             for file in {event.finding.original_path, event.finding.path} - existing_files:

@@ -97,6 +97,7 @@ class HuntStore:
 
     @cached_property
     def _purpose(self) -> Purpose:
+        """The description of this search by which the store finds its earlier sessions."""
         from demi.store.database import Purpose
 
         plan = self._prepared.plan
@@ -185,6 +186,7 @@ class HuntStore:
         programs = self._prepared.loaded.target.programs
 
         def add(store: Store) -> FindingMatch:
+            """Store the trace, unless the resumed search has already stored this seed's finding."""
             hunt_id = self._ensure_hunt(store)
             # A resumed search may have stored this run just before it was killed.
             stored = (

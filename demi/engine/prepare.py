@@ -183,6 +183,7 @@ def prepare_hunt(
 
 
 def _check_mode(mode: HuntMode, settings: Settings) -> None:
+    """Raise UsageError if `--new-only` or `--resume` conflicts with the settings."""
     if mode.new_only and not settings.minimize:
         raise UsageError(
             "--new-only compares minimized traces, so it cannot be used with --no-minimize",

@@ -73,6 +73,7 @@ def keep_races(project: Project, settings: Settings, report: SceneReport) -> Rac
 
 
 def _record(folder: Path, trace: Trace) -> FindingMatch:
+    """Store a race's trace as a finding, merging it with an earlier one of the same fingerprint."""
     header = trace.header
     purpose = Purpose(
         COMMAND, header.target, header.config, {}, header.target, place=current_commit()

@@ -178,6 +178,7 @@ def judge_replay(
 
 
 def _how_it_fails(messages: Mapping[str, Mapping[str, Any]]) -> str:
+    """Describe in a phrase how a finding still fails, given the JSON messages of its replay."""
     if "replay" not in messages:  # the driver has sent its requests anew
         return "its requests fail"
     if "orders" in messages and not messages["replay"].get("fingerprint"):

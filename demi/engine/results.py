@@ -37,7 +37,7 @@ class Run:
 
     @property
     def events(self) -> list[str]:
-        """The ids of its events, in order."""
+        """The ids of the run's events, in order."""
         return [entry.id for entry in self.trace.entries]
 
     def __len__(self) -> int:

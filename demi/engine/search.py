@@ -243,6 +243,7 @@ class _FindingCollector:
             yield from self._emit(AdvisoryReported(self._job, advisory, finding))
 
     def _fails(self, severity: Severity) -> bool:
+        """Return whether a violation of this severity fails the search."""
         return severity.fails(self._job.plan.strict)
 
     def _record(self, found: FoundRun) -> tuple[Path, Trace]:
@@ -257,6 +258,7 @@ class _FindingCollector:
         return self._save(trace), trace
 
     def _process(self, path: Path, trace: Trace, *, minimize: bool) -> MinimizedViolation:
+        """Process a saved violation, minimizing it if that is wanted and still possible."""
         wanted = minimize and self._job.minimize and not (self.interrupted or self._already_minimal)
         finding = self._minimize(path, trace, wanted)
         self.interrupted |= finding.interrupted

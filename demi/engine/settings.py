@@ -70,6 +70,8 @@ NOWHERE = "none"  # as the setting `store`: store no findings
 
 
 def _integer_parser(low: int, high: int = 2**31) -> Callable[[Any], int]:
+    """Return a parser that accepts whole numbers from `low` to `high`."""
+
     def parse(value: Any) -> int:
         if isinstance(value, (bool, float)) or not low <= int(value) <= high:
             raise ValueError(f"a whole number from {low} to {high}")
@@ -148,6 +150,7 @@ def parse(key: str, value: Any, where: str) -> Any:
 
 
 def _describe_type(key: str) -> str:
+    """Describe the type of value that a setting expects, for an error message."""
     return {bool: "true or false", str: "a non-empty string"}.get(
         type(getattr(DEFAULTS, key)), "a whole number"
     )
@@ -282,6 +285,7 @@ def _read_file(path: Path) -> Configuration:
 
 
 def _read_profiles(profiles: Any, lines: _LineFinder, folder: Path) -> dict[str, dict[str, Any]]:
+    """Validate the `[tool.demi.profiles]` tables and return their settings by profile name."""
     if not isinstance(profiles, dict):
         raise UsageError("must be a table per profile", where=lines.find("tool.demi", "profiles"))
     checked = {}

@@ -68,6 +68,7 @@ def _is_target_or_builder(value: object, target: Target) -> bool:
 
 
 def _nondeterministic_lines(tree: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yield (line, reason) for each call or set iteration that may be nondeterministic."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Call):
             name = (
@@ -87,6 +88,7 @@ def _nondeterministic_lines(tree: ast.AST) -> Iterator[tuple[int, str]]:
 
 
 def _set_iteration(node: ast.expr) -> Iterator[tuple[int, str]]:
+    """Yield (line, reason) if the iterated expression is visibly a set."""
     made = isinstance(node, ast.Call) and ast.unparse(node.func) in ("set", "frozenset")
     if made or isinstance(node, (ast.Set, ast.SetComp)):
         yield node.lineno, "iterates over a set, whose order depends on hashes"
@@ -110,12 +112,14 @@ def _shared_state_changes(tree: ast.Module) -> Iterator[tuple[int, str]]:
 
 
 def _is_container(value: ast.expr | None) -> bool:
+    """Return whether an expression creates a mutable container."""
     if isinstance(value, ast.Call):
         return ast.unparse(value.func).rsplit(".", 1)[-1] in _CONTAINERS
     return isinstance(value, (ast.List, ast.Dict, ast.Set, ast.ListComp, ast.DictComp, ast.SetComp))
 
 
 def _mutations(node: ast.AST, names: set[str], classes: set[str]) -> Iterator[tuple[int, str]]:
+    """Yield (line, name) if a node mutates one of the module's containers or class attributes."""
     if isinstance(node, ast.Global):
         yield from ((node.lineno, name) for name in node.names)
     elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):

@@ -1,11 +1,8 @@
-"""Traces for other tools: the registry of formats, and those that programs read, as Graphviz and Perfetto.
+"""Export traces to the formats of other tools, such as Graphviz, Perfetto and HTML.
 
-Every format is a pure function from a trace to text over one shared list of steps
-(`steps.py`), so what a message is called and what it changed reads the same everywhere.  Other packages add
-formats by entry points of `GROUP`.
-
-Not here: pages and pictures (`html.py`), spans (`otlp.py`), files and the command line
-(`demi/cli/commands/export.py`), the ticket (`demi/report`).
+Each format is a pure function from a trace to text. All use the same list of steps (`steps.py`), so
+events are described alike everywhere. `registry.py` lists the formats, including those that other
+packages add through entry points.
 """
 
 from typing import TYPE_CHECKING

@@ -14,7 +14,7 @@ SLICE_US = 900  # a gap, so that neighbours can be told apart
 
 
 def write_chrome(source: Source) -> str:
-    """One JSON object."""
+    """Return a trace as Chrome trace event JSON, with one thread per node and 1 ms per step."""
     names = lanes(source.trace)
     thread = {name: at + 1 for at, name in enumerate(names)}
     process = f"{title(source)} (logical time: 1 ms is 1 step)"
@@ -30,10 +30,12 @@ def write_chrome(source: Source) -> str:
 
 
 def _meta(name: str, thread: int, value: str) -> dict[str, Any]:
+    """Return a metadata event that names the process or a thread."""
     return {"name": name, "ph": "M", "pid": 1, "tid": thread, "args": {"name": value}}
 
 
 def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[str, Any]:
+    """Return the duration event for one step."""
     args = {"id": step.id, "changes": list(step.changes), "payload": step.payload}
     args.update({key: value for key in ("trouble", "why") if (value := getattr(step, key))})
     if step.violates:
@@ -46,6 +48,7 @@ def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[s
 
 
 def _flow(sent: ExportedStep, step: ExportedStep, thread: dict[str, int]) -> list[dict[str, Any]]:
+    """Return the pair of flow events that draws an arrow from a step's cause to the step."""
     common = {"name": step.label, "cat": "cause", "id": step.number, "pid": 1}
     start = (sent.number - 1) * STEP_US
     end = (step.number - 1) * STEP_US

@@ -13,7 +13,7 @@ _SHAPES = {Kind.DELIVER: "box", Kind.TIMER: "ellipse", Kind.INJECT: "cds"}
 
 
 def write_dot(source: Source) -> str:
-    """A digraph: a cluster per node, solid edges inside one, dashed ones between two."""
+    """Return a trace's happens-before graph in DOT: one cluster per node, with dashed edges between nodes."""
     trace = source.trace
     order = Causality(trace)
     shown = steps(trace, order)

@@ -1,12 +1,11 @@
-"""A run as a page, or two runs side by side, which needs no network; and a run as a picture, for documents.
+"""Export a run, or two side by side, as a self-contained HTML page; or a run as an SVG picture.
 
-The page has a row per event, a line per node, what could have caused the selected event, and the state after
-it.  The run travels as data, and the script of the page draws only the rows that are in
-view, so 100,000 events scroll like 20.  Where no script runs, the page shows the drawing of `demi view
---plain`.
+The page has a row per event and a lane per node, and shows the causes of the selected event and the
+state after it. Its script draws only the visible rows, so 100,000 events scroll smoothly. Without
+scripts it shows the drawing of `demi view --plain`.
 
-The page loads nothing: its content policy forbids it, and all text of the system under test is either
-escaped markup or JSON without `<`.  Not here: the data (`page_data.py`), how it is drawn (`page/script.js`).
+The page loads nothing: its content security policy forbids that, and all text from the system under
+test is escaped. `page_data.py` builds the data, and `page/script.js` draws it.
 """
 
 from __future__ import annotations
@@ -51,7 +50,7 @@ _LEGEND = (
 
 
 def write(source: Source) -> str:
-    """The page of one run, as text."""
+    """Return the HTML page for one run."""
     trace = source.trace
     shown = steps(trace)
     return _page(
@@ -67,7 +66,7 @@ def write(source: Source) -> str:
 
 
 def compare(left: Source, right: Source) -> str:
-    """The page of two runs of one target, with what differs."""
+    """Return the HTML page that compares two runs of one target."""
     sources, traces = (left, right), (left.trace, right.trace)
     runs = one_run(left.trace, steps(left.trace)), one_run(right.trace, steps(right.trace))
     marks = "".join(f'<span class="differs {kind}">{text}</span>' for kind, text in DIFFERS.items())
@@ -87,7 +86,7 @@ def compare(left: Source, right: Source) -> str:
 
 
 def _page(parts: Mapping[str, str], data: Data) -> str:
-    """The template with its parts.  All of them are markup, in which texts are escaped."""
+    """Fill the page template with already escaped `parts`, the styles, the script and the data."""
     files = {"STYLE": ("colours.css", "style.css"), "SCRIPT": ("script.js",)}
     whole = {
         **parts,
@@ -100,7 +99,7 @@ def _page(parts: Mapping[str, str], data: Data) -> str:
 
 
 def _head(source: Source) -> str:
-    """How the run ended, and what ran."""
+    """Return the HTML for a run's verdict, its cause, and what was run."""
     said = violated(source.trace)
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
     if cause := "\n".join(markup(text) for text, _ in explanation_lines(source.trace, CAUSE_WIDTH)):
@@ -112,7 +111,7 @@ def _head(source: Source) -> str:
 
 
 def facts(trace: Trace) -> tuple[str, str]:
-    """What ran, in one line, and its settings."""
+    """Return (a one-line description of what was run, its settings as text)."""
     header = trace.header
     settings = ", ".join(f"{safe(k)}={brief(v, 40)}" for k, v in header.settings.items())
     return (
@@ -123,6 +122,7 @@ def facts(trace: Trace) -> tuple[str, str]:
 
 
 def _legend() -> str:
+    """Return the HTML legend of the event symbols."""
     return "".join(
         f'<span><b style="color:var(--{name})">{mark}</b> {text}</span>'
         for name, mark, text in _LEGEND
@@ -130,11 +130,13 @@ def _legend() -> str:
 
 
 def _section(head: str, items: list[str]) -> str:
+    """Return an HTML section with a heading and a list, or "" if there are no items."""
     rows = "".join(f"<li>{item}</li>" for item in items)
     return f"<section><h2>{head}</h2><ul>{rows}</ul></section>" if items else ""
 
 
 def _avoided(trace: Trace) -> str:
+    """Return the HTML section that lists the races whose reversal avoids the violation."""
     return _section(
         "What would have avoided it",
         [
@@ -146,7 +148,7 @@ def _avoided(trace: Trace) -> str:
 
 
 def _races(traces: tuple[Trace, Trace]) -> str:
-    """What happens in the other order in the second run."""
+    """Return the HTML section that lists the events that swap order in the second run."""
     found = reversed_races(traces)
     items = [
         f"at {markup(race.node)}, <code>{markup(race.second)}</code> comes before "
@@ -158,6 +160,7 @@ def _races(traces: tuple[Trace, Trace]) -> str:
 
 
 def _certificate(source: Source, shown: list[ExportedStep]) -> str:
+    """Return the HTML section that says why each event of a minimized run is needed."""
     rows = [
         f'<tr><td><a href="#step={step.number}">{step.number}</a></td><td>{markup(step.words)}</td>'
         f"<td>{markup(step.why)}</td></tr>"
@@ -168,14 +171,14 @@ def _certificate(source: Source, shown: list[ExportedStep]) -> str:
     if not rows:
         told = "This trace has no certificate; <code>demi minimize</code> makes one."
         return f"{head}<p>{told}</p></section>"
-    told = f"{markup(minimality(source.trace))}: each event was removed alone once."
+    told = f"{markup(minimality(source.trace))}: the run was replayed without each event in turn."
     return f"{head}<p>{told}</p><table><tbody>{''.join(rows)}</tbody></table></section>"
 
 
 def _script(data: Data) -> str:
-    """JSON that cannot end the script element it stands in, and whose characters are all visible.
+    """Encode the page's data as ASCII-only JSON lines that cannot close their script element.
 
-    It has ASCII characters only: a browser reads those twice as fast, which counts in a long run.
+    Browsers parse ASCII twice as fast, which matters for long runs.
     """
     text = b"\n".join(lines(data)).decode()
     escaped = {one for one in set(text) if not (one.isascii() and one.isprintable())} - {"\n"}
@@ -192,7 +195,7 @@ LABEL_MAX = 22  # characters beside a mark; the lane is not wider
 
 
 def diagram(shown: list[ExportedStep], names: tuple[str, ...], trace: Trace) -> str:
-    """An `svg` element for a page: one row per step, elements of class `event` for its script."""
+    """Return a space-time diagram as an `svg` element, with one row per step."""
     column = {name: LEFT + at * LANE for at, name in enumerate(names)}
     row = {step.number: TOP + at * ROW + ROW // 2 for at, step in enumerate(shown)}
     width, height = LEFT + len(names) * LANE, TOP + len(shown) * ROW + ROW
@@ -217,6 +220,7 @@ def diagram(shown: list[ExportedStep], names: tuple[str, ...], trace: Trace) -> 
 def _event(
     step: ExportedStep, column: dict[str, int], row: dict[int, int], nodes: dict[int, str]
 ) -> str:
+    """Return the SVG for one step: its number, mark, label, and the line of its message."""
     x, y = column[step.node], row[step.number]
     flight = ""
     if step.sender:
@@ -238,7 +242,7 @@ def _event(
 
 
 def _mark(step: ExportedStep, x: int, y: int) -> str:
-    """Each kind has a shape of its own: colour is never the only sign."""
+    """Return the SVG shape of a step; each kind has its own, so that colour is never the only cue."""
     if step.kind == Kind.DELIVER:
         return f'<circle class="mark" cx="{x}" cy="{y}" r="{MARK}"/>'
     if step.kind == Kind.TIMER:
@@ -266,7 +270,7 @@ svg { background: #fff; font-family: sans-serif; }
 
 
 def write_svg(source: Source) -> str:
-    """One SVG document, at most `SVG_MAX` events."""
+    """Return the last `SVG_MAX` events of a run as an SVG document."""
     shown = steps(source.trace)[-SVG_MAX:]
     drawn = diagram(shown, lanes(source.trace), source.trace)
     head, rest = drawn.split(">", 1)
@@ -283,7 +287,7 @@ line { stroke: currentColor; stroke-width: 1; } .lane { opacity: 0.4; } circle {
 
 
 def write_small(trace: Trace) -> str:
-    """The run at a glance, 120 pixels wide and without any text."""
+    """Return a 120-pixel-wide SVG thumbnail of a run, without text."""
     shown = steps(trace)[-SMALL_MAX:]
     names = lanes(trace)
     column = {name: 8 + round(104 * at / max(1, len(names) - 1)) for at, name in enumerate(names)}

@@ -11,7 +11,7 @@ from demi.render.cells import safe
 
 
 def write_junit(source: Source) -> str:
-    """One suite with one case: failed, passed, or skipped when the run has no verdict."""
+    """Return a JUnit report with one test case: failed, passed, or skipped if the run has no verdict."""
     trace = source.trace
     body = ""
     failed = skipped = 0
@@ -41,4 +41,5 @@ def write_junit(source: Source) -> str:
 
 
 def _xml(text: str) -> str:
+    """Return text as a quoted and escaped XML attribute value."""
     return f'"{markup(text)}"'

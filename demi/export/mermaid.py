@@ -12,7 +12,7 @@ TEXT_MAX = 120  # characters beside an arrow
 
 
 def write_mermaid(source: Source) -> str:
-    """The diagram, the violation as a note under the failing step."""
+    """Return a Mermaid sequence diagram, with the violation as a note under the failing step."""
     trace = source.trace
     shown = steps(trace)
     hidden = max(0, len(shown) - MERMAID_MAX)
@@ -40,6 +40,7 @@ def write_mermaid(source: Source) -> str:
 
 
 def _row(step: ExportedStep, column: dict[str, str]) -> str:
+    """Return the Mermaid line for one step: an arrow for a delivery, and otherwise a note."""
     here = column[step.node]
     detail = "; ".join(step.changes)
     if step.kind == Kind.DELIVER:
@@ -51,11 +52,13 @@ def _row(step: ExportedStep, column: dict[str, str]) -> str:
 
 
 def _guilty(source: Source, column: dict[str, str]) -> list[str]:
+    """Return the nodes named in the violation, in the order of their columns."""
     found = source.trace.violation
     named = found.detail.nodes if found else ()
     return sorted((n for n in named if n in column), key=lambda name: int(column[name][1:]))
 
 
 def _mermaid_text(text: str) -> str:
+    """Shorten text and escape it for Mermaid."""
     short = text if len(text) <= TEXT_MAX else text[: TEXT_MAX - 1] + "…"
     return mermaid(short)

@@ -34,7 +34,7 @@ Span = dict[str, Any]
 
 
 def write_otlp(source: Source) -> str:
-    """One TracesData object in one line."""
+    """Return a trace as one line of OTLP JSON (a TracesData object)."""
     trace = source.trace
     trace_id = _hash(digest(trace), 16)
     shown = steps(trace)
@@ -53,11 +53,12 @@ def write_otlp(source: Source) -> str:
 
 
 def _hash(text: str, size: int) -> str:
+    """Return a hash of a text as `size` bytes in hexadecimal."""
     return hashlib.blake2b(text.encode(), digest_size=size).hexdigest()
 
 
 def _id(trace_id: str, what: object) -> str:
-    """Of the span of a step, by its number, or of an end of a call."""
+    """Return the span id for a step number or for one end of a call."""
     return _hash(f"{trace_id}/{what}", 8)
 
 
@@ -69,6 +70,7 @@ def _step(
     trace_id: str,
     source: Source,
 ) -> Span:
+    """Return the span for one step, with links to its causes."""
     start, call = step.number * STEP_NS, call_of(entry)
     facts = {
         "demi.id": step.id, "demi.kind": step.kind.name.lower(), "demi.sender": step.sender,
@@ -100,6 +102,7 @@ def _step(
 
 
 def _calls(trace: Trace, trace_id: str) -> Iterator[tuple[str, Span]]:
+    """Yield (node, span) for the client and server ends of each call in a trace."""
     tree = RecordedCalls(trace)
     given: dict[str, int] = {}  # call -> the step at which its server answered
     for moment, note in enumerate(map(Note._make, tree.notes), 1):
@@ -122,7 +125,7 @@ def _calls(trace: Trace, trace_id: str) -> Iterator[tuple[str, Span]]:
 
 
 def _end(call: Call, trace_id: str, kind: int, status: int, start: int, end: int) -> Span:
-    """One end of a call.  status: of the answer that it got or gave, 0 for none."""
+    """Return the span for one end of a call; `status` is the HTTP status seen there, or 0 for none."""
     path, _, query = call.path.partition("?")
     facts = {
         "demi.call": safe(call.id), "http.request.method": call.method, "url.path": safe(path),
@@ -150,11 +153,12 @@ def _end(call: Call, trace_id: str, kind: int, status: int, start: int, end: int
 
 
 def _attributes(facts: dict[str, Any]) -> list[dict[str, Any]]:
-    """Those that say something."""
+    """Convert a dict to OTLP attributes, leaving out empty values."""
     return [{"key": key, "value": _value(value)} for key, value in facts.items() if value]
 
 
 def _value(value: str | int | list[str]) -> dict[str, Any]:
+    """Convert a value to an OTLP AnyValue."""
     if isinstance(value, list):
         return {"arrayValue": {"values": [_value(one) for one in value]}}
     if isinstance(value, bool):

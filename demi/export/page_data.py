@@ -1,9 +1,8 @@
-"""What the script of a page reads: one run, or two runs with their events side by side.
+"""Build the data that the script of an HTML page reads, for one run or two side by side.
 
-Steps and nodes are named by their index, so two runs are one longer run: the second has
-nodes of its own beside those of the first, and where both have an event, the two steps share a row.
-
-All of it is data; `page/script.js` puts it in as text.  Not here: the words around it (`html.py`).
+Steps and nodes are referred to by index, so two runs are simply joined into one: the second has its own
+nodes, and an event of both runs is two steps that share a row. `page/script.js` inserts all of it as
+text, never as markup.
 """
 
 from __future__ import annotations
@@ -36,12 +35,12 @@ _FAULT = 3
 _FAULTS = {*SERVICES, *PROCESSES, "resume"}  # which a trace keeps as inputs with these names
 PLACES = ("kind", "node", "from", "sent", "causes")
 PLACED = (*PLACES, "second", "wide", "differs")
-"""What the script reads of every step at once; the rest of a step is read when it is shown."""
+"""The fields that the script reads for all steps at once; the others are read when a step is shown."""
 Data = dict[str, Any]
 
 
 def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
-    """violations: indices of steps, with their words in `verdicts`.  -1 is none."""
+    """Return the page data for one run: its nodes, steps, faults, calls and violation."""
     names = lanes(trace)
     place = {name: at for at, name in enumerate(names)}
     found = trace.violation
@@ -92,7 +91,7 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
 def _row(
     step: ExportedStep, place: Mapping[str, int], state: Mapping[int, Data], wide: bool
 ) -> Data:
-    """wide: the step also changed other nodes than its own."""
+    """Return the page data for one step; `wide` says whether it also changed other nodes."""
     return {
         "id": step.id,
         "kind": _KINDS.get(step.kind, _FAULT),
@@ -110,7 +109,7 @@ def _row(
 
 
 def _more(step: ExportedStep, message: Any) -> Data:
-    """What only the selected event shows."""
+    """Return the details of a step that the page shows only when it is selected."""
     more: Data = {
         name: value
         for name, value in {
@@ -124,7 +123,7 @@ def _more(step: ExportedStep, message: Any) -> Data:
 
 
 def lines(data: Data) -> Iterator[bytes]:
-    """The data as lines of JSON: what holds for the run and the places of its steps, then each step."""
+    """Yield the page data as JSON lines: first the run with its step columns, then one line per step."""
     steps = data["steps"]
     columns = {name: [step.get(name) for step in steps] for name in PLACED}
     columns = {name: one for name, one in columns.items() if name in PLACES or any(one)}
@@ -135,7 +134,7 @@ def lines(data: Data) -> Iterator[bytes]:
 
 
 def _fields(fold: Fold, node: str, since: int = 0) -> Data:
-    """What a node shows, with values set before step `since` left out."""
+    """Return a node's observed fields that were set at or after step `since`."""
     seen = fold.node(node)
     return {
         field: _value(value)
@@ -145,7 +144,7 @@ def _fields(fold: Fold, node: str, since: int = 0) -> Data:
 
 
 def _value(value: Any) -> Any:
-    """A value that JSON and JavaScript keep as it is; its brief form where there is none."""
+    """Convert a value to one that JavaScript reads exactly, falling back to a short text."""
     if isinstance(value, Abbreviated):
         return str(value)
     if isinstance(value, int) and not isinstance(value, bool):
@@ -158,7 +157,7 @@ def _value(value: Any) -> Any:
 
 
 def _links(fold: Fold, place: Mapping[str, int]) -> set[tuple[int, ...]]:
-    """Cut links, both directions as one."""
+    """Return the partitioned links as sorted pairs of node indexes."""
     return {
         tuple(sorted((place[one], place[other])))
         for one, other in fold.cut
@@ -167,7 +166,7 @@ def _links(fold: Fold, place: Mapping[str, int]) -> set[tuple[int, ...]]:
 
 
 def _calls(trace: Trace) -> list[Data]:
-    """The requests between services, each before those that it caused.  Steps are indices, -1 is none."""
+    """Return the page data for the requests between services, each before those that it caused."""
     tree = CallPicture(trace)
     told: list[Data] = [
         {
@@ -183,7 +182,7 @@ def _calls(trace: Trace) -> list[Data]:
 
 
 class _Spans:
-    """From which step to which something held."""
+    """Records the ranges of steps during which conditions, such as a node being down, held."""
 
     def __init__(self) -> None:
         self._open: dict[tuple[int, ...], int] = {}
@@ -191,6 +190,7 @@ class _Spans:
         self._last: set[tuple[int, ...]] = set()
 
     def at(self, step: int, held: set[tuple[int, ...]]) -> None:
+        """Record the set of conditions that hold at `step`."""
         if held == self._last:
             return
         for key in sorted(held - self._last):
@@ -200,7 +200,7 @@ class _Spans:
         self._last = held
 
     def all(self, count: int) -> Iterator[list[int]]:
-        """`[*what, from, to]`; `to` is the number of steps where it never ended."""
+        """Yield `[*condition, first step, end step]` for each range; an open range ends at `count`."""
         yield from self._done
         yield from ([*key, since, count] for key, since in self._open.items())
 
@@ -214,11 +214,11 @@ DIFFERS = {
     "moved": "in both, at another moment",
     "race": "in both, in the other order at its node",
 }
-"""How an event may differ -> in words.  One that is in both and does the same has no mark."""
+"""The description of each way in which an event can differ between two runs."""
 
 
 def two_runs(traces: tuple[Trace, Trace], runs: tuple[Data, Data]) -> Data:
-    """Both as one.  `second`: this step stands in the row of the step before it."""
+    """Merge the page data of two runs; a step marked `second` shares the row of the step before it."""
     left, right = traces
     raced = {event for race in reversed_races(traces) for event in (race.first, race.second)}
     places: tuple[list[int], list[int]] = [0] * len(left), [0] * len(right)
@@ -237,7 +237,7 @@ def two_runs(traces: tuple[Trace, Trace], runs: tuple[Data, Data]) -> Data:
 
 
 def _compared(pair: Pair, traces: tuple[Trace, Trace], raced: set[str]) -> tuple[str, list[str]]:
-    """How the event differs, as a key of `DIFFERS` or "", and in what."""
+    """Return how an event differs between two runs (a key of `DIFFERS`, or "") and the details."""
     if pair.moved is not None:
         return "race" if pair.id in raced else "moved", []
     if pair.left is None or pair.right is None:
@@ -247,7 +247,7 @@ def _compared(pair: Pair, traces: tuple[Trace, Trace], raced: set[str]) -> tuple
 
 
 def reversed_races(traces: tuple[Trace, Trace]) -> list[Race]:
-    """Pairs of events of one node that happen in the other order in the second run."""
+    """Return the pairs of events at one node that happen in the other order in the second run."""
     left, right = traces
     return races([(e.id, e.name) for e in left.entries], [e.id for e in right.entries])
 
@@ -255,7 +255,7 @@ def reversed_races(traces: tuple[Trace, Trace]) -> list[Race]:
 def _joined(
     runs: tuple[Data, Data], places: tuple[list[int], list[int]], steps: list[Data]
 ) -> Data:
-    """The parts of two runs with the indices that their steps and nodes have in both together."""
+    """Join the page data of two runs, renumbering their steps and nodes."""
     split, count = len(runs[0]["nodes"]), len(steps)
     whole: Data = {
         "steps": steps,
@@ -282,6 +282,7 @@ def _joined(
         place, shift = places[side], split * side
 
         def there(at: int, place: list[int] = place) -> int:
+            """Translate a step index of one run to its index in the joined data."""
             return at if at < 0 else place[at] if at < len(place) else count
 
         for at in place:

@@ -22,9 +22,14 @@ GROUP = "demi.exporters"  # of the entry points by which other packages add form
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """suffix: of a file in this format.  doc: one line, what reads it.
+    """An export format.
 
-    write: the whole text.  Whatever a format makes of the strings of a trace, all of it is visible here.
+    Control characters in the output of `write` are always made visible.
+
+    Attributes:
+        suffix: The file name extension.
+        doc: One line that says what the format is for.
+        write: Returns the exported text.
     """
 
     suffix: str
@@ -51,6 +56,6 @@ FORMATS: dict[str, Format] = {
 
 
 def find_format(name: str) -> Format:
-    """A format of demi, or one that another package adds.  Raises UsageError naming the nearest match."""
+    """Return the built-in or plug-in format with this name; raise UsageError with a suggestion."""
     found: Format = find(FORMATS, GROUP, name, "format", "--to")
     return found

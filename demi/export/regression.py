@@ -16,9 +16,12 @@ from demi.trace.model import JUDGED, Entry, Trace
 
 @dataclass(frozen=True, slots=True)
 class Import:
-    """How the emitted file gets its target.
+    """How a generated regression test imports its target.
 
-    module, attribute: where it is.  folder: what must be importable first, relative to the file, or "".
+    Attributes:
+        module: The target's module.
+        attribute: The target's name in that module.
+        folder: A folder to add to `sys.path`, relative to the test file, or "".
     """
 
     module: str
@@ -27,7 +30,7 @@ class Import:
 
 
 def regression_test(trace: Trace, where: Import) -> str:
-    """The source of a pytest file that fails while a violating trace still fails on its target."""
+    """Return the source of a pytest file that fails as long as a trace still shows its violation."""
     violation = trace.violation
     assert violation is not None  # the minimizer verified it
     header = trace.header
@@ -50,7 +53,7 @@ def regression_test(trace: Trace, where: Import) -> str:
 
 
 def bare(trace: Trace) -> list[str]:
-    """The lines of a trace file with what a lenient replay reads: ids, payloads, groups."""
+    """Return the lines of a trace file, reduced to what lenient replay needs: ids, payloads and groups."""
     judged = trace.header.judged
     extra = {} if judged is None else {JUDGED: list(judged)}
     header = replace(trace.header, boot={}, parent="", original="", extra=extra)
@@ -59,13 +62,14 @@ def bare(trace: Trace) -> list[str]:
 
 
 def _dict(config: Mapping[str, Any]) -> str:
+    """Format a configuration as a Python dict literal."""
     plain = msgspec.json.decode(msgspec.json.encode(dict(config)))
     rows = "".join(f"    {key!r}: {value!r},\n" for key, value in plain.items())
     return "{\n" + rows + "}" if rows else "{}"
 
 
 def _plain(text: str) -> str:
-    """Text that can stand in a docstring, whatever a target said."""
+    """Make untrusted text safe and short enough to stand in a docstring."""
     kept = "".join(c if c.isprintable() and c not in '\\"' else "'" for c in text)
     return kept[:300]
 

@@ -1,14 +1,9 @@
-"""A run for other people: a report for a ticket, in Markdown, and a regression test for pytest.
+"""Write a Markdown report of a run, for a ticket or a CI summary.
 
-A reader asks in this order: what is wrong, what does it look like, how did each guilty
-node get there, is every step needed, how do I see it myself; so that is the order.
-
-The way of a node is its own steps in the causal past of the violation, each with the step that caused
-it; nothing is inferred beyond happens-before.  Foreign text stands in code spans whose fence is longer than
-any run of backticks in it, so nothing in it is markup, a mention or a link.
-
-An emitted test has the ids and payloads of the events, which are enough to ask the same question of corrected
-code.  Not here: other tools' formats, and a page to click through (`demi/export`).
+The report answers, in order: what is wrong, what the run looks like, how each node involved got there,
+whether every step is needed, and how to reproduce it. A node's story consists of its own steps in the
+causal past of the violation; nothing beyond happens-before is inferred. Text from the system under test
+is put in code spans, so it cannot become markup, a mention or a link.
 """
 
 from __future__ import annotations
@@ -35,7 +30,10 @@ STEPS_MAX = 200  # rows of the table; a longer trace wants minimizing, not readi
 
 
 def report(sources: Sequence[Source], target: str = "") -> str:
-    """An overview of several traces, then a part for each.  target: `--target` for its commands."""
+    """Return the Markdown report for traces, with an overview if there are several.
+
+    `target` is the value of `--target` in the commands that it shows.
+    """
     told = []
     if len(sources) > 1:
         told.append(f"# {len(sources)} traces")
@@ -46,7 +44,7 @@ def report(sources: Sequence[Source], target: str = "") -> str:
 
 
 def summary(sources: Sequence[Source], target: str = "") -> str:
-    """What the page of a CI job shows: a line for each violation, with its picture folded below it."""
+    """Return a Markdown summary for a CI job: one line per violation, with its picture folded below."""
     bad = [source for source in sources if source.trace.violation is not None]
     if not bad:
         return "demi: no violation was recorded. This is not a proof.\n"
@@ -68,16 +66,18 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
 
 
 def _fenced(text: str, language: str = "text") -> str:
-    """Lines that keep their columns."""
+    """Wrap text in a code fence that is longer than any run of backticks in it."""
     fence = "`" * max(3, longest_fence(text) + 1)
     return f"{fence}{language}\n{text}\n{fence}"
 
 
 def _items(items: Iterable[str]) -> str:
+    """Format items as a Markdown list."""
     return "\n".join([f"- {item}" for item in items])
 
 
 def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """Format a header and rows as a Markdown table."""
     cells = [[cell.replace("|", "\\|") for cell in row] for row in rows]
     return "\n".join([f"| {' | '.join(line)} |" for line in [head, ["---"] * len(head), *cells]])
 
@@ -86,18 +86,21 @@ def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def _row(source: Source) -> Sequence[str]:
+    """Return a trace's row in the overview table."""
     trace = source.trace
     system, result = markdown(trace.header.target), markdown(_result(trace))
     return markdown(source.name), system, result, str(len(trace))
 
 
 def _result(trace: Trace) -> str:
+    """Return a trace's violation fingerprint, or else its verdict."""
     if trace.violation is not None:
         return safe(trace.violation.fingerprint)
     return trace.footer.verdict.of_run if trace.footer else "interrupted"
 
 
 def _part(source: Source, target: str) -> list[str]:
+    """Return the paragraphs of the report on one trace."""
     trace = source.trace
     order = Causality(trace)
     shown = steps(trace, order)
@@ -120,6 +123,7 @@ def _part(source: Source, target: str) -> list[str]:
 
 
 def _wrong(trace: Trace) -> list[str]:
+    """Return the paragraphs that state the violation."""
     found = trace.violation
     if found is None:
         return ["The run shows no violation."]
@@ -128,18 +132,18 @@ def _wrong(trace: Trace) -> list[str]:
     ]
     before = original_text(trace.header, found)
     if before:
-        said.append(
-            f"The run that it was minimized from said: {markdown(safe(before, scan=2000))}."
-        )
+        said.append(f"Before minimization, the violation was: {markdown(safe(before, scan=2000))}.")
     return said
 
 
 def _cause(trace: Trace) -> list[str]:
+    """Return the explanation of the violation's cause as a code block, if there is one."""
     lines = [text for text, _ in explanation_lines(trace, CELLS)]
     return [_fenced("\n".join(lines))] if lines else []
 
 
 def _facts(trace: Trace) -> str:
+    """Return the sentence with a run's size, network, timer policy and settings."""
     header = trace.header
     text = (
         f"{len(trace)} events, {trace.externals} from outside, {len(header.nodes)} nodes; "
@@ -152,18 +156,19 @@ def _facts(trace: Trace) -> str:
     if header.parent:
         text += f"; minimized from {markdown(header.parent)} ({safe(minimality(trace))})"
     if any(":chunk#" in entry.id for entry in trace):
-        text += ". No framing is known for what is called `chunk`: it is one write"
+        text += ". An event labelled `chunk` is a single write in a protocol that demi does not recognize"
     return f"{text}."
 
 
 def _picture(trace: Trace) -> str:
+    """Return the lane drawing of a run, or of its end if it is long."""
     long = len(trace) > PICTURE_MAX and trace.chosen is None  # else the outline is short
     first = len(trace) - PICTURE_MAX + 1 if long else None
     return "\n".join(line.rstrip() for line in render(trace, CELLS, first=first))
 
 
 def _calls(trace: Trace) -> list[str]:
-    """Which request caused which, where the trace has calls."""
+    """Return the section that shows which request caused which, if the trace has calls."""
     lines = [row.text for row in call_rows(trace, CELLS)]
     return ["## The calls", _fenced("\n".join(lines))] if lines else []
 
@@ -172,7 +177,7 @@ def _calls(trace: Trace) -> list[str]:
 
 
 def _ways(trace: Trace, order: Causality, shown: list[ExportedStep]) -> list[str]:
-    """For each guilty node its steps in the past of the violation, then how their ends relate."""
+    """Return the section with each involved node's steps that lead to the violation."""
     found = trace.violation
     if found is None or not shown:
         return []
@@ -193,6 +198,7 @@ def _ways(trace: Trace, order: Causality, shown: list[ExportedStep]) -> list[str
 
 
 def _sentence(step: ExportedStep, shown: list[ExportedStep]) -> str:
+    """Describe a step in a sentence, with its sender and its changes."""
     text = f"step {step.number}: {markdown(step.words)}"
     if step.sender and step.sent is not None:
         text += f", sent in step {step.sent + 1} ({markdown(shown[step.sent].words)})"
@@ -200,10 +206,12 @@ def _sentence(step: ExportedStep, shown: list[ExportedStep]) -> str:
 
 
 def _changes(step: ExportedStep) -> list[str]:
+    """Return a step's state changes and errors as Markdown."""
     return [markdown(text) for text in (*step.changes, step.trouble) if text]
 
 
 def _related(order: Causality, one: ExportedStep, other: ExportedStep) -> str:
+    """Return a sentence on whether two steps are concurrent or causally ordered."""
     a, b = sorted((one, other), key=lambda step: step.number)
     ends = f"Step {a.number} of {markdown(a.node)} and step {b.number} of {markdown(b.node)}"
     if order.concurrent(a.number - 1, b.number - 1):
@@ -214,7 +222,7 @@ def _related(order: Causality, one: ExportedStep, other: ExportedStep) -> str:
 
 
 def _races(trace: Trace) -> list[str]:
-    """The single reversals after which the violation is gone, where the trace tells of them."""
+    """Return the section on the races whose reversal avoids the violation, if the trace records any."""
     items = []
     for race in reversals(trace):
         gone = f"; {race.absent} of the events cannot happen then" if race.absent else ""
@@ -227,6 +235,7 @@ def _races(trace: Trace) -> list[str]:
 
 
 def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
+    """Return the table of steps, with notes on those that are left out."""
     hidden, repeated = max(0, len(shown) - STEPS_MAX), lines.repeated
     shortened = repeated or lines.connections
     rows = [
@@ -247,15 +256,21 @@ def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
 
 
 def _certificate(trace: Trace, shown: list[ExportedStep]) -> list[str]:
+    """Return the section that says why each event is needed, if the trace has a certificate."""
     told = [markdown(step.why) for step in shown[-STEPS_MAX:] if step.why]
     if not told:
         return []
     sure = minimality(trace) == ONE_MINIMAL
-    head = "Each event was removed alone once:" if sure else "What happens without one event:"
+    head = (
+        "The run was replayed without each event in turn:"
+        if sure
+        else "What happens without one event:"
+    )
     return ["## Why each event is needed", head, _items(told)]
 
 
 def _commands(source: Source, target: str) -> str:
+    """Return the commands that view, replay, minimize and export a trace."""
     name = shlex.quote(safe(source.name))
     words = f" --target {shlex.quote(safe(target))}" if target else ""
     lines = [f"demi view {name}", f"demi replay {name}{words}"]

@@ -15,9 +15,9 @@ SCHEMA = "https://json.schemastore.org/sarif-2.1.0.json"
 
 
 def write_sarif(source: Source) -> str:
-    """SARIF 2.1.0: one log with one run; it has a result if the trace ends in a violation.
+    """Return a SARIF 2.1.0 log, with one result if the trace ends in a violation.
 
-    Its events are the steps of a code flow, so a service shows the whole counterexample beside the finding.
+    The events form a code flow, so that code scanning tools show the whole counterexample.
     """
     found = source.trace.violation
     rules: list[dict[str, Any]] = []
@@ -34,6 +34,7 @@ def write_sarif(source: Source) -> str:
 
 
 def _result(source: Source, rule: str) -> dict[str, Any]:
+    """Return the SARIF result for a trace's violation, with its source locations and code flow."""
     trace = source.trace
     # Services demand a line, so the trace file stands in where no line of the project is known.
     trace_file = _place(source.name, 1)
@@ -58,6 +59,7 @@ def _result(source: Source, rule: str) -> dict[str, Any]:
 
 
 def _event(step: ExportedStep, place: dict[str, Any]) -> dict[str, Any]:
+    """Return the SARIF thread flow location for one step."""
     text = f"{step.node}: {step.text}"
     return {
         "executionOrder": step.number,
@@ -67,5 +69,6 @@ def _event(step: ExportedStep, place: dict[str, Any]) -> dict[str, Any]:
 
 
 def _place(file: str, line: int) -> dict[str, Any]:
+    """Return a SARIF physical location."""
     artifact = {"uri": quote(safe(file))}
     return {"physicalLocation": {"artifactLocation": artifact, "region": {"startLine": line}}}

@@ -16,7 +16,7 @@ DELIMITER = "^=== (?<trace>.*) ===$"
 
 
 def write_shiviz(source: Source) -> str:
-    """The log: of the minimized run and its original when both are known, else of the one."""
+    """Return a ShiViz log of a run, together with its original if that is known."""
     if source.original is None:
         return "\n".join([PARSER, "", *_events(source.trace)]) + "\n"
     lines = [PARSER, DELIMITER]
@@ -26,6 +26,7 @@ def write_shiviz(source: Source) -> str:
 
 
 def _events(trace: Trace) -> Iterator[str]:
+    """Yield two log lines per step: its description, then its node and vector clock."""
     order = Causality(trace)
     nowhere = outside(trace)
     for at, step in enumerate(steps(trace, order)):

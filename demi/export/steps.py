@@ -1,11 +1,8 @@
-"""What every exporter says of a step: its words, its nodes, its causes, what it changed.
+"""Describe the steps of a trace in the form that all exporters share.
 
-A trace's strings come from the system under test, so they are made visible once, here
-(`safe`: one line, no control characters), and each format only adds its own quoting.
-
-The `explanation` that a minimized trace may carry: which two events, the other way round, avoid it.
-
-A trace may come from a stranger: what has another shape than docs/trace-format.md says is left out.
+A trace's strings come from the system under test, so they are sanitized once, here, and each format
+adds only its own quoting. The module also reads the races in a minimized trace's `explanation`,
+ignoring anything that does not have the shape given in docs/trace-format.md.
 """
 
 from __future__ import annotations
@@ -38,7 +35,12 @@ CELLS = 110  # columns of the plain picture: what a mail or a ticket shows witho
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What is exported.  name: of the file, for titles.  original: the run it was minimized from."""
+    """A trace to export, with its secrets masked.
+
+    Attributes:
+        name: Its file name, for titles.
+        original: The trace that it was minimized from, if known.
+    """
 
     trace: Trace
     name: str = "trace.jsonl"
@@ -53,7 +55,7 @@ class Source:
 
 
 def original_of(path: Path, parent: str) -> Path | None:
-    """The file beside a minimized trace that it was made from, by its digest; None when there is none."""
+    """Return the file beside a minimized trace whose digest is `parent`, or None."""
     name = re.sub(r"\.min\d*$", "", stem(path))
     for beside in (path.with_name(name + end) for end in (".jsonl", ".jsonl.gz")):
         if parent and beside != path and beside.is_file():
@@ -65,12 +67,17 @@ def original_of(path: Path, parent: str) -> Path | None:
 
 @dataclass(frozen=True, slots=True)
 class ExportedStep:
-    """One event for people.
+    """One step of a trace, described for export. Texts are empty where they do not apply.
 
-    number: from 1.  node: where it happens (`OUTSIDE` when nowhere).  sender: the other end of a
-    message, "" otherwise.  words: `deliver Vote#2`, `timer election#1`, `crash`.  payload, changes,
-    log, trouble, why: as text, "" or empty where there is none.  sent: index of the step that sent
-    the message or armed the timer, None when unknown.  causes: indices of the direct causes.
+    Attributes:
+        number: Its position, from 1.
+        node: Where it happens, or `OUTSIDE`.
+        sender: The sender of a delivered message.
+        words: A short description, such as `deliver Vote#2 from n1` or `crash`.
+        trouble: What was lost or raised in the step.
+        why: What happens without it, according to the certificate.
+        sent: The index of the step that sent the message or armed the timer, if known.
+        causes: The indexes of its direct causes.
     """
 
     number: int
@@ -93,18 +100,19 @@ class ExportedStep:
 
     @property
     def text(self) -> str:
+        """The step's description, changes, payload, locations and errors in one line."""
         parts = (self.words, *self.changes, self.payload, *self.locations, self.trouble)
         return "  ".join(part for part in parts if part)
 
 
 def lanes(trace: Trace) -> tuple[str, ...]:
-    """The names of all lanes: the nodes, then `OUTSIDE` where some event names no node."""
+    """Return the lane names: the nodes, followed by `OUTSIDE` if some event has no node."""
     homeless = any(not entry.name.nodes for entry in trace.entries)
     return (*trace.header.nodes, *((outside(trace),) if homeless else ()))
 
 
 def outside(trace: Trace) -> str:
-    """`OUTSIDE`, or something longer where a node is called that."""
+    """Return the name of the lane for events without a node, made distinct from all node names."""
     name = OUTSIDE
     while name in trace.header.nodes:
         name += "_"
@@ -112,6 +120,7 @@ def outside(trace: Trace) -> str:
 
 
 def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep]:
+    """Describe every step of a trace as an `ExportedStep`."""
     order = causality or Causality(trace)
     last = trace.violation.step if trace.violation else -1
     nowhere = outside(trace)
@@ -144,6 +153,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
 
 
 def _words(entry: Entry, name: EventName, label: str) -> str:
+    """Describe an event briefly, such as `deliver Vote#2 from n1` or `timer election#1`."""
     if name.kind == Kind.DELIVER:
         return f"deliver {label} from {name.peer}"
     if name.kind == Kind.TIMER:
@@ -154,6 +164,7 @@ def _words(entry: Entry, name: EventName, label: str) -> str:
 
 
 def _trouble(entry: Entry, name: EventName, diff: StepDiff) -> str:
+    """Describe the messages that a step lost and the exception that it raised, or return ""."""
     parts = []
     if entry.fell:
         parts.append(f"lost: {why_lost(entry, name, diff)}")
@@ -166,7 +177,7 @@ def _trouble(entry: Entry, name: EventName, diff: StepDiff) -> str:
 
 
 def violated(trace: Trace) -> str:
-    """`VIOLATED ElectionSafety: n1 and n2 are both leader of term 2`, "" without a violation."""
+    """Return a line such as `VIOLATED ElectionSafety: two leaders`, or "" without a violation."""
     found = trace.violation
     if found is None:
         return ""
@@ -174,7 +185,7 @@ def violated(trace: Trace) -> str:
 
 
 def title(source: Source) -> str:
-    """`raft: ElectionSafety in 22 events`."""
+    """Return a title such as `raft: ElectionSafety in 22 events`."""
     trace = source.trace
     about = safe(trace.violation.fingerprint) if trace.violation else _verdict(trace)
     count = f"{len(trace)} event{'' if len(trace) == 1 else 's'}"
@@ -182,6 +193,7 @@ def title(source: Source) -> str:
 
 
 def _verdict(trace: Trace) -> str:
+    """Return the verdict of a trace as text, or `interrupted` if it has no footer."""
     return trace.footer.verdict.of_run if trace.footer else "interrupted"
 
 
@@ -190,7 +202,11 @@ RACES_MAX = 8  # told; the nearest runs come first, and the first ones say it
 
 @dataclass(frozen=True, slots=True)
 class Reversal:
-    """With `second` before `first` at `node` the run ends with `result`; `absent` events cannot happen."""
+    """A deciding race: with `second` before `first` at `node`, the run ends with `result`.
+
+    Attributes:
+        absent: The number of events that can then no longer happen.
+    """
 
     node: str
     first: str
@@ -200,7 +216,7 @@ class Reversal:
 
 
 def reversals(trace: Trace) -> list[Reversal]:
-    """The races that matter, the nearest passing run first; none where the trace tells of none."""
+    """Return the deciding races recorded in a trace, the one nearest to a passing run first."""
     told = trace.footer.extra.get("explanation") if trace.footer else None
     races = told.get("races") if isinstance(told, dict) else None
     found = [_read(race) for race in races] if isinstance(races, list) else []
@@ -208,6 +224,7 @@ def reversals(trace: Trace) -> list[Reversal]:
 
 
 def _read(race: Any) -> Reversal | None:
+    """Parse one race of a trace's explanation, or return None if it is malformed."""
     if not isinstance(race, dict):
         return None
     words = [race.get(key) for key in ("node", "first", "second", "result")]
@@ -219,5 +236,5 @@ def _read(race: Any) -> Reversal | None:
 
 
 def picture(source: Source) -> str:
-    """What `demi view` prints, without colour."""
+    """Return the lane drawing that `demi view` prints, without colour."""
     return "\n".join(line.rstrip() for line in render(source.trace, CELLS)) + "\n"

@@ -1,10 +1,8 @@
-"""Recordings of other tools, read into traces; one function a format, one row of a table each.
+"""Import the recordings of other tools as traces, and read API descriptions.
 
-A file of a stranger is rarely whole, so every reader gives what it could read together with
-what it could not, and only a file with nothing in it is an error.
-
-Other packages add formats by entry points of `GROUP`.  Not here: the command (`cli/commands/imports.py`), a
-target made from a recording (`skeleton.py`).
+Such files are often incomplete, so each reader returns what it could read together with notes on what
+it could not; only a file with nothing usable is an error. Other packages add formats through entry
+points.
 """
 
 from typing import TYPE_CHECKING

@@ -46,6 +46,8 @@ def check_document(document: _Object, strict: bool) -> None:
 
 
 class _Checker:
+    """Walks an API document, validating and normalizing each object once."""
+
     def __init__(self, document: _Object, strict: bool) -> None:
         self._document, self._strict = document, strict
         self._seen: set[tuple[int, str]] = set()
@@ -54,6 +56,7 @@ class _Checker:
         self._operations: list[tuple[_Object, Field]] = []
 
     def check(self) -> None:
+        """Check the whole document; response schemas are never checked strictly."""
         document = self._document
         if "swagger" in document and "openapi" in document:
             self._reject(document, ("swagger",), "a document is Swagger 2.0 or OpenAPI 3, not both")
@@ -80,11 +83,13 @@ class _Checker:
         self._drain()
 
     def _drain(self) -> None:
+        """Run the visitors of all scheduled objects."""
         for visitor, value, field in self._pending:
             visitor(value, field)
         self._pending.clear()
 
     def _reject(self, owner: _Object, field: Field, problem: str) -> None:
+        """Raise InvalidFieldError for a field in strict mode, and otherwise drop the field."""
         if self._strict:
             raise InvalidFieldError(field, problem)
         owner.pop(str(field[-1]), None)
@@ -101,13 +106,16 @@ class _Checker:
         return expected()
 
     def _strings(self, owner: _Object, field: Field) -> None:
+        """Check that a field is a list of strings."""
         if not all(isinstance(entry, str) for entry in self._typed(owner, field, list)):
             self._reject(owner, field, "expected a list of strings")
 
     def _visit(self, owner: _Object, field: Field, visitor: _Visitor) -> None:
+        """Schedule a visitor for a field that must be an object."""
         self._schedule(self._typed(owner, field, dict), field, visitor)
 
     def _visit_values(self, owner: _Object, field: Field, visitor: _Visitor) -> None:
+        """Schedule a visitor for each value of a field that must be an object."""
         values = self._typed(owner, field, dict)
         for key in list(values):
             if visitor == self._schema and not isinstance(values[key], dict):
@@ -116,6 +124,7 @@ class _Checker:
                 self._visit(values, (*field, key), visitor)
 
     def _visit_items(self, owner: _Object, field: Field, visitor: _Visitor) -> None:
+        """Schedule a visitor for each item of a field that must be a list of objects."""
         for index, entry in enumerate(self._typed(owner, field, list)):
             if isinstance(entry, dict):
                 self._schedule(entry, (*field, index), visitor)
@@ -137,11 +146,13 @@ class _Checker:
             value, field = target, tuple(pointer_steps(unquote(reference)))
 
     def _path_item(self, item: _Object, field: Field) -> None:
+        """Check a path's parameters and operations."""
         self._visit_items(item, (*field, "parameters"), self._parameter)
         for method in METHODS:
             self._visit(item, (*field, method), self._operation)
 
     def _operation(self, operation: _Object, field: Field) -> None:
+        """Check an operation's parameters and request body."""
         self._operations.append((operation, field))
         self._visit_items(operation, (*field, "parameters"), self._parameter)
         self._visit(operation, (*field, "requestBody"), self._content)
@@ -149,9 +160,12 @@ class _Checker:
         parameters = [resolve(self._document, entry) for entry in operation.get("parameters", ())]
         locations = [parameter.get("in") for parameter in parameters]
         if locations.count("body") + ("formData" in locations) > 1:
-            self._reject(operation, (*field, "parameters"), "an operation has at most one body")
+            self._reject(
+                operation, (*field, "parameters"), "an operation may have at most one body"
+            )
 
     def _parameter(self, parameter: _Object, field: Field) -> None:
+        """Check a parameter's name, location and schema."""
         if "$ref" not in parameter:
             if not isinstance(parameter.get("name"), str):
                 self._reject(parameter, (*field, "name"), "a parameter needs a name")
@@ -169,10 +183,12 @@ class _Checker:
         self._visit_values(owner, (*field, "content"), self._content)
 
     def _subschema(self, owner: _Object, field: Field) -> None:
+        """Schedule the check of a nested schema, unless it is a boolean."""
         if not isinstance(owner.get(str(field[-1])), bool):
             self._visit(owner, field, self._schema)
 
     def _schema(self, schema: _Object, field: Field) -> None:
+        """Check a JSON schema and convert it to the OpenAPI 3.1 dialect."""
         self._type(schema, field)
         self._numbers(schema, field)
         if isinstance(schema.get("items"), list):
@@ -195,11 +211,13 @@ class _Checker:
             del schema["pattern"]
 
     def _read_only(self, schema: _Object) -> Iterator[str]:
+        """Yield the names of a schema's read-only properties."""
         for name, property_schema in schema.get("properties", {}).items():
             if resolve(self._document, property_schema).get("readOnly") is True:
                 yield name
 
     def _type(self, schema: _Object, field: Field) -> None:
+        """Normalize a schema's `type`: convert `file` and `nullable`, and drop unknown types."""
         declared = schema.get("type")
         if declared == "file":
             schema.update(type="string", format="binary")
@@ -213,6 +231,7 @@ class _Checker:
             self._reject(schema, (*field, "type"), f"expected one of {', '.join(TYPES)}")
 
     def _numbers(self, schema: _Object, field: Field) -> None:
+        """Check and normalize a schema's numeric bounds and length limits."""
         for bound, exclusive in _BOUNDS:  # before 3.1, the second is a flag of the first
             is_flag = isinstance(schema.get(exclusive), bool)
             if is_flag and schema.pop(exclusive) and _is_number(schema.get(bound)):
@@ -236,6 +255,7 @@ class _Checker:
 
 
 def _is_number(value: object) -> bool:
+    """Return whether a value is a finite number and not a boolean."""
     try:
         return (
             isinstance(value, int | float) and not isinstance(value, bool) and math.isfinite(value)

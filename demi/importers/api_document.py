@@ -96,6 +96,7 @@ def _include_files(document: dict[str, Any], path: Path) -> list[Path]:
 
 
 def _is_file(path: Path) -> bool:
+    """Return whether a path is a file; an invalid path is not."""
     try:
         return path.is_file()
     except (OSError, ValueError):  # a name that is too long
@@ -127,6 +128,7 @@ def _json_offset(text: str, field: Sequence[str | int]) -> int:
     decoder = json.JSONDecoder()
 
     def skip(offset: int) -> int:
+        """Return the offset after any whitespace, commas and colons."""
         separators = _SEPARATORS.match(text, offset)
         return separators.end() if separators else offset
 

@@ -110,6 +110,7 @@ class Browser:
                     self._csrf_token = value
 
     def _set_cookies(self, lines: list[str]) -> None:
+        """Store or delete cookies according to a response's Set-Cookie lines."""
         pairs = [line.partition(";")[0].strip() for line in lines]
         if not self._keeps_cookies:
             self._headers["cookie"] = "; ".join(pairs)
@@ -126,6 +127,7 @@ class Browser:
             self._headers.pop("cookie", None)
 
     def _set_token(self, placement: Mapping[str, str], token: str) -> None:
+        """Store an access token in the query, cookie or header that `placement` names."""
         if placement["in"] == "query":
             self._query = f"{placement['name']}={token}"
         elif placement["in"] == "cookie":
@@ -142,6 +144,7 @@ class Browser:
             return str(request["path"])
 
         def shared(link: list[str]) -> int:
+            """Return how many leading segments of a link match the operation's path template."""
             for index, (wanted, found) in enumerate(zip(template, link, strict=False)):
                 pattern = patterns.get(wanted[1:-1]) if wanted[:1] == "{" else None
                 if not (re.fullmatch(pattern, found) if pattern else wanted == found):
@@ -192,11 +195,13 @@ class Browser:
 
 
 def _suitability(form: Form, options: Mapping[str, Any]) -> tuple[bool, int]:
+    """Rank a form for a request: a password form first when logging in, then by number of controls."""
     has_password = any(control.kind == "password" for control in form.controls)
     return has_password and "name" in options, len(form.controls)
 
 
 def _credential(options: Mapping[str, Any], name: str, kind: str) -> str | None:
+    """Return the user's password, email or name for a form field that asks for it, or None."""
     if kind == "password" or PASSWORD_FIELD.search(name):
         return options.get("password")
     if kind == "email" or EMAIL_FIELD.search(name):
@@ -205,6 +210,7 @@ def _credential(options: Mapping[str, Any], name: str, kind: str) -> str | None:
 
 
 def _path_of(base: str, location: str) -> str:
+    """Return the path of a possibly relative URL, or `base` if it is invalid."""
     try:
         return urlsplit(urljoin(base, location)).path or "/"
     except ValueError:

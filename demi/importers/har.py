@@ -33,42 +33,44 @@ _BEGIN = re.compile(r'\s*\{\s*"log"\s*:\s*\{')
 _OWN = re.compile(
     r":|(host|connection|content-length|content-type|accept-encoding|te|expect)$|transfer-"
 )
-"""Headers of one connection or body, which the client that repeats a request writes itself."""
+"""The headers that describe a connection or body, which a client sets itself when it repeats a request."""
 _FORMS = {"application/x-www-form-urlencoded": "form", "multipart/form-data": "multipart"}
 MILLISECOND = timedelta(milliseconds=1)
 
 
 def is_archive(text: str) -> bool:
-    """Does a file that begins so hold recorded HTTP requests?"""
+    """Return whether a text starts like a HAR file."""
     return _BEGIN.match(text) is not None
 
 
 def read_archive(text: str) -> tuple[list[AnsweredRequest], float]:
-    """The requests in the order in which they were sent, and when the first one was: seconds since 1970.
+    """Return a HAR file's requests in the order sent, and the time of the first in seconds since 1970.
 
-    Raises TraceError where one cannot be sent again, has no
-    time or no content, or where the requests went to several servers.
+    Raises TraceError if a request cannot be repeated or lacks its time or content, or if the requests
+    went to several servers.
     """
     notes = Notes()
     [value, *_] = read_json(text, notes)
     log = value.get("log") if isinstance(value, Mapping) else None
     entries = log.get("entries") if isinstance(log, Mapping) else None
     if not isinstance(entries, list) or not entries:
-        raise TraceError("there is no HTTP request in it")
+        raise TraceError("the file contains no HTTP request")
     if not notes.whole:
         raise TraceError(
-            notes[0], remedy="record it again; requests that are missing may explain others"
+            notes[0], remedy="record it again, because the missing requests may explain the others"
         )
     timed = []
     for number, entry in enumerate(entries, 1):
         try:
             timed.append((*_times(entry, number), number, entry))
         except (AttributeError, KeyError, TypeError, ValueError, OverflowError) as error:
-            raise TraceError(f"request {number} is not as in a HAR file: {reason(error)}") from None
+            raise TraceError(
+                f"request {number} is not a valid HAR entry: {reason(error)}"
+            ) from None
     servers = sorted({urlsplit(str(one[3]["request"]["url"])).netloc for one in timed})
     if len(servers) > 1:
         what = f"requests to {len(servers)} servers: {', '.join(servers)}"
-        raise TraceError(what[:300], remedy="keep those of one service")
+        raise TraceError(what[:300], remedy="keep only the requests to one service")
     timed.sort(key=lambda one: one[:3])
     begin = timed[0][0] - MILLISECOND  # as 0 means never
     said, found = _MadeUp(), []
@@ -78,7 +80,9 @@ def read_archive(text: str) -> tuple[list[AnsweredRequest], float]:
             answer, headers = _answer(entry, request)
             status = int(entry["response"]["status"])
         except (AttributeError, KeyError, TypeError, ValueError) as error:
-            raise TraceError(f"request {number} is not as in a HAR file: {reason(error)}") from None
+            raise TraceError(
+                f"request {number} is not a valid HAR entry: {reason(error)}"
+            ) from None
         request |= {"at": at, "made": said.of(request, sent)}
         request["operation"] = f"{request['method']} {_template(request)}"
         said.add(request, answer, headers, answered)
@@ -98,7 +102,7 @@ def read_archive(text: str) -> tuple[list[AnsweredRequest], float]:
 
 
 def read_har(text: str) -> ImportedRecording:
-    """The requests as calls from outside.  Raises TraceError where there is none."""
+    """Import a HAR file's requests as calls from outside; raise TraceError if it has none."""
     notes = Notes()
     [value, *_] = read_json(text, notes)
     log = value.get("log") if isinstance(value, Mapping) else None
@@ -117,6 +121,7 @@ def read_har(text: str) -> ImportedRecording:
 
 
 def _span(entry: Mapping[str, Any], number: int) -> Span:
+    """Convert a HAR entry to a server span."""
     sent, answered = _times(entry, number)
     asked, said = entry["request"], entry["response"]
     url, status = urlsplit(str(asked["url"])), int(said["status"])
@@ -133,7 +138,7 @@ BEGIN = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def _content(recorded: Any) -> dict[str, Any]:
-    """`{"body": ...}` as JSON or text; {} where none was recorded."""
+    """Return `{"body": ...}` with a recorded body as JSON or text, or {} if none was recorded."""
     text = recorded.get("text") if isinstance(recorded, Mapping) else None
     if not text or recorded.get("encoding"):
         return {}
@@ -144,14 +149,14 @@ def _content(recorded: Any) -> dict[str, Any]:
 
 
 def as_asked(request: Mapping[str, Any]) -> str:
-    """A request for people.  Of long names that a service made up, they see the beginning."""
+    """Format a request for display, shortening long generated identifiers."""
     body = f" {json.dumps(request['body'], ensure_ascii=False)}" if "body" in request else ""
     whole = f"{request['method']} {request['path']}{body}"
     return re.sub(r"(?=[\w-]*\d)([\w-]{6})[\w-]{14,}", r"\1…", whole)
 
 
 def _times(entry: Mapping[str, Any], number: int) -> tuple[datetime, datetime]:
-    """When it was sent, and when its answer was there at the latest."""
+    """Return when a HAR entry's request was sent, and the latest time its response can have arrived."""
     begin, lasted = entry.get("startedDateTime"), entry.get("time")
     if (
         not isinstance(begin, str)
@@ -160,7 +165,7 @@ def _times(entry: Mapping[str, Any], number: int) -> tuple[datetime, datetime]:
         or lasted < 0
     ):
         raise TraceError(
-            f"request {number} has no time, so nobody knows which were answered before it",
+            f"request {number} has no time, so its order relative to the others is unknown",
             remedy="each entry needs `startedDateTime` and `time`, as browsers and mitmproxy write them",
         )  # fmt: skip
     sent = datetime.fromisoformat(begin)
@@ -170,6 +175,7 @@ def _times(entry: Mapping[str, Any], number: int) -> tuple[datetime, datetime]:
 
 
 def _request(asked: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert the request of a HAR entry to a scenario request; raise TraceError if that is impossible."""
     url = urlsplit(asked["url"])
     method, path = asked["method"].upper(), url.path or "/"
     request: dict[str, Any] = {
@@ -204,7 +210,7 @@ def _request(asked: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _template(request: Mapping[str, Any]) -> str:
-    """The path, with `{id}` for numbers and for what an answer had made up."""
+    """Return a request's path with `{id}` in place of numbers and server-generated identifiers."""
     path = request["path"].partition("?")[0]
     for *where, nth in reversed(request["made"]):
         if where == ["path"] and nth < len(words(path)):
@@ -214,17 +220,18 @@ def _template(request: Mapping[str, Any]) -> str:
 
 
 def _headers(message: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the headers of a HAR request or response as (name, value) pairs."""
     return [(str(one["name"]), str(one["value"])) for one in message.get("headers") or ()]
 
 
 def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[Any, dict[str, str]]:
-    """Its content, as a `Conversation` gives it, and its headers."""
+    """Return the decoded content and the headers of a HAR entry's response."""
     said = entry["response"]
     content = said.get("content") or {}
     text = content.get("text")
     if text is None and (content.get("size") or 0) > 0 and request["method"] != "HEAD":
         raise TraceError(
-            f"the answer to {request['method']} {request['path']} is recorded without its content",
+            f"the response to {request['method']} {request['path']} was recorded without its content",
             remedy="save the recording with content",
         )
     body = (text or "").encode()
@@ -241,7 +248,7 @@ def _answer(entry: Mapping[str, Any], request: Mapping[str, Any]) -> tuple[Any, 
 
 
 class _MadeUp:
-    """What a service has made up in its answers so far: long words with a digit, and numbers of rows."""
+    """Tracks the identifiers that a service has generated in its responses: long tokens and row ids."""
 
     def __init__(self) -> None:
         self._words: dict[str, tuple[datetime, WordPlace]] = {}
@@ -249,7 +256,9 @@ class _MadeUp:
         self._asked: set[str] = set()
 
     def of(self, request: Mapping[str, Any], sent: datetime) -> list[list[WordPlace]]:
-        """Where such words are in a request, and where the answer has them that made them up before."""
+        """Return the places in a request that use a generated identifier, each with its place in a
+        response.
+        """
         found: list[list[WordPlace]] = []
         parts = {name: request[name] for name in ("path", "headers", "body") if name in request}
         for path, value in leaves(parts):
@@ -262,6 +271,7 @@ class _MadeUp:
         return found
 
     def _place(self, word: str, thing: str, sent: datetime) -> WordPlace | None:
+        """Return where a response before `sent` generated this word, or None."""
         if word in self._words:
             answered, place = self._words[word]
             return place if answered <= sent else None
@@ -271,7 +281,7 @@ class _MadeUp:
     def add(
         self, request: Mapping[str, Any], answer: Any, headers: Mapping[str, str], answered: datetime
     ) -> None:  # fmt: skip
-        """An answer was given."""
+        """Record the identifiers that a response contains."""
         told = {name: headers[name] for name in ("set-cookie", "location") if name in headers}
         asked = [one for one in words(request["operation"])[1:] if one != "id"]
         for path, value in leaves({"headers": told, "body": answer}):
@@ -292,7 +302,7 @@ LONG = 8  # letters and digits, from which on a word is no name that people give
 
 
 def _thing(path: Sequence[Any], there: Sequence[str], nth: int) -> str:
-    """Of what a number is one: `item` in `/items/3`, `?item_id=3` and `{"item_id": 3}`."""
+    """Return the kind of object that a number identifies: `item` for `/items/3` or `{"item_id": 3}`."""
     if path == ("path",):
         before = there[nth - 1] if nth else ""
         return _stem(re.sub(NAMED, "", before) or before)
@@ -301,11 +311,12 @@ def _thing(path: Sequence[Any], there: Sequence[str], nth: int) -> str:
 
 
 def _stem(word: str) -> str:
+    """Return a word in lower case without its plural `s`."""
     return word.lower().rstrip("s")
 
 
 def leaves(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any, ...], Any]]:
-    """All texts and numbers of a JSON value, with their paths."""
+    """Yield (path, value) for each non-null scalar in a JSON value."""
     if isinstance(value, Mapping):
         for name, one in value.items():
             yield from leaves(one, (*path, name))

@@ -51,6 +51,7 @@ def document_from_har(archive: Any, path: Path, host: str = "") -> dict[str, Any
 
 
 def _select_host(entries: list[Any], path: Path, wanted: str) -> str:
+    """Return the host whose requests to use: the `wanted` one, or the only one that received writes."""
     requests = [entry["request"] for entry in entries]
     hosts = Counter(urlsplit(request["url"]).netloc for request in requests)
     if wanted:
@@ -63,7 +64,11 @@ def _select_host(entries: list[Any], path: Path, wanted: str) -> str:
     if not hosts:
         raise TraceError("the recording has no successful request", where=str(path))
     listed = ", ".join(f"{host} ({count})" for host, count in hosts.most_common(8))
-    problem = f"no single host is called {wanted}" if wanted else "it has requests to several hosts"
+    problem = (
+        f"there is not exactly one host called {wanted}"
+        if wanted
+        else "it has requests to several hosts"
+    )
     raise TraceError(
         f"{problem}; its hosts are {listed}",
         where=str(path),
@@ -72,6 +77,7 @@ def _select_host(entries: list[Any], path: Path, wanted: str) -> str:
 
 
 def _operation(entry: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Derive (path template, OpenAPI operation) from one recorded request."""
     url = urlsplit(entry["request"]["url"])
     segments, parameters = (url.path or "/").split("/"), list[dict[str, Any]]()
     for index, segment in enumerate(segments):
@@ -92,6 +98,7 @@ def _operation(entry: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
 
 
 def _body_schema(media_type: str, sent: Mapping[str, Any]) -> dict[str, Any]:
+    """Derive a JSON schema from a recorded request body, leaving out CSRF fields."""
     text = sent.get("text") or ""
     if "form" in media_type:
         pairs = [(field["name"], field.get("value", "")) for field in sent.get("params") or ()]

@@ -120,6 +120,7 @@ class Form:
 
 
 def _typed_into(control: Control, variant: int) -> list[str]:
+    """Return the values that a user would enter into an empty form control."""
     if control.kind in ("select", "checkbox", "radio"):
         return control.values
     kind = "clock" if control.kind == "time" else control.kind
@@ -171,6 +172,7 @@ class Page(HTMLParser):
             self._add_control(self._form, tag, attributes)
 
     def _add_control(self, form: Form, tag: str, attributes: dict[str, str]) -> None:
+        """Add an input, select, textarea or button to a form, grouping checkboxes and radios by name."""
         kind = attributes.get("type", {"input": "text", "button": "submit"}.get(tag, tag)).lower()
         name, required = attributes["name"], "required" in attributes
         if kind in ("checkbox", "radio"):
@@ -198,6 +200,7 @@ class Page(HTMLParser):
             self._open = None
 
     def _absolute(self, link: str) -> str:
+        """Return the path of a link, resolved against this page."""
         try:
             return urlsplit(urljoin(self.path, link)).path
         except ValueError:

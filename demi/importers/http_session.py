@@ -96,6 +96,7 @@ class HttpSession:
         return content
 
     def _browser(self, request: ServiceRequest) -> Browser:
+        """Return the browser state of the user who makes a request."""
         return self._browsers.setdefault(request.get("user", 0), Browser())
 
     def _complete(self, request: ServiceRequest) -> ServiceRequest:
@@ -126,6 +127,7 @@ class HttpSession:
 
 
 def _encode_body(request: ServiceRequest) -> tuple[str, bytes]:
+    """Return (content type, bytes) for a request's body as JSON, a form or text."""
     body, encoding = request["body"], request.get("form") or "application/json"
     if encoding in (MULTIPART, "multipart"):
         files = request.get("files", ())
@@ -141,6 +143,7 @@ def _encode_body(request: ServiceRequest) -> tuple[str, bytes]:
 
 
 def _multipart(body: Mapping[str, Any], files: Sequence[str]) -> bytes:
+    """Encode fields as a multipart form, sending those named in `files` as text files."""
     lines = []
     for name, values in body.items():
         header = f'content-disposition: form-data; name="{name}"'

@@ -1,10 +1,8 @@
-"""Recordings in JSON: spans of OpenTelemetry and Jaeger, and timelines for Perfetto and chrome://tracing.
+"""Import JSON recordings: OpenTelemetry and Jaeger spans, and Perfetto or Chrome timelines.
 
-A file that was cut off is whole up to its last comma; what is open there has only to be
-closed.  What is there is read, and what is missing is named.
-
-What demi itself has exported has the id of each event among its attributes (in OTLP also links to its causes;
-the spans of calls that stand beside them are for other tools).  Not here: what spans mean (`spans.py`).
+A truncated file is read up to its last complete value, and a note says what is missing. Files that demi
+exported itself carry each event's id, and in OTLP also links to its causes. `spans.py` turns spans into
+messages.
 """
 
 from __future__ import annotations
@@ -26,9 +24,9 @@ _CLOSE = {"{": "}", "[": "]"}
 
 
 def read_json(text: str, notes: Notes) -> list[Any]:
-    """The value of the text, or those of its lines.
+    """Parse a text as one JSON value or as JSON lines, adding what cannot be read to `notes`.
 
-    notes: gets what could not be read.  Raises TraceError where there is nothing to read at all.
+    Raises TraceError if nothing can be read.
     """
     try:
         return [msgspec.json.decode(text)]
@@ -47,7 +45,7 @@ def read_json(text: str, notes: Notes) -> list[Any]:
 
 
 def _cut_off(text: str, notes: Notes) -> Any:
-    """The value up to the last whole part of it."""
+    """Parse truncated JSON up to its last complete value, by closing the open brackets."""
     open_: list[str] = []
     best: tuple[int, str] | None = None
     quoted = escaped = False
@@ -76,13 +74,15 @@ def _cut_off(text: str, notes: Notes) -> Any:
         else:
             line = text.count("\n", 0, end) + 1
             notes.whole = False
-            notes.add(f"the file ends within a value; what stands behind line {line} is left out")
+            notes.add(
+                f"the file ends in the middle of a value; everything after line {line} is left out"
+            )
             return value
     raise no_json(text)
 
 
 def no_json(text: str) -> TraceError:
-    """The error for a text that is no JSON, with its line."""
+    """Return the error for a text that is not JSON, with the line of the problem."""
     try:
         msgspec.json.decode(text)
     except msgspec.DecodeError as error:
@@ -105,10 +105,9 @@ OWN, CALL = "demi.id", "demi.call"  # of a step and of a call that demi exported
 
 
 def read_otlp(text: str) -> ImportedRecording:
-    """OTLP/JSON (opentelemetry-proto 1.x): one object, or one a line as the collector's file exporter writes;
-    also as version 3 of Jaeger's API answers, in `result`, and as Tempo does, with `batches`.
+    """Import OTLP/JSON spans (opentelemetry-proto 1.x); raise TraceError if there are none.
 
-    Raises TraceError where no span is in it.
+    It accepts one object, one object per line, Jaeger's v3 `result`, and Tempo's `batches`.
     """
     notes = Notes()
     spans = list(_otlp_spans(read_json(text, notes), notes))
@@ -121,6 +120,7 @@ def read_otlp(text: str) -> ImportedRecording:
 
 
 def _otlp_spans(values: list[Any], notes: Notes) -> Iterator[tuple[Span, Mapping[str, Any]]]:
+    """Yield each valid span of OTLP data with its raw JSON, noting those that are left out."""
     for line, answer in enumerate(values, 1):
         value = _of(answer, "result") or _of(answer, "trace") or answer
         for resource in [*_list(value, "resourceSpans"), *_list(value, "batches")]:
@@ -141,6 +141,7 @@ def _otlp_spans(values: list[Any], notes: Notes) -> Iterator[tuple[Span, Mapping
 
 
 def _otlp_span(raw: Mapping[str, Any], service: str, where: str, notes: Notes) -> Span:
+    """Convert one OTLP span; without a parent, its first link serves as the parent."""
     trace, parent = str(raw.get("traceId", "")), raw.get("parentSpanId")
     links = _list(raw, "links")
     above = (trace, str(parent)) if parent else None
@@ -162,34 +163,37 @@ def _otlp_span(raw: Mapping[str, Any], service: str, where: str, notes: Notes) -
 
 
 def _kind(given: Any, where: str, notes: Notes) -> str:
-    """By its number or its name; a later version may have more of them."""
+    """Parse an OTLP span kind given by number or name; an unknown kind counts as internal."""
     given = int(given) if isinstance(given, float) and given.is_integer() else given
     told = str(given).upper().removeprefix("SPAN_KIND_")
     if told.isascii() and told.isdecimal() and int(told) < len(KINDS):
         return KINDS[int(told)]
     if told not in _NAMES:
-        notes.add(f"{where} has the unknown kind {given!r}; it is taken for internal work")
+        notes.add(f"{where} has the unknown kind {given!r}; it is treated as an internal span")
     return _NAMES.get(told, INTERNAL)
 
 
 def _otlp_event(event: Mapping[str, Any]) -> str:
+    """Format a span event as a log line, including any exception that it reports."""
     facts = attributes(event)
     told = [str(facts[key]) for key in ("exception.type", "exception.message") if key in facts]
     return " ".join([str(event.get("name", "")), *told])
 
 
 def _list(value: Any, key: str) -> list[Any]:
+    """Return `value[key]` if it is a list, and otherwise an empty list."""
     found = value.get(key) if isinstance(value, Mapping) else None
     return found if isinstance(found, list) else []
 
 
 def _of(value: Any, key: str) -> Mapping[str, Any]:
+    """Return `value[key]` if it is an object, and otherwise an empty one."""
     found = value.get(key) if isinstance(value, Mapping) else None
     return found if isinstance(found, Mapping) else {}
 
 
 def attributes(raw: Mapping[str, Any]) -> dict[str, Any]:
-    """Key -> plain value; lists and maps as they are written."""
+    """Return the OTLP attributes of a span, resource or event as a plain dict."""
     return {
         str(one.get("key", "")): next(iter(_of(one, "value").values()), None)
         for one in _list(raw, "attributes")
@@ -198,7 +202,7 @@ def attributes(raw: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _exported(spans: list[tuple[Span, Mapping[str, Any]]], notes: Notes) -> ImportedRecording:
-    """What demi wrote, in the order of its steps."""
+    """Rebuild a recording from spans that demi itself exported, keeping its event ids."""
     spans = sorted(spans, key=lambda one: one[0].start)
     at = {span.key: index for index, (span, _) in enumerate(spans)}
     events = []
@@ -223,7 +227,7 @@ def _exported(spans: list[tuple[Span, Mapping[str, Any]]], notes: Notes) -> Impo
 
 
 def _message(facts: Mapping[str, Any]) -> Any:
-    """Of a call as it was, so that it has its place in the tree; of others what people read."""
+    """Return the message of an exported step: the full JSON of a call, or else its displayed payload."""
     try:
         return json.loads(facts["demi.message"])
     except (KeyError, TypeError, ValueError):
@@ -231,7 +235,7 @@ def _message(facts: Mapping[str, Any]) -> Any:
 
 
 def _ids(facts: Mapping[str, Any], key: str) -> tuple[str, ...]:
-    """A list of event ids; what is none is left out."""
+    """Return the valid event ids in a list attribute."""
     told = [
         one.get("stringValue")
         for one in _list(facts.get(key), "values")
@@ -244,10 +248,7 @@ US = 1000  # nanoseconds
 
 
 def read_jaeger(text: str) -> ImportedRecording:
-    """As its query service gives them: `{"data": [{"traceID", "spans", "processes"}]}`.
-
-    Raises TraceError where no span is in it.
-    """
+    """Import spans in the JSON format of Jaeger's query service; raise TraceError if there are none."""
     notes = Notes()
     spans: list[Span] = []
     for value in read_json(text, notes):
@@ -260,6 +261,7 @@ def read_jaeger(text: str) -> ImportedRecording:
 
 
 def _jaeger_spans(trace: Any, notes: Notes) -> Iterator[Span]:
+    """Yield the valid spans of one Jaeger trace, noting those that are left out."""
     raws = trace.get("spans") if isinstance(trace, Mapping) else None
     processes = trace.get("processes") or {} if isinstance(trace, Mapping) else {}
     for number, raw in enumerate(raws if isinstance(raws, list) else [], 1):
@@ -273,6 +275,7 @@ def _jaeger_spans(trace: Any, notes: Notes) -> Iterator[Span]:
 def _jaeger_span(
     raw: Mapping[str, Any], processes: Mapping[str, Any], where: str, notes: Notes
 ) -> Span:
+    """Convert one Jaeger span, looking up its service in `processes`."""
     trace = str(raw.get("traceID", ""))
     process = raw.get("process") or processes.get(str(raw.get("processID")))
     if process is None:
@@ -300,6 +303,7 @@ def _jaeger_span(
 
 
 def _jaeger_log(log: Mapping[str, Any]) -> str:
+    """Format a Jaeger log record as `key=value` pairs."""
     return " ".join(f"{one['key']}={one.get('value')}" for one in log.get("fields") or [])
 
 
@@ -307,9 +311,9 @@ Thread = tuple[Any, Any]
 
 
 def read_chrome(text: str) -> ImportedRecording:
-    """The Trace Event Format: threads are nodes, slices are events, and flows are messages between them.
+    """Import a Chrome trace: threads become nodes, slices events, and flows messages.
 
-    Raises TraceError where no slice is in it.
+    Raises TraceError if it has no slice.
     """
     notes = Notes()
     [value, *_] = read_json(text, notes)
@@ -346,23 +350,26 @@ def read_chrome(text: str) -> ImportedRecording:
 
 
 def _time(one: Mapping[str, Any]) -> float | None:
+    """Return the timestamp of a trace event, or None if it has none."""
     found = one.get("ts")
     return float(found) if isinstance(found, int | float) else None
 
 
 def _thread(one: Mapping[str, Any]) -> Thread:
+    """Return the (process id, thread id) of a trace event."""
     return one.get("pid"), one.get("tid")
 
 
 def _flows(
     events: list[Mapping[str, Any]], slices: list[Mapping[str, Any]], notes: Notes
 ) -> dict[int, int]:
-    """Slice -> the slice that led to it."""
+    """Map the index of each slice that a flow ends in to the slice that the flow starts from."""
     rows: dict[Thread, list[tuple[float, int]]] = {}
     for at, one in enumerate(slices):
         rows.setdefault(_thread(one), []).append((_time(one) or 0, at))
 
     def around(one: Mapping[str, Any]) -> int | None:
+        """Return the index of the last slice that starts on a flow event's thread at or before it."""
         row = rows.get(_thread(one), [])
         place = bisect_right(row, (_time(one) or 0, len(slices)))
         return row[place - 1][1] if place else None
@@ -375,7 +382,7 @@ def _flows(
         start = begun.get((one.get("cat"), one.get("id")))
         cause, effect = around(start) if start else None, around(one)
         if cause is None or effect is None or cause >= effect:
-            notes.add(f"flow {one.get('id')} has no beginning, or ends before it")
+            notes.add(f"flow {one.get('id')} has no start, or ends before it starts")
         else:
             found[effect] = cause
     return found

@@ -1,11 +1,8 @@
-"""Recordings as lines of text: logs with vector clocks (ShiViz), logs of Maelstrom, histories of Jepsen.
+"""Import line-based recordings: ShiViz logs with vector clocks, Maelstrom logs and Jepsen histories.
 
-What an event's clock knows of another host, and its predecessor's did not, came with a
-message, and from the latest of the events so learned of (Fidge 1988; Mattern 1988).  A history has two
-orders: of the operations of one client, and which had ended before which began; that of its lines is the
-second.
-
-Not here: the text of a history (`demi/history/readers.py`).
+If an event's vector clock knows more about another host than its predecessor's did, it received a
+message, sent by the latest of the newly known events (Fidge 1988; Mattern 1988). The lines of a history
+are in real-time order. `demi/history/readers.py` parses histories.
 """
 
 from __future__ import annotations
@@ -28,12 +25,12 @@ _CLOCK = re.compile(r'\{\s*"[^"{}]*"\s*:[^{}]*\}')
 _PATTERN = re.compile(r"\(\?<\w+>")
 _EXECUTION = re.compile(r"=== .* ===")
 Place = tuple[str, int]
-"""A host, and the how-many of its events, from 1."""
+"""A host and the number of one of its events, counted from 1."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Logged:
-    """line: where its clock stands."""
+    """One event of a log with vector clocks; `line` is the line number of its clock."""
 
     host: str
     clock: Mapping[str, int]
@@ -42,22 +39,21 @@ class _Logged:
 
 
 def read_shiviz(text: str) -> ImportedRecording:
-    """Events with vector clocks, as GoVector and demi write them, in text or JSON Lines.
+    """Import a log of events with vector clocks, as GoVector and demi write them, in text or JSON Lines.
 
-        (?<event>.*)\\n(?<host>\\S*) (?<clock>{.*})          the pattern that ShiViz splits the log by
-        gets hello
-        bob {"alice": 2, "bob": 2}
-
-    The pattern is a stranger's and is not run; it only says where the text of an event is: on the line of its
-    clock, before it, which is ShiViz's default, or behind it, as GoVector writes.  Without a pattern, a log
-    whose first line has no clock has the text before.
-    Where a log holds several executions, the last one is read.  Raises TraceError where no event is in it.
+    The log may begin with ShiViz's parser pattern. That is untrusted and never executed; it only says
+    whether an event's text is on the line of its clock, before it (ShiViz's default) or after it
+    (GoVector). Without a pattern, the text comes before if the first line has no clock. Of several
+    executions, the last is read. Raises TraceError if the log has no event.
     """
     notes = Notes()
     lines = text.split("\n")
     starts = [at for at, line in enumerate(lines) if _EXECUTION.fullmatch(line)]
     if len(starts) > 1:
-        notes.add(f"{len(starts)} executions; the last one, from line {starts[-1] + 1}, is read")
+        notes.add(
+            f"the log has {len(starts)} executions; only the last one, from line "
+            f"{starts[-1] + 1}, is read"
+        )
     first = starts[-1] + 1 if starts else 0
     made = _from_json if lines and lines[0].startswith("{") else _from_text
     logged = list(made(lines, first, notes))
@@ -67,6 +63,7 @@ def read_shiviz(text: str) -> ImportedRecording:
 
 
 def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
+    """Yield the events of a textual log with vector clocks, starting at line index `first`."""
     pattern = next((line for line in lines[:2] if _PATTERN.search(line)), "")
     body = [line for line in lines[first:] if line.strip() and not _PATTERN.search(line)]
     before = bool(body) and not _CLOCK.search(body[0])
@@ -85,7 +82,9 @@ def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
         try:
             clock_found = msgspec.json.decode(match[0], type=dict[str, int])
         except msgspec.DecodeError:
-            notes.add(f"line {at + 1}: {match[0][:40]} is no vector clock; the event is left out")
+            notes.add(
+                f"line {at + 1}: {match[0][:40]} is not a vector clock; the event is left out"
+            )
             continue
         host, left, right = _host(line[: match.start()], line[match.end() :], clock_found)
         behind = lines[at + 1] if at + 1 < len(lines) else ""
@@ -94,10 +93,10 @@ def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
 
 
 def _host(left: str, right: str, clock: Mapping[str, int]) -> tuple[str, str, str]:
-    """Whose clock it is, and what else the line says before and behind it.
+    """Return (the host that owns a clock, the rest of the line before it, the rest after it).
 
-    It is the nearest name that the clock knows.  GoVector and the default pattern have it just before; others
-    have it within a word, as in akka://shop/user/node0, or behind.
+    The host is the nearest name that appears in the clock. It is usually just before the clock, but may
+    be inside a word, as in akka://shop/user/node0, or after it.
     """
     for word in reversed(left.split()):
         bare = word if word in clock else word.strip("[]()<>:,;|")
@@ -113,6 +112,7 @@ def _host(left: str, right: str, clock: Mapping[str, int]) -> tuple[str, str, st
 
 
 def _from_json(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
+    """Yield the events of a JSON Lines log with `host`, `clock` and `event` keys."""
     for at in range(first, len(lines)):
         try:
             one: Any = msgspec.json.decode(lines[at])
@@ -123,7 +123,7 @@ def _from_json(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
 
 
 def _caused(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
-    """The events, each behind its causes."""
+    """Derive senders and causes from vector clocks, and return the events in causal order."""
     places: dict[Place, _Logged] = {}
     for one in logged:
         place = one.host, one.clock.get(one.host, 0)
@@ -148,7 +148,7 @@ def _caused(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
 
 
 def _in_order(places: Mapping[Place, _Logged]) -> list[Place]:
-    """As in the file, but for events that stand there before their causes."""
+    """Return the events in file order, except that each is moved after its causes."""
     when: dict[Place, tuple[int, int]] = {}
     for place, one in sorted(places.items(), key=lambda item: sum(item[1].clock.values())):
         causes = [(one.host, place[1] - 1), *_learned(place, places)]
@@ -158,7 +158,7 @@ def _in_order(places: Mapping[Place, _Logged]) -> list[Place]:
 
 
 def _learned(place: Place, places: Mapping[Place, _Logged]) -> list[Place]:
-    """The events of other hosts of which this one is the first here to know."""
+    """Return the events of other hosts that this event is the first on its host to know about."""
     host, count = place
     before = places.get((host, count - 1))
     known = before.clock if before else {}
@@ -170,14 +170,14 @@ def _learned(place: Place, places: Mapping[Place, _Logged]) -> list[Place]:
 
 
 def _latest(learned: list[Place], places: Mapping[Place, _Logged]) -> Place | None:
-    """Of several events that were heard of, the one that knew of the others."""
+    """Return the causally latest of the newly known events, which is the sender; None if there is none."""
     known = [place for place in learned if place in places]
     whole = [(sum(places[place].clock.values()), place) for place in known]
     return max(whole)[1] if whole else (learned[0] if learned else None)
 
 
 def _seen(one: _Logged, sender: Place | None, made: Mapping[Place, int]) -> SeenMessage:
-    """What demi wrote begins with the id of the event, and two blanks."""
+    """Convert a logged event to a `SeenMessage`, keeping its id if demi wrote the log."""
     own, _, rest = one.text.partition("  ")
     own = own if is_event_id(own) else ""
     _, broken, violation = one.text.partition("VIOLATED ")
@@ -201,11 +201,11 @@ Message = Mapping[str, Any]
 
 
 def read_maelstrom(text: str) -> ImportedRecording:
-    """Messages as `{:id 4, :src "n1", :dest "c2", :body {...}}`, one a line.
+    """Import the messages in a Maelstrom log; raise TraceError if there are none.
 
-    `--log-net-send` and `--log-net-recv` put each message into `jepsen.log`, once when it is sent and once
-    when it arrives.  Clients are called c0, c1, ...: what they ask and are told is also kept as a history.
-    Raises TraceError where no message is in it.
+    With `--log-net-send` and `--log-net-recv`, `jepsen.log` has a line such as `{:id 4, :src "n1",
+    :dest "c2", :body {...}}` for each send and each delivery. The requests and responses of clients
+    (c0, c1, ...) are also kept as a history.
     """
     notes = Notes()
     lines = list(_messages(text, notes))
@@ -235,7 +235,7 @@ def read_maelstrom(text: str) -> ImportedRecording:
 
 
 def _messages(text: str, notes: Notes) -> Iterator[tuple[int, bool, Message]]:
-    """(line, has it arrived?, the message)."""
+    """Yield (line number, whether it is a delivery, message) for each message line of a Maelstrom log."""
     for number, line in lines_of(text):
         found = _MESSAGE.search(line)
         if found is None:
@@ -251,6 +251,7 @@ def _messages(text: str, notes: Notes) -> Iterator[tuple[int, bool, Message]]:
 
 
 def _tell_lost(lines: list[tuple[int, bool, Message]], notes: Notes) -> None:
+    """Add a note with the number of messages that were sent but never delivered."""
     arrived = {message.get("id") for _, received, message in lines if received}
     sent = [message for _, received, message in lines if not received]
     lost = sum(message.get("id") not in arrived for message in sent)
@@ -259,25 +260,28 @@ def _tell_lost(lines: list[tuple[int, bool, Message]], notes: Notes) -> None:
 
 
 def _argument(body: Message) -> Any:
+    """Return the argument of a Maelstrom client request; `[from, to]` for a `cas`."""
     if body.get("type") == "cas":
         return [body.get("from"), body.get("to")]
     return _value(body)
 
 
 def _value(body: Message) -> Any:
+    """Return the value that a Maelstrom message body carries, or None."""
     return next(
         (body[key] for key in ("txn", "value", "element", "delta", "message") if key in body), None
     )
 
 
 def _ended(client: str, begun: Message, body: Message) -> dict[str, Any]:
+    """Return the history event that a response ends a client's operation with: ok, fail or info."""
     if body.get("type") != "error":
         return _operation(client, begun, OK, _value(body))
     return _operation(client, begun, INFO if body.get("code") in _UNKNOWN else FAIL, None)
 
 
 def _operation(client: str, begun: Message, kind: str, value: Any) -> dict[str, Any]:
-    """One more event of the history that a client shows, as a `Journal` does."""
+    """Return the state change that appends one event to a client's history."""
     event = {
         "process": client, "type": kind, "f": str(begun.get("type")), "value": value,
         "key": begun.get("key"), "at": 0,
@@ -289,9 +293,9 @@ SYSTEM = "system"
 
 
 def read_jepsen(text: str) -> ImportedRecording:
-    """Each client is a node, and what it asks is a system that nobody recorded; EDN, its log or JSON Lines.
+    """Import a Jepsen history (EDN, log or JSON Lines), with one node per client and one for the system.
 
-    Raises TraceError where no operation is in it.
+    Raises TraceError if it has no operation.
     """
     notes = Notes()
     events = _readable(text, notes)
@@ -312,7 +316,7 @@ def read_jepsen(text: str) -> ImportedRecording:
 
 
 def _readable(text: str, notes: Notes) -> list[ClientEvent]:
-    """The events up to the first line that cannot be read."""
+    """Parse a history up to its first unreadable line, and add a note about that line."""
     while True:
         try:
             return read_history(text)
@@ -325,5 +329,5 @@ def _readable(text: str, notes: Notes) -> list[ClientEvent]:
                 continue
             if bad <= 1:
                 raise
-            notes.add(f"line {bad}: {error.what}; the file is read up to there")
+            notes.add(f"line {bad}: {error.what}; only the lines before it are read")
             text = "\n".join(lines[: bad - 1])

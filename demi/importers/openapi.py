@@ -1,10 +1,8 @@
-"""What an OpenAPI document says of a service: its routes, the statuses of each, and an example of each body.
+"""Read a service's routes from an OpenAPI document, with their statuses and example bodies.
 
-A model of a service allows any value where a schema allows several, so of a schema only one
-small value is needed, and a type that contains itself ends where it comes again.
-
-What is wrong in a document, or lies in another file, is a note with its place; the rest is read.  Not here:
-whether a value fits a schema, requests, and documents of Swagger 2.
+A service model allows any value where a schema allows several, so one small example per schema is
+enough, and a recursive type is cut off where it recurs. Errors in the document and references to other
+files become notes, and the rest is still read.
 """
 
 from __future__ import annotations
@@ -32,9 +30,11 @@ _EXAMPLES = {"integer": 1, "number": 1.0, "boolean": True, "string": "text"}
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """routes: `POST /pay/*` -> status -> an example of its body, None without one.
+    """The routes of a service according to its OpenAPI document.
 
-    notes: what is left out, with its place.
+    Attributes:
+        routes: For each route, such as `POST /pay/*`, an example body (or None) by status.
+        notes: What was left out, with its location.
     """
 
     routes: dict[str, dict[int, Any]] = field(default_factory=dict)
@@ -42,20 +42,23 @@ class Api:
 
 
 def read_openapi(path: Path, text: str) -> Api | None:
-    """The document in a file; None for JSON that is something else.
+    """Read an OpenAPI document; return None if the file is some other JSON.
 
-    Raises TraceError for one that cannot be read, with its line, and for one without routes.
+    Raises TraceError if it cannot be read or has no routes.
     """
     content = _content(path, text)
     if content is None:
         return None
     api = _Document(content, path).read()
     if not api.routes:
-        raise TraceError("no route in it has an answer", where="; ".join(api.notes) or str(path))
+        raise TraceError(
+            "none of its routes has a response", where="; ".join(api.notes) or str(path)
+        )
     return api
 
 
 def _content(path: Path, text: str) -> Mapping[str, Any] | None:
+    """Parse a file as an OpenAPI 3 document; return None if it is some other JSON."""
     if is_yaml(path):
         content = _yaml(path, text)
     elif _SIGN.search(text):
@@ -72,7 +75,7 @@ def _content(path: Path, text: str) -> Mapping[str, Any] | None:
     if "swagger" in content:
         raise TraceError(
             f"this is Swagger {content['swagger']}", where=str(path),
-            remedy="convert it to OpenAPI 3, as https://editor.swagger.io does",
+            remedy="convert it to OpenAPI 3, for example with https://editor.swagger.io",
         )  # fmt: skip
     return content
 
@@ -88,11 +91,12 @@ def parse_document(path: Path, text: str) -> Any:
 
 
 def is_yaml(path: Path) -> bool:
-    """Is the file named like a YAML file?"""
+    """Return whether a file's name has a YAML extension."""
     return path.suffix.lower() in (".yaml", ".yml")
 
 
 def _json(path: Path, text: str) -> Any:
+    """Parse JSON; raise TraceError with the line of a syntax error."""
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
@@ -103,21 +107,26 @@ def _json(path: Path, text: str) -> Any:
 
 
 def _yaml(path: Path, text: str) -> Any:
+    """Parse YAML into plain JSON values; raise TraceError if that is impossible."""
     content, _ = read_yaml(text, str(path), remedy="or give the document as JSON")
     try:
         return json.loads(json.dumps(content, default=str))  # 200 as a key
     except (TypeError, ValueError, RecursionError) as error:
-        raise TraceError(f"this YAML has no form in JSON: {error}", where=str(path)) from None
+        raise TraceError(
+            f"this YAML cannot be represented as JSON: {error}", where=str(path)
+        ) from None
 
 
 class _Document:
+    """Extracts the routes and example responses from one OpenAPI document."""
+
     def __init__(self, content: Mapping[str, Any], path: Path) -> None:
         self._content, self._path = content, path
         self._api = Api()
         self._values = 0  # in the example that is being made
 
     def read(self) -> Api:
-        """Its routes, and what is wrong."""
+        """Return the document's routes, with notes on what is wrong with it."""
         base = re.sub(r"\{[^{}/]*\}", "*", base_of(self._content))
         for path, item in self._content["paths"].items():
             if path.startswith("x-"):
@@ -135,6 +144,7 @@ class _Document:
         return self._api
 
     def _statuses(self, operation: Mapping[str, Any], place: str) -> dict[int, Any]:
+        """Return an example body for each response status of an operation."""
         responses = self._table(operation.get("responses"), place)
         found: dict[int, Any] = {}
         for word, response in responses.items():
@@ -152,7 +162,7 @@ class _Document:
         return found
 
     def _body(self, response: Any, place: str) -> Any:
-        """An example of a response's body; None where there is none."""
+        """Return an example of a response's JSON body, or None if it has none."""
         content = self._table(response, place).get("content")
         kinds = content if isinstance(content, dict) else {}
         kind = next((one for name, one in kinds.items() if "json" in name), None)
@@ -167,7 +177,7 @@ class _Document:
         return self._example(kind.get("schema"), f"{place}.schema", ())
 
     def _example(self, schema: Any, place: str, above: tuple[str, ...]) -> Any:
-        """A small value that a schema allows.  above: references on the way here, "" for tables."""
+        """Return a small value that satisfies a schema; `above` holds the `$ref`s followed so far."""
         reference = str(schema.get("$ref", "")) if isinstance(schema, dict) else ""
         self._values += 1
         if (
@@ -205,7 +215,7 @@ class _Document:
         return _EXAMPLES.get(str(kind))
 
     def _table(self, value: Any, place: str) -> Mapping[str, Any]:
-        """A table, or the one that its `$ref` names; an empty one and a note for anything else."""
+        """Return an object, following `$ref`s; for anything else, add a note and return an empty one."""
         passed: list[str] = []
         while isinstance(value, dict) and "$ref" in value:
             reference = str(value["$ref"])
@@ -217,15 +227,16 @@ class _Document:
         return {}
 
     def _note(self, place: str, what: str) -> None:
+        """Add a note about a place in the document, unless it is already there."""
         text = f"{self._path}, {place}: {what}"
         if text not in self._api.notes:
             self._api.notes.append(text)
 
 
 def base_of(document: Mapping[str, Any], usual: bool = False) -> str:
-    """What comes before each path, as `/v1` or `/{version}`: the path of the first server.
+    """Return the path prefix of the document's first server, such as `/v1` or `/{version}`.
 
-    usual: variables are what they are by default.
+    With `usual`, variables are replaced by their defaults.
     """
     servers = document.get("servers")
     first = servers[0] if isinstance(servers, list) and servers else None
@@ -234,7 +245,7 @@ def base_of(document: Mapping[str, Any], usual: bool = False) -> str:
     variables = first.get("variables")
 
     def whole(found: re.Match[str]) -> str:
-        """One that holds more than a word of a path is no part of one."""
+        """Return a server variable's default if it must be substituted, and otherwise its placeholder."""
         known = variables.get(found[1]) if isinstance(variables, dict) else None
         default = str(known.get("default", "")) if isinstance(known, dict) else ""
         return default if "/" in default or (usual and default) else found[0]
@@ -245,7 +256,7 @@ def base_of(document: Mapping[str, Any], usual: bool = False) -> str:
 
 
 def at_reference(document: Mapping[str, Any], reference: str) -> Any:
-    """What a `$ref` names in this document; None for nothing, or for another file."""
+    """Return what a `$ref` points to in this document; None if it is missing or in another file."""
     return at_pointer(document, unquote(reference[1:])) if reference.startswith("#/") else None
 
 

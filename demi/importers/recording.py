@@ -1,11 +1,9 @@
-"""What a recording of another tool says, as a trace: nodes, messages, and what was known when.
+"""Convert an imported recording to a trace.
 
-Whatever a tool records, it comes down to "this happened at that node, because of that
-earlier event", which is what an entry of a trace is.  So each format is read into a list of `SeenMessage`,
-and names, numbers and causes of events are made here, once.
-
-A trace made so has no choices in it: it can be shown, compared, exported and judged, never replayed.
-Not here: the formats (`json_formats.py`, `log_formats.py`), which of them a file has (`__init__.py`).
+Whatever a tool records reduces to "this happened at that node because of that earlier event", which is
+a trace entry. Each format is therefore read into a list of `SeenMessage`, and event ids and causes are
+generated here. The resulting trace contains no choices: it can be viewed, compared, exported and
+checked, but not replayed.
 """
 
 from __future__ import annotations
@@ -27,14 +25,22 @@ NOTES_MAX = 20  # a damaged file may say the same a million times
 
 @dataclass(frozen=True, slots=True)
 class SeenMessage:
-    """One event of a recording.
+    """One event of an imported recording.
 
-    node: where.  label: what, as the tool says it.  sender: of a message; "" for what a node did by itself.
-    cause: index of the event that led to it.  given: it came from outside, with `msg` as arguments.
-    delta: what the node showed from then on.  id: the event id, where demi had written the recording.
-    violation: what is broken by it, as `fingerprint: text`.
-    undelivered: ids of messages that it sent and that never arrived.  lost: ids of those that it lost.
-    fell: the message reached nobody.  unheard: the label of the answer that it gave and its caller never got.
+    Attributes:
+        node: Where it happened.
+        label: What happened, in the tool's words.
+        sender: The sender of a message; "" for a node's own action.
+        cause: The index of the event that caused it.
+        msg: Its content.
+        given: Whether it is an input, with `msg` as its arguments.
+        delta: The changes to the node's observed state.
+        id: Its event id, if demi wrote the recording.
+        violation: The violation at this event, as `fingerprint: text`.
+        undelivered: The ids of messages that it sent and that never arrived.
+        lost: The ids of messages that were lost in it.
+        fell: Whether the message reached no receiver.
+        unheard: The label of a response that it gave and that its caller never received.
     """
 
     node: str
@@ -55,8 +61,13 @@ class SeenMessage:
 
 @dataclass(frozen=True, slots=True)
 class ImportedRecording:
-    """events: in an order in which each comes after its cause.  notes: what is odd in the file, with the
-    place.  whole: false where its end is missing."""
+    """The result of reading another tool's recording.
+
+    Attributes:
+        events: The events, each after its cause.
+        notes: The problems found in the file, with their locations.
+        whole: False if the end of the file is missing.
+    """
 
     events: Sequence[SeenMessage]
     notes: Sequence[str] = ()
@@ -64,7 +75,12 @@ class ImportedRecording:
 
 
 class Notes(list[str]):
-    """What is odd in a file: the first few, and how many more.  whole: it does not end too early."""
+    """The problems found while reading a file, limited to the first few.
+
+    Attributes:
+        more: The number of further problems.
+        whole: False if the file is truncated.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -72,7 +88,7 @@ class Notes(list[str]):
         self.whole = True
 
     def add(self, text: str) -> None:
-        """Say it once."""
+        """Add a note unless it is a duplicate; beyond the limit, only count it."""
         if text in self:
             return
         if len(self) < NOTES_MAX:
@@ -81,30 +97,31 @@ class Notes(list[str]):
             self.more += 1
 
     def nothing(self, what: str, remedy: str = "") -> TraceError:
-        """The error for a file in which nothing could be read, with the reasons."""
+        """Return the error for a file that contains no readable `what`, with the first notes as reasons."""
         first = "; ".join(self.told[:3])
         return TraceError(f"there is no {what} in it{f': {first}' if first else ''}", remedy=remedy)
 
     @property
     def told(self) -> list[str]:
-        """All, the last one a count of those that are left out."""
+        """All notes, followed by a count of those that were left out."""
         return [*self, *([f"and {self.more} more"] if self.more else [])]
 
 
 def reason(error: Exception) -> str:
-    """What is wrong with one value of a file, for a note."""
+    """Describe for a note why one value of a file could not be read."""
     if isinstance(error, KeyError):
         return f"it has no {error.args[0]!r}"
     return str(error) or type(error).__name__
 
 
 class _Names:
-    """Names of other tools as names of nodes; two different ones stay different."""
+    """Maps the names used by other tools to distinct valid node names."""
 
     def __init__(self) -> None:
         self.found: dict[str, str] = {}
 
     def of(self, text: str) -> str:
+        """Return the node name for a foreign name, assigning one on first use."""
         name = self.found.get(text)
         if name is None:
             name = text
@@ -119,9 +136,9 @@ class _Names:
 
 
 def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
-    """The trace of a recording.  name: what it is called.  form: the name of its format.
+    """Convert a recording to a trace named `name`; `form` is the name of its format.
 
-    Raises TraceError for one with too many nodes.
+    Raises TraceError if it has too many nodes.
     """
     names, seen = _Names(), recording.events
     for one in seen:
@@ -131,7 +148,7 @@ def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
                 names.of(node)
     if len(names.found) > NODES_MAX:
         raise TraceError(
-            f"{len(names.found)} nodes; a trace has {NODES_MAX} at most",
+            f"the recording has {len(names.found)} nodes, but a trace can have at most {NODES_MAX}",
             remedy="import a part of it",
         )
     unheard = [at for at, one in enumerate(seen) if one.unheard]
@@ -167,7 +184,7 @@ def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
 
 
 def _ids(seen: Sequence[SeenMessage], names: _Names) -> list[str]:
-    """Their structural ids: those that demi gave, and new ones."""
+    """Return a unique event id for each event, keeping those that demi assigned."""
     taken = {one.id for one in seen}
     used: set[str] = set()
     counts: dict[str, int] = {}
@@ -186,7 +203,7 @@ def _ids(seen: Sequence[SeenMessage], names: _Names) -> list[str]:
 
 
 def _stem(one: SeenMessage, names: _Names) -> str:
-    """The id without its number."""
+    """Return an event's id without its sequence number."""
     node, label = names.of(one.node), _label(one.label)
     if one.given:
         word = re.sub(r"[^\w.\-]", "_", label)
@@ -197,17 +214,18 @@ def _stem(one: SeenMessage, names: _Names) -> str:
 
 
 def _logged(one: SeenMessage) -> tuple[str, ...]:
-    """What its node said, and the whole label where an id has no room for it."""
+    """Return an event's log lines, preceded by its full label if that does not fit in an id."""
     return one.log if one.id or _label(one.label) == one.label.strip() else (one.label, *one.log)
 
 
 def _label(text: str) -> str:
-    """What may stand in an event id."""
+    """Shorten a label and replace the characters that an event id may not contain."""
     kept = "".join(c if c.isprintable() and c != "#" else " " for c in text[:LABEL_MAX]).strip()
     return kept if valid_label(kept) else "event"
 
 
 def _footer(seen: Sequence[SeenMessage], names: _Names) -> Footer:
+    """Return the footer of an imported trace, with the first violation that the recording states."""
     for at, one in enumerate(seen):
         if one.violation:
             fingerprint, _, text = one.violation.partition(": ")
@@ -218,7 +236,7 @@ def _footer(seen: Sequence[SeenMessage], names: _Names) -> Footer:
 
 
 def is_event_id(text: str) -> bool:
-    """Is it the id of an event, as demi writes it?"""
+    """Return whether a text is a valid event id."""
     try:
         parse_id(text)
     except TraceError:

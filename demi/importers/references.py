@@ -49,17 +49,20 @@ class Responses:
         return _BY_NAME.sub(lambda match: str(self._by_name(match)), value)
 
     def _by_pointer(self, reference: re.Match[str]) -> Any:
+        """Resolve a `${N#/pointer}` reference in response N, falling back to 1."""
         _, response = self.exchanges.get(int(reference[1]), ({}, None))
         found = at_pointer(response, reference[2])
         return 1 if found is None else found
 
     def _in_any(self, name: str, default: str) -> Any:
+        """Return the first field with this name in any response or request body, or else `default`."""
         ordered = [self.exchanges[number] for number in sorted(self.exchanges)]
         bodies = [response for _, response in ordered] + [sent.get("body") for sent, _ in ordered]
         found = (_find_field(body, name, exact=True) for body in bodies)
         return next((value for value in found if value is not None), default)
 
     def _by_name(self, reference: re.Match[str]) -> Any:
+        """Resolve a `$N.field` reference from response N, a listing after it, or the request itself."""
         number, name = int(reference[1]), reference[2]
         request, response = self.exchanges.get(number, ({}, None))
         following, listing = self.exchanges.get(number + 1, ({}, None))

@@ -22,7 +22,12 @@ GROUP = "demi.importers"  # of the entry points by which other packages add form
 
 @dataclass(frozen=True, slots=True)
 class ImportFormat:
-    """doc: one line, who writes it.  read: its text; raises TraceError where nothing is in it."""
+    """An import format.
+
+    Attributes:
+        doc: One line that says which tools write it.
+        read: Parses a file's text; raises TraceError if it contains nothing usable.
+    """
 
     doc: str
     read: Callable[[str], ImportedRecording]
@@ -42,15 +47,15 @@ FORMATS: dict[str, ImportFormat] = {
 
 
 def find_format(name: str) -> ImportFormat:
-    """A format of demi, or one that another package adds.  Raises UsageError naming the nearest match."""
+    """Return the built-in or plug-in import format with this name; raise UsageError with a suggestion."""
     found: ImportFormat = find(FORMATS, GROUP, name, "format", "--format")
     return found
 
 
 def read_recording(path: Path, form: str = "") -> tuple[Trace, ImportedRecording, str]:
-    """The trace of a file, what it was made from, and the name of its format.
+    """Import a file, and return (its trace, the recording, the name of its format).
 
-    form: the format, "" to find it out.  Raises TraceError for a file that none of them reads.
+    An empty `form` detects the format. Raises TraceError if no format can read the file.
     """
     text, odd = read_loosely(path)
     chosen = form or _form_of(text, path)
@@ -72,10 +77,11 @@ _FAR = {
     "shiviz": re.compile(r'\S [^\n]*\{"[^"\n{}]+"\s*:\s*\d+(?:\s*,\s*"[^"\n{}]+"\s*:\s*\d+)*\s*\}'),
 }
 
-"""Formats whose first lines may say nothing, with what only their lines have."""
+"""Patterns for the formats that cannot be recognized from a file's first lines."""
 
 
 def _form_of(text: str, path: Path) -> str:
+    """Detect the format of a recording; raise TraceError if it is not a known one."""
     if not text.strip():
         raise TraceError("the file is empty", where=str(path))
     kind = kind_of(text[:HEAD_BYTES])
@@ -93,7 +99,7 @@ def _form_of(text: str, path: Path) -> str:
         if fault.where:
             raise TraceError(fault.what, where=f"{path}, {fault.where}", remedy=fault.remedy)
     raise TraceError(
-        "not a recording that demi knows",
+        "this is not a recording in a format that demi knows",
         where=str(path),
         remedy=f"--format says what it is: {known}",
     )

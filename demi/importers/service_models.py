@@ -1,15 +1,9 @@
-"""A model of a service, as readable Python, from what it was seen to answer and from its OpenAPI document.
+"""Generate a readable Python model of a service from recorded responses and its OpenAPI document.
 
-A model that allows exactly what was seen is easy to write down and is checked from then on
-(`ModelTooSmall`, `spurious`), so it need not be clever; it has to be so plain that whoever knows the service
-sees what is wrong with it.
-
-An answer is written with the values of its request where they are equal in all recordings, with constants
-where it never changed, and with `demi.some(...)` where it varied.  A state is written only where it explains
-an answer: that the same value was asked for before.  Otherwise all outcomes of a route are always possible.
-
-Not here: what a model means (`interpose/service_model.py`), documents (`openapi.py`), recordings
-(`__init__.py`).
+The model allows exactly what was observed and is checked against the service from then on, so it should
+be plain enough to correct by hand. A response field is copied from the request if they were equal in
+all recordings, written as a constant if it never changed, and as `demi.some(...)` if it varied. State
+is added only if a response depends on whether the same value was requested before.
 """
 
 from __future__ import annotations
@@ -34,9 +28,13 @@ OK = range(200, 300)
 
 @dataclass(slots=True)
 class RecordedAnswer:
-    """One that was seen.  request: values by name.  before: earlier requests of the route that succeeded.
+    """One observed request to a service and its response.
 
-    status: 0 until there is one.  heard: its caller got it, and its body is recorded.
+    Attributes:
+        request: The fields of the request body.
+        status: The response status; 0 until it is known.
+        heard: Whether the caller received the response, so that its body is recorded.
+        before: The earlier successful requests to the same route.
     """
 
     route: str
@@ -50,7 +48,13 @@ class RecordedAnswer:
 
 @dataclass(slots=True)
 class ModelRoute:
-    """name: as in `POST /pay/*`.  seen: answers in order.  documented: status -> an example of its body."""
+    """What is known about one route of a service.
+
+    Attributes:
+        name: The route, such as `POST /pay/*`.
+        documented: An example body for each documented status.
+        seen: The observed responses, in order.
+    """
 
     name: str
     documented: Mapping[int, Any] = field(default_factory=dict)
@@ -58,7 +62,7 @@ class ModelRoute:
 
 
 def learn(service: str, traces: Sequence[Trace], apis: Sequence[Api], sources: str) -> str:
-    """The text of a module with the model.  Raises UsageError where nothing is known of the service."""
+    """Return the source of a module with a model of `service`; raise UsageError if nothing is known of it."""
     routes = {name: ModelRoute(name, found) for api in apis for name, found in api.routes.items()}
     callees: set[str] = set()
     for trace in traces:
@@ -66,8 +70,8 @@ def learn(service: str, traces: Sequence[Trace], apis: Sequence[Api], sources: s
     if not routes:
         known = f"it has calls of {', '.join(sorted(callees))}" if callees else "it has no calls"
         raise UsageError(
-            f"no answer of {service!r} is known: {known}", where=sources,
-            remedy="--service names a node that is called",
+            f"no response of {service!r} was recorded: {known}", where=sources,
+            remedy="give --service the name of a node that receives calls",
         )  # fmt: skip
     found = sorted(routes.values(), key=lambda route: route.name.count("*"))  # `/me` before `/*`
     notes = [f"# left out: {' '.join(note.split())}" for api in apis for note in api.notes]
@@ -78,7 +82,7 @@ def learn(service: str, traces: Sequence[Trace], apis: Sequence[Api], sources: s
 
 
 def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[str]:
-    """Add the answers of the service in a trace; who is called there."""
+    """Add a service's responses in a trace to `routes`, and return all nodes that receive calls."""
     asked: dict[str, RecordedAnswer] = {}
     done: list[RecordedAnswer] = []
     callees = set()
@@ -111,7 +115,7 @@ def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[s
 
 
 def _answered(done: list[RecordedAnswer], answer: RecordedAnswer, status: int) -> None:
-    """The service has decided what it answers; the caller may hear it later, or never."""
+    """Record the status that the service chose for a request, whether or not the caller receives it."""
     if answer.status:
         return
     earlier = [one for one in done if one.route == answer.route and one.status in OK]
@@ -120,7 +124,7 @@ def _answered(done: list[RecordedAnswer], answer: RecordedAnswer, status: int) -
 
 
 def _route(routes: Mapping[str, ModelRoute], method: str, path: str) -> str:
-    """The documented route of a request, or one in which parts like `7` and `o-1f` may vary."""
+    """Return a request's documented route, or else its path with `*` for parts like `7` or `o-1f`."""
     for name in sorted(routes, key=lambda name: name.count("*")):
         known = "[^/]*".join(map(re.escape, name.split("*")))
         if re.fullmatch(known, f"{method} {path}"):
@@ -129,6 +133,7 @@ def _route(routes: Mapping[str, ModelRoute], method: str, path: str) -> str:
 
 
 def _values(entry: Entry) -> Mapping[str, Any]:
+    """Return the fields of a message's JSON body, or an empty dict."""
     body = entry.msg.get("body")
     return body if isinstance(body, dict) else {}
 
@@ -137,6 +142,7 @@ def _values(entry: Entry) -> Mapping[str, Any]:
 
 
 def _module(service: str, routes: Sequence[ModelRoute], sources: str) -> Iterator[str]:
+    """Yield the source lines of the model's module."""
     name = re.sub(r"\W", "_", service)
     if not name.isidentifier() or keyword.iskeyword(name) or name == "demi":
         name = f"service_{name}"
@@ -162,6 +168,7 @@ def _module(service: str, routes: Sequence[ModelRoute], sources: str) -> Iterato
 
 
 def _function(model: str, route: ModelRoute, key: str) -> Iterator[str]:
+    """Yield the source lines of the model's handler for one route; `key` is its state field, or ""."""
     words = route.name.lower().replace("*", "one")
     yield f"\n\n@{model}.answers({literal(route.name)})"
     yield f"def {re.sub(r'[^a-z0-9]+', '_', words).strip('_')}(state, request):"
@@ -178,7 +185,7 @@ def _function(model: str, route: ModelRoute, key: str) -> Iterator[str]:
 
 
 def _key(route: ModelRoute) -> str:
-    """The value of which it matters whether it was asked for before; "" where none explains the answers."""
+    """Return the request field whose repetition determines a route's status, or "" if there is none."""
     for name in sorted({name for one in route.seen for name in one.request}):
         statuses = {
             again: {one.status for one in route.seen if _again(one, name) == again}
@@ -191,13 +198,14 @@ def _key(route: ModelRoute) -> str:
 
 
 def _again(one: RecordedAnswer, name: str) -> bool:
+    """Return whether an earlier successful request had the same value for the field `name`."""
     return any(earlier.get(name) == one.request.get(name) for earlier in one.before)
 
 
 def _outcomes(
     route: ModelRoute, seen: Sequence[RecordedAnswer], state: str, indent: int
 ) -> Iterator[str]:
-    """A line for each status, those that were seen most first."""
+    """Yield a `yield` statement for each status of a route, the most frequent first."""
     counts = {one.status: sum(one.status == other.status for other in seen) for one in seen}
     for status, count in sorted(counts.items(), key=lambda item: (-item[1], item[0])):
         body = _body([one for one in seen if one.status == status])
@@ -213,7 +221,7 @@ def _outcomes(
 
 
 def _body(alike: Sequence[RecordedAnswer]) -> str:
-    """The body of answers with one status, with what comes from the request."""
+    """Return the Python expression for the body of responses that have the same status."""
     heard = [one for one in alike if one.heard]
     bodies = [one.body for one in heard]
     if bodies and all(
@@ -228,6 +236,7 @@ def _body(alike: Sequence[RecordedAnswer]) -> str:
 
 
 def _value(name: str, alike: Sequence[RecordedAnswer]) -> str:
+    """Return the expression for one response field: a request field, a constant, or `demi.some(...)`."""
     values = [one.body[name] for one in alike]
     asked = {asked for one in alike for asked in one.request}
     for given in sorted(asked, key=lambda one: (one != name, one)):

@@ -1,18 +1,12 @@
-"""A target made from a recording: its services, their routes, and the calls that each route makes.
+"""Generate a runnable target from a recording's services, routes and calls.
 
-A tree of calls says of each route which others it calls, in which order, and, where contents
-were recorded, what is said; that is a program whose every handler is still to be thought through, and which
-runs at once.
+The call tree shows which routes each route calls, in which order, and with which content. A call that
+repeats a failed one is written as a retry, and calls that failed in the recording fail more often in
+the search.
 
-A call that follows the same one, which had failed, is a retry, and is written as one.
-
-A call that failed there fails more often in a hunt, which so looks near what happened.
-
-The property that it begins with is what a recording can say: no request causes more calls than it did there,
-where a call and its retries are one.  A retry may arrive only if the call before it did not.  So a retry of
-what was carried out, and whose answer was lost, is found at once, also in the recording itself.
-
-Not here: state, and what an answer depends on.
+The target starts with one property: no request causes more calls than it did in the recording, counting
+a call and its retries as one. A retry of a call that was executed but whose response was lost is
+therefore found at once. The generated handlers have no state.
 """
 
 from __future__ import annotations
@@ -34,7 +28,7 @@ _NOT_SAID = ("call", "method", "path", "status", "headers")
 
 @dataclass(slots=True)
 class Made:
-    """A call that a handler makes.  tries: how often, until one is answered."""
+    """A call that a generated handler makes; `tries` is the number of attempts until it succeeds."""
 
     service: str
     method: str
@@ -44,14 +38,19 @@ class Made:
 
     @property
     def route(self) -> tuple[str, str]:
+        """The (service, `METHOD /path`) that the call goes to."""
         return self.service, f"{self.method} {self.path}"
 
 
 @dataclass(slots=True)
 class Route:
-    """calls: those that one request made, in their order.
+    """One route of a service in a recording.
 
-    answer: one that was given.  most: callee's route -> the most calls of it that one request made.
+    Attributes:
+        body: An example request body.
+        answer: An example response body.
+        calls: The calls that one request made, in order.
+        most: For each route that it calls, the most calls that one request made.
     """
 
     service: str
@@ -64,31 +63,37 @@ class Route:
 
     @property
     def name(self) -> str:
+        """The route as `METHOD /path`."""
         return f"{self.method} {self.path}"
 
     @property
     def function(self) -> str:
+        """The name of the route's handler in the generated code."""
         words = re.sub(r"[^A-Za-z0-9]+", "_", f"{self.method.lower()}{self.path}").strip("_")
         return words or "root"
 
 
 def literal(text: str) -> str:
-    """A text of a recording as Python: whatever it says, it stays a text."""
+    """Return untrusted text as a Python string literal, in double quotes if possible."""
     written = repr(text)
     return written if '"' in written else f'"{written[1:-1]}"'
 
 
 def remark(text: str) -> str:
+    """Make untrusted text safe for a one-line comment or docstring."""
     return " ".join(text.split()).replace("\\", "/").replace('"', "'")
 
 
 FAILED = "500"
 Asked = tuple[str, str, str, str, Any]
-"""Caller, service, method, path, content."""
+"""A recorded request: (caller, service, method, path, body)."""
 
 
 def skeleton(trace: Trace, file: str, source: str) -> str:
-    """The text of `file`.  source: the recording.  Raises UsageError where it has no calls."""
+    """Return the source of the target `file` for a trace imported from `source`.
+
+    Raises UsageError if the trace has no calls.
+    """
     asked, answers = _calls(trace)
     if not asked:
         raise UsageError(
@@ -104,7 +109,7 @@ def skeleton(trace: Trace, file: str, source: str) -> str:
 
 
 def _calls(trace: Trace) -> tuple[dict[str, Asked], dict[str, Any]]:
-    """Id of a call -> who asked whom for what; and -> its answer, unless it failed."""
+    """Return the requests of a trace by call id, and the response bodies of those that succeeded."""
     asked: dict[str, Asked] = {}
     answers: dict[str, Any] = {}
     for entry in trace:
@@ -121,7 +126,7 @@ def _calls(trace: Trace) -> tuple[dict[str, Asked], dict[str, Any]]:
 
 
 def _place(label: str) -> tuple[str, str]:
-    """Method and path; what varies in a path has a name."""
+    """Return the (method, path) of a call's label, with placeholders for the variable path parts."""
     match = _HTTP.match(label)
     method, path = match.groups() if match else ("POST", "/" + re.sub(r"\W+", "_", label))
     parts = path.split("/")
@@ -131,12 +136,13 @@ def _place(label: str) -> tuple[str, str]:
 
 
 def _said(entry: Entry) -> Any:
-    """The content of a message, where it was recorded."""
+    """Return the recorded body of a message, or None."""
     said = {key: value for key, value in entry.msg.items() if key not in _NOT_SAID}
     return said.get("body", said.get("data", said or None))
 
 
 def _routes(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[tuple[str, str], Route]:
+    """Summarize the recorded calls as one `Route` per (service, route)."""
     routes: dict[tuple[str, str], Route] = {}
     children = _children(asked, answers)
     for call, (_, service, method, path, body) in asked.items():
@@ -152,7 +158,7 @@ def _routes(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[tupl
 
 
 def _children(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[str, list[Made]]:
-    """Id of a call -> the calls that it made, in their order; retries are put together."""
+    """Return the calls that each call made, in order, with retries merged."""
     children: dict[str, list[Made]] = {}
     failed: set[str] = set()  # calls of which the last call so far has failed
     for call in sorted(asked, key=_place_of):
@@ -170,7 +176,7 @@ def _children(asked: Mapping[str, Asked], answers: Mapping[str, Any]) -> dict[st
 
 
 def _place_of(call: str) -> tuple[str, tuple[int, ...]]:
-    """Its place in the tree; siblings are in the order in which they were made."""
+    """Return the sort key of a call id, which orders siblings as they were made."""
     name, *numbers = call.split("/")
     return name, tuple(map(int, numbers))
 
@@ -183,7 +189,7 @@ def _text(
     file: str,
     source: str,
 ) -> Iterator[str]:
-    """failed: caller and service of calls that had no good answer; the hunt looks there first."""
+    """Yield the source lines of the target; `failed` has the (caller, service) pairs of failed calls."""
     yield _HEAD.format(source=remark(source), file=remark(file))
     for service in services:
         mine = [route for route in routes.values() if route.service == service]
@@ -219,11 +225,13 @@ def _text(
 
 
 def _class(service: str) -> str:
+    """Return the class name for a service."""
     name = "".join(word.capitalize() for word in re.split(r"[^A-Za-z0-9]+", service))
     return name if name.isidentifier() else f"Service{name}"
 
 
 def _handler(route: Route) -> Iterator[str]:
+    """Yield the source lines of a route's handler."""
     yield f"    async def {route.function}(self, request):"
     if route.body is not None:
         yield f"        # asked with {route.body!r}"[:100]
@@ -235,15 +243,17 @@ def _handler(route: Route) -> Iterator[str]:
 
 
 def _any(route: str) -> str:
-    """A route as properties of calls name it."""
+    """Replace the path placeholders of a route with `*`, as properties of calls write them."""
     return re.sub(r"\{\w+\}", "*", route)
 
 
 def _filled(path: str) -> str:
+    """Replace the placeholders of a path with the example value 1."""
     return re.sub(r"\{\w+\}", "1", path)
 
 
 def _inputs(routes: Mapping[tuple[str, str], Route], clients: list[str]) -> Iterator[str]:
+    """Yield the source lines of one input for each route that no other route calls."""
     called = {key for route in routes.values() for key in route.most}
     for key, route in routes.items():
         if key not in called:

@@ -1,11 +1,11 @@
-"""Spans of distributed tracing as messages between services.
+"""Convert distributed-tracing spans to messages between services.
 
-A span whose parent belongs to another service is a request that arrived, and its end is the
-answer; so the tree of spans is the tree of calls that demi shows of services that it runs itself.
+A span whose parent belongs to another service is a request that arrived, and its end is the response,
+so the span tree becomes demi's call tree.
 
-Clocks of machines differ.  A request that seems to arrive before it was sent is moved into the span of its
-caller, with everything below it, as Jaeger's clock-skew adjuster does: the time on the way is taken to be the
-same in both directions.  Not here: the files (`json_formats.py`).
+Clocks differ between machines. A request that seems to arrive before it was sent is moved, with all its
+descendants, into its caller's span, assuming equal latency in both directions as Jaeger's clock-skew
+adjuster does.
 """
 
 from __future__ import annotations
@@ -32,10 +32,19 @@ MS = 1_000_000  # nanoseconds
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """key: (trace, span).  parent: the same of its parent, None for a root.  start, end: nanoseconds.
+    """One span of a distributed trace.
 
-    failed: it ended in an error.  said: its events, as lines.  where: its place in the file.
-    asked, answered: `{"body": ...}` of the request and its answer, where that was recorded.
+    Attributes:
+        key: Its (trace id, span id).
+        parent: Its parent's key, or None for a root.
+        start: Its start in nanoseconds.
+        end: Its end in nanoseconds.
+        where: Its location in the file, for notes.
+        facts: Its attributes.
+        failed: Whether it ended in an error.
+        said: Its events, as log lines.
+        asked: `{"body": ...}` of the request, if recorded.
+        answered: `{"body": ...}` of the response, if recorded.
     """
 
     key: tuple[str, str]
@@ -53,18 +62,18 @@ class Span:
     answered: Mapping[str, Any] = field(default_factory=dict)
 
     def fact(self, names: Iterable[str]) -> str:
-        """The first of these attributes that it has."""
+        """Return the value of the first of these attributes that the span has, or ""."""
         return next((str(self.facts[name]) for name in names if self.facts.get(name)), "")
 
     @property
     def label(self) -> str:
-        """`POST /buy`, or its name."""
+        """The span's HTTP method and path, such as `POST /buy`, or else its name."""
         method, path = self.fact(_METHOD), self.fact(_PATH)
         return f"{method} {path}" if method and path else self.name
 
     @property
     def status(self) -> str:
-        """How it ended, as HTTP says it; where it did not speak HTTP, 200 or 500; "" without an answer."""
+        """The span's HTTP status; 200 or 500 for a span that is not HTTP, and "" if there was no response."""
         told = self.fact(_STATUS)
         if len(told) == 3 and told.isdecimal():
             return told
@@ -73,7 +82,9 @@ class Span:
         return "200"
 
     def status_for(self, caller: Span | None) -> str:
-        """The same as its caller saw it: an answer may be lost on its way, or another one come instead."""
+        """Return the status as the calling span saw it, which differs if the response was lost or
+        replaced.
+        """
         if caller is None or caller.kind != CLIENT:
             return self.status
         if caller.fact(_STATUS):
@@ -83,7 +94,13 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class _Happening:
-    """when: sorts them.  within: the sender's call.  inside: that in which the node then is."""
+    """An event derived from a span.
+
+    Attributes:
+        when: Its sort key.
+        within: The call that its sender was working on.
+        inside: The call that its node works on afterwards.
+    """
 
     when: tuple[int, ...]
     seen: SeenMessage
@@ -92,6 +109,7 @@ class _Happening:
 
 
 def messages(spans: Sequence[Span], notes: Notes) -> ImportedRecording:
+    """Convert spans to a recording of requests and responses, in order of time."""
     happened = sorted(_Tree(spans, notes).walk(), key=lambda one: one.when)
     last: dict[tuple[str, str], int] = {}
     events: list[SeenMessage] = []
@@ -104,7 +122,12 @@ def messages(spans: Sequence[Span], notes: Notes) -> ImportedRecording:
 
 @dataclass(frozen=True, slots=True)
 class _Visit:
-    """A span to look at.  call: in which its parent was.  shift: by how much its parent was moved."""
+    """A span that is waiting to be visited.
+
+    Attributes:
+        call: The id of the call that its parent belongs to.
+        shift: The clock correction applied to its parent.
+    """
 
     span: Span
     parent: Span | None
@@ -113,14 +136,14 @@ class _Visit:
 
 
 class _Tree:
-    """Spans by parent; each is looked at after its parent, and answered after its children."""
+    """The spans arranged by parent; each is visited after its parent and answered after its children."""
 
     def __init__(self, spans: Sequence[Span], notes: Notes) -> None:
         self._notes = notes
         self._known = {span.key: span for span in spans}
         if len(self._known) < len(spans):
             twice = len(spans) - len(self._known)
-            notes.add(f"{twice} spans are there twice; the last of each counts")
+            notes.add(f"{twice} spans appear twice; the last copy of each is used")
         self._children: dict[tuple[str, str] | None, list[Span]] = {}
         for span in self._known.values():
             parent = span.parent
@@ -134,7 +157,7 @@ class _Tree:
         self._order = 0
 
     def walk(self) -> Iterator[_Happening]:
-        """What happened, in no order."""
+        """Yield the events of all spans, unsorted."""
         waiting: list[_Visit | _Happening] = [
             _Visit(span, None, "", 0) for span in reversed(self._children.get(None, []))
         ]
@@ -159,15 +182,15 @@ class _Tree:
             waiting += [_Visit(child, span, call, shift) for child in below]
         if visited < len(self._known):
             left = len(self._known) - visited
-            self._notes.add(f"{left} spans are their own ancestors, and left out")
+            self._notes.add(f"{left} spans are their own ancestors and are left out")
 
     @staticmethod
     def _arrives(one: _Visit) -> bool:
-        """Is it a request of another service?"""
+        """Return whether a span is a request from another service."""
         return one.parent is not None and one.parent.service != one.span.service
 
     def _shift(self, one: _Visit) -> int:
-        """By how much the clock of the callee has to be moved, so that it lies within its caller."""
+        """Return the clock correction that places a callee's span inside its caller's."""
         span, parent = one.span, one.parent
         assert parent is not None
         start, end = parent.start + one.shift, parent.end + one.shift
@@ -182,7 +205,7 @@ class _Tree:
         return moved
 
     def _happenings(self, one: _Visit, shift: int) -> Iterator[_Happening]:
-        """The request and the answer that a span is, or one event of its service."""
+        """Yield the events for one span: a request and its response, or a single local event."""
         span, parent = one.span, one.parent
         start, end = span.start + shift, span.end + shift
         if end < start:
@@ -200,12 +223,13 @@ class _Tree:
             yield _Happening((start, 1, self._order), seen, one.call, one.call)
 
     def _is_answered(self, span: Span) -> bool:
-        """Did the other end record it as well?"""
+        """Return whether the called service also recorded a span for this call."""
         return any(child.service != span.service for child in self._children.get(span.key, []))
 
     def _call(
         self, one: _Visit, caller: str, callee: str, start: int, end: int
     ) -> Iterator[_Happening]:
+        """Yield the request event of a call, and its response event if there was one."""
         above = one.call or caller
         self._calls[above] = number = self._calls.get(above, 0) + 1
         call, span = f"{above}/{number}", one.span

@@ -40,6 +40,7 @@ def convert_swagger(document: _Object) -> dict[str, Any]:
 
 
 def _operation(document: _Object, item: _Object, operation: _Object) -> dict[str, Any]:
+    """Convert a Swagger 2.0 operation, turning body and form parameters into a request body."""
     converted = {**operation, "parameters": []}
     consumes = operation.get("consumes") or document.get("consumes") or ["application/json"]
     fields, required = {}, []
@@ -75,6 +76,7 @@ def _operation(document: _Object, item: _Object, operation: _Object) -> dict[str
 
 
 def _scheme(definition: _Object) -> _Object:
+    """Convert a Swagger 2.0 security definition to an OpenAPI 3 security scheme."""
     if definition.get("type") == "basic":
         return {"type": "http", "scheme": "basic"}
     if definition.get("type") == "oauth2":

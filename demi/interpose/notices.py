@@ -26,14 +26,14 @@ _COMPUTES = {
     "scipy",
 }
 
-"""Compiled packages that are demi's own, or talk to nobody."""
+"""Compiled packages that demi itself uses or that never communicate."""
 
 
 _stat = os.stat  # the real one
 
 
 def native_threads() -> int:
-    """How many threads of this process run no Python: compiled code has started them.  0 outside of Linux."""
+    """Return the number of threads in this process that compiled code started; 0 outside Linux."""
     try:
         return _stat("/proc/self/task").st_nlink - 2 - len(sys._current_frames())
     except OSError:  # no Linux
@@ -41,7 +41,7 @@ def native_threads() -> int:
 
 
 def compiled_packages() -> list[str]:
-    """The imported packages of others that have compiled modules, sorted."""
+    """Return the sorted names of the imported third-party packages that have compiled modules."""
     found = {
         name.partition(".")[0]
         for name, module in tuple(sys.modules.items())
@@ -51,10 +51,9 @@ def compiled_packages() -> list[str]:
 
 
 class Notices:
-    """Texts, each once, in the order in which they came up.
+    """A list of distinct warnings, in the order they occurred.
 
-    Threads that compiled code has started since are told of, too: no substitute and no audit sees what they
-    do.
+    It also warns about threads that compiled code starts, because demi cannot see what they do.
     """
 
     def __init__(self) -> None:
@@ -66,7 +65,7 @@ class Notices:
         self._native = native_threads()
 
     def add(self, *texts: str) -> None:
-        """Tell something, unless it was told or too much was."""
+        """Add warnings, skipping duplicates and anything beyond NOTICES_MAX."""
         for text in texts:
             if len(self._texts) < NOTICES_MAX:
                 self._texts[text] = None
@@ -76,9 +75,10 @@ class Notices:
         self._listed.setdefault(heading, {}).setdefault(item, False)
 
     def look(self, start: str = "") -> None:
-        """Has compiled code started threads?  Asked within runs, as some end with what the program did.
+        """Check during a run whether compiled code has started threads, which may end before the run does.
 
-        start: the node that has started; else an input has come.  Starts are alike, so ever fewer count.
+        `start` names a node that has just started, and is empty after an input. To save time, the check
+        is made less often as it is repeated.
         """
         imported = len(sys.modules)
         if imported > self._modules:
@@ -90,16 +90,17 @@ class Notices:
                 self._compare()
 
     def _compare(self) -> None:
+        """Add a warning if the number of threads started by compiled code has grown."""
         native = native_threads()
         if native > self._native and (packages := compiled_packages()):
             self.add(
-                f"compiled code ({', '.join(packages[:3])}) has started threads of its own: what they do,"
-                " such as connecting to a real server, is no part of the runs"
+                f"compiled code ({','.join(packages[:3])}) has started its own threads; demi "
+                "does not control what they do, such as connecting to a real server"
             )
         self._native = native
 
     def take(self) -> tuple[str, ...]:
-        """What came up since the last time."""
+        """Return the warnings added since the last call."""
         self._compare()
         for heading, items in self._listed.items():
             if not all(items.values()):
@@ -120,6 +121,6 @@ def add_notice(world: object, text: str) -> None:
 
 
 def take_notices(world: object) -> Sequence[str]:
-    """What came up in a world since the last time; most never say anything."""
+    """Return a world's new warnings since the last call; empty if it collects none."""
     found = getattr(world, "notices", None)
     return found.take() if isinstance(found, Notices) else ()

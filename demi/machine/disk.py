@@ -1,14 +1,14 @@
-"""The disk of a host: files in memory, their locks, and what a crash of each kind leaves of them.
+"""Simulate a node's disk in memory: files, locks, and what survives each kind of crash.
 
-Durability is a difference between two states, what was written and what was synced, so a
-file keeps its synced content and the writes since, and a power loss is "take the first", a torn write "take
-the first and a part of the second".
+Each file keeps its synced content and the writes made since. The kinds of crash are:
 
-process: every write is kept, as the page cache does.  power: what was synced is kept, file by file; a name
-is kept once its file or its directory was synced.  torn: power, and of each file a drawn prefix of the
-writes since.
+    process  every write survives, as in the page cache
+    power    only synced content survives; a name survives once its file or
+             directory was synced
+    torn     like power, plus a random prefix of each file's unsynced writes
 
-Not here: the functions that programs call (`interpose/files.py`), real files (`synced.py`).
+`interpose/python/filesystem.py` has the functions that programs call, and `synced.py` does the same job
+for real files.
 """
 
 from __future__ import annotations
@@ -25,14 +25,19 @@ CRASHES = {"power_loss": "power", "torn_write": "torn"}  # inputs that are crash
 
 
 class Write(NamedTuple):
-    """One write since the last sync; `data` None cuts the file at `at`."""
+    """One write since the last sync; if `data` is None, it truncates the file at offset `at`."""
 
     at: int
     data: bytes | None
 
 
 class FileLock:
-    """A lock of a file (`flock`).  holders: open files; watch: calls that wake who waits for it."""
+    """The `flock` lock of a file.
+
+    Attributes:
+        holders: The open files that hold it.
+        watch: Callbacks that wake the threads waiting for it.
+    """
 
     __slots__ = ("exclusive", "holders", "watch")
 
@@ -42,7 +47,10 @@ class FileLock:
         self.watch: list[Callable[[], None]] = []
 
     def take(self, holder: Any, exclusive: bool) -> bool:
-        """Does an open file get it?  One that has it of the other kind gives that up first (flock(2))."""
+        """Try to lock for an open file, and return whether that succeeded.
+
+        As in flock(2), converting between shared and exclusive first releases the lock.
+        """
         if holder in self.holders and exclusive == self.exclusive:
             return True
         self.leave(holder)
@@ -52,7 +60,7 @@ class FileLock:
         return True
 
     def leave(self, holder: Any) -> None:
-        """An open file has it no more; who waits may ask again."""
+        """Release the lock held by an open file, and wake the waiters."""
         if holder in self.holders:
             self.holders.remove(holder)
             for wake in [*self.watch]:
@@ -60,10 +68,13 @@ class FileLock:
 
 
 class File:
-    """The content of one file.  since: writes after the last sync.
+    """The content of one simulated file.
 
-    number: which of its disk it is, as an inode has one.  changed: when it was written, in seconds since
-    1970.  lock: who has locked it.
+    Attributes:
+        since: The writes since the last sync.
+        number: Its inode number on its disk.
+        changed: Its modification time, in seconds since 1970.
+        lock: Its `flock` lock.
     """
 
     __slots__ = ("changed", "data", "lock", "number", "since", "synced")
@@ -76,28 +87,29 @@ class File:
         self.lock = FileLock()
 
     def write(self, at: int, data: bytes) -> None:
-        """Put bytes at a place, filling a gap with zeros."""
+        """Write bytes at an offset, filling any gap with zeros."""
         _apply(self.data, Write(at, data))
         self.since.append(Write(at, data))
 
     def cut(self, size: int) -> None:
+        """Truncate or extend the file to `size` bytes."""
         if size != len(self.data):
             _apply(self.data, Write(size, None))
             self.since.append(Write(size, None))
 
     def sync(self) -> None:
-        """What was written lasts: a log that grows costs no copy of itself."""
+        """Make all writes durable, by applying them to the synced content instead of copying the file."""
         for write in self.since:
             _apply(self.synced, write)
         self.since.clear()
 
     def begin(self, data: bytes | bytearray) -> None:
-        """This is what it has, and what lasts."""
+        """Set both the current and the synced content to `data`."""
         self.data, self.synced = bytearray(data), bytearray(data)
         self.since.clear()
 
     def lose(self, kept: int, torn: int) -> None:
-        """Back to the last sync, and `kept` writes after it, of the last of them `torn` bytes."""
+        """Revert to the synced content plus the first `kept` writes, the last of them cut to `torn` bytes."""
         data = bytearray(self.synced)
         for number, write in enumerate(self.since[:kept]):
             last = number == kept - 1 and write.data is not None
@@ -109,6 +121,7 @@ class File:
 
 
 def _apply(data: bytearray, write: Write) -> None:
+    """Apply a write or truncation to a buffer in place."""
     if write.data is None:
         del data[write.at :]
         data.extend(bytes(write.at - len(data)))
@@ -119,15 +132,18 @@ def _apply(data: bytearray, write: Write) -> None:
 
 FILE, FOLDER = "file", "folder"
 SHARED = "/tmp", "/var/tmp", "/dev/shm", "/run"
-"""Folders of this machine that a node finds empty, as anybody writes there."""
+"""The real temporary folders, which a node sees as empty because any process may write to them."""
 _real_stat, _real_open, _real_list = os.stat, io.open, os.listdir
 
 
 class Disk:
-    """Names and files, above those of this machine, which are read and never changed.
+    """A node's in-memory file system, overlaid on the real one, which is read but never changed.
 
-    durable: the names that a power loss leaves.  hidden: names of this machine that the node does not see any
-    more, as it has removed, renamed or changed what they named.  now(): seconds since 1970.
+    Attributes:
+        durable: The files, by name, that survive a power loss.
+        hidden: The real paths that the node no longer sees, because it removed, renamed or changed
+            them.
+        now: Returns the time in seconds since 1970.
     """
 
     def __init__(self, now: Callable[[], float] = float) -> None:
@@ -141,16 +157,17 @@ class Disk:
 
     @cached_property
     def _here(self) -> str:
+        """The current working directory, with a trailing slash."""
         return os.getcwd() + "/"
 
     def create(self, path: str) -> File:
-        """A new empty file under a name."""
+        """Create an empty file at `path`."""
         self._made += 1
         made = self.files[path] = File(self._made, self.now())
         return made
 
     def kind(self, path: str) -> str:
-        """FILE, FOLDER, or nothing."""
+        """Return FILE or FOLDER for what exists at `path`, or "" if nothing does."""
         if path in self.files:
             return FILE
         if path in self.dirs:
@@ -160,7 +177,7 @@ class Disk:
         return FOLDER if stat.S_ISDIR(_real_stat(path).st_mode) else FILE
 
     def is_real(self, path: str) -> bool:
-        """Does the node see what this machine has under a name?"""
+        """Return whether `path` exists on the real disk and is still visible to the node."""
         if self.hidden and any(path == one or path.startswith(f"{one}/") for one in self.hidden):
             return False
         try:
@@ -170,14 +187,14 @@ class Disk:
         return True
 
     def find(self, path: str) -> str:
-        """The kind of what has a name.  Raises the error of a name that nothing has."""
+        """Return FILE or FOLDER for `path`; raise ENOENT or ENOTDIR if it does not exist."""
         if found := self.kind(path):
             return found
         self.check_folder(path)
         raise failed(errno.ENOENT, path)
 
     def check_folder(self, path: str) -> None:
-        """Raises the error of a name whose folder is none."""
+        """Raise ENOENT or ENOTDIR unless the parent of `path` is an existing folder."""
         above = os.path.dirname(path)
         kind = self.kind(above)
         if kind == FILE:
@@ -188,7 +205,7 @@ class Disk:
             raise failed(errno.ENOENT, path)
 
     def own(self, path: str) -> File:
-        """The file of a name, to be changed: a copy of one of this machine."""
+        """Return the in-memory file at `path` for writing, first copying it from the real disk if needed."""
         found = self.files.get(path)
         if found is None:
             found = self.create(path)
@@ -202,7 +219,7 @@ class Disk:
         return found
 
     def own_tree(self, path: str) -> None:
-        """The same for a folder with all that is in it."""
+        """Copy a real folder and everything in it into memory."""
         if path in self.dirs and not self.is_real(path):
             return
         for name in self.names(path):
@@ -215,7 +232,7 @@ class Disk:
         self.hidden.add(path)
 
     def names(self, path: str) -> list[str]:
-        """What is in a folder, in order."""
+        """Return the sorted names in a folder."""
         inside = path.rstrip("/") + "/"
         known = [*self.files, *self.dirs]
         found = {one[len(inside) :].split("/")[0] for one in known if one.startswith(inside)}
@@ -225,12 +242,12 @@ class Disk:
         return sorted(found - {""})
 
     def remove(self, path: str) -> None:
-        """A name is gone; a power loss may bring it back."""
+        """Remove a file; a power loss before the next sync may bring it back."""
         self.own(path)
         del self.files[path]
 
     def move(self, path: str, to: str) -> None:
-        """A file or folder has another name."""
+        """Rename a file or folder."""
         if self.kind(path) == FILE:
             moved = self.own(path)
             del self.files[path]
@@ -245,7 +262,7 @@ class Disk:
             self.dirs.add(to + name[len(path) :])
 
     def sync(self, file: File) -> None:
-        """fsync of a file: its content, and the names it has."""
+        """Make a file's content and its current names durable (`fsync`)."""
         file.sync()
         for name, other in tuple(self.durable.items()):
             if other is file and self.files.get(name) is not file:
@@ -255,7 +272,7 @@ class Disk:
                 self.durable[name] = file
 
     def sync_dir(self, path: str) -> None:
-        """fsync of a directory: its names."""
+        """Make the names in a directory durable (`fsync` of a directory)."""
         inside = path.rstrip("/") + "/"
         for name in [n for n in self.durable if n.startswith(inside) and n not in self.files]:
             del self.durable[name]
@@ -264,11 +281,11 @@ class Disk:
                 self.durable[name] = file
 
     def _order(self, name: str) -> str:
-        """By what names are sorted: the same, wherever the run is made."""
+        """Return a sort key for a path that does not depend on the working directory."""
         return "/" + name[len(self._here) :] if name.startswith(self._here) else name
 
     def crash(self, mode: str, draw: Callable[[int], int]) -> None:
-        """What is left after a crash.  draw(n): a number in 0..n-1."""
+        """Apply a crash of kind `process`, `power` or `torn`; `draw(n)` returns a random number below n."""
         for file in self.files.values():
             file.lock = FileLock()  # whoever had it is gone
         if mode == "process":
@@ -285,9 +302,9 @@ class Disk:
         self.durable = dict(self.files)
 
     def save(self, folder: str) -> None:
-        """Write the files that the node has written into a folder of this machine.
+        """Copy the files that the node has written into a real folder.
 
-        Those of the folder in which it runs come to the top, others under their whole names.
+        Files below the working directory keep their relative path, and others their full path.
         """
         for name, file in sorted(self.files.items()):
             place = os.path.join(folder, name.removeprefix(self._here).lstrip("/"))
@@ -296,27 +313,30 @@ class Disk:
                 copy.write(file.data)
 
     def text(self) -> str:
-        """All of it, for digests."""
+        """Return the names and contents of all files as text, for state digests."""
         return repr(sorted((self._order(n), bytes(file.data)) for n, file in self.files.items()))
 
 
 def failed(code: int, *names: str) -> OSError:
-    """The error of a system call."""
+    """Return the OSError that a system call raises for an errno and up to two paths."""
     return OSError(code, os.strerror(code), *names[:1], *((None, names[1]) if names[1:] else ()))
 
 
 FIRST_FD = 1_000_000
 OPEN_FILES: dict[int, tuple[Disk, Any]] = {}
-"""Our descriptors: a raw file, the path of a directory, or None once it is closed."""
+"""The simulated descriptors: each maps to its disk and a raw file, a directory path, or None once closed."""
 
 
 def forget_descriptors() -> None:
-    """A new run: no descriptor of the last one is open."""
+    """Discard all simulated descriptors at the start of a new run."""
     OPEN_FILES.clear()
 
 
 def behind(fd: int) -> tuple[Disk | None, Any]:
-    """What a descriptor stands for; nothing for one that is not ours.  Raises OSError where it is closed."""
+    """Return the (disk, open file) of a simulated descriptor, or (None, None) for a real one.
+
+    Raises EBADF if it has been closed.
+    """
     disk, thing = OPEN_FILES.get(fd, (None, None))
     if disk is not None and thing is None:
         raise failed(errno.EBADF)
@@ -324,15 +344,19 @@ def behind(fd: int) -> tuple[Disk | None, Any]:
 
 
 def new_descriptor(disk: Disk, thing: Any) -> int:
+    """Allocate a simulated descriptor for an open file or folder."""
     fd = FIRST_FD + len(OPEN_FILES)
     OPEN_FILES[fd] = (disk, thing)
     return fd
 
 
 class OpenFile:
-    """What the copies of a descriptor share.  at: the position.  descriptors: how many are open.
+    """The state that duplicates of a descriptor share (an open file description).
 
-    lock: that of the file or folder, which it may have.
+    Attributes:
+        at: The file position.
+        descriptors: The number of open descriptors.
+        lock: The `flock` lock of its file or folder.
     """
 
     __slots__ = ("at", "descriptors", "lock")
@@ -341,20 +365,20 @@ class OpenFile:
         self.lock, self.at, self.descriptors = lock, at, 0
 
     def closed_once(self) -> None:
-        """A descriptor is closed; the lock goes with the last one."""
+        """Count one descriptor as closed, and release the lock with the last one."""
         self.descriptors -= 1
         if not self.descriptors:
             self.lock.leave(self)
 
 
 class OpenFolder(str):
-    """The path behind a descriptor of a directory."""
+    """The path of an open directory, with its open file description."""
 
     opened: OpenFile
 
 
 def open_folder(disk: Disk, name: str, opened: OpenFile | None = None) -> int:
-    """A new descriptor.  opened: that of another one, of which it is a copy."""
+    """Return a new descriptor for a folder; pass `opened` to duplicate an existing one."""
     folder = OpenFolder(name)
     folder.opened = opened or OpenFile(disk.locks.setdefault(name, FileLock()))
     folder.opened.descriptors += 1
@@ -362,9 +386,10 @@ def open_folder(disk: Disk, name: str, opened: OpenFile | None = None) -> int:
 
 
 class Raw(io.RawIOBase):
-    """A descriptor of a file on a host's disk, without a buffer.
+    """An unbuffered file object for a file on a simulated disk.
 
-    opened: that of another one, of which it is a copy.  fd: it is no new one, and closing it closes nothing.
+    Pass `opened` to share the position of another descriptor. If `fd` is given, that descriptor is
+    borrowed and closing this object does not close it.
     """
 
     def __init__(
@@ -387,12 +412,15 @@ class Raw(io.RawIOBase):
         return self._fd
 
     def copy(self, *, own: bool) -> Raw:
-        """The same open file.  own: under a new descriptor (`dup`); else under this one (`closefd=False`)."""
+        """Return a file object for the same open file.
+
+        With `own` it has a new descriptor (`dup`); otherwise it borrows this one (`closefd=False`).
+        """
         mode, fd = self.mode.replace("b", ""), -1 if own else self._fd
         return Raw(self.disk, self.name, self.file, mode, self.opened, fd)
 
     def release(self) -> None:
-        """Its descriptor is closed."""
+        """Close the descriptor, if this object owns it."""
         if self._counts:
             self._counts = False
             self.opened.closed_once()
@@ -455,7 +483,7 @@ class Raw(io.RawIOBase):
 def buffered(
     raw: io.RawIOBase, mode: str, buffering: int, encoding: Any, errors: Any, newline: Any
 ) -> Any:
-    """The file object that `open` returns for an open file."""
+    """Wrap a raw file in the buffering and text layers that `open` uses for these arguments."""
     if buffering == 0:
         return raw
     if "+" in mode:
@@ -478,7 +506,7 @@ FLAGS = {
 
 
 def prepared(disk: Disk, name: str, mode: str) -> File:
-    """The file to open for a mode that may write: made, emptied, or as it is."""
+    """Return the file to open in a writing mode, creating or truncating it as the mode requires."""
     kind = disk.kind(name)
     if kind and "x" in mode:
         raise failed(errno.EEXIST, name)

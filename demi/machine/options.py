@@ -1,8 +1,8 @@
-"""The options of sockets that the simulated machine does not have, though a program would see what they do.
+"""List the socket options that are not simulated although programs would notice their effect.
 
-Most options tune a kernel or a network card, and are kept without an effect; those here change
-which bytes a program gets, so a program that believes to have them would go wrong.  Not here: IP_PKTINFO and
-IPV6_RECVPKTINFO, by which servers of DNS (Consul) ask at which address a datagram came: a node has only one.
+Most options only tune the kernel or network card and are accepted without effect. The ones here change
+which bytes a program receives, so they must be refused. IP_PKTINFO and IPV6_RECVPKTINFO are accepted,
+because a node has only one address.
 
 Sources: socket(7), ip(7), ipv6(7), tcp(7), udp(7), RFC 3542.
 """
@@ -35,10 +35,10 @@ _ABSENT = {
 ABSENT = {
     (level, option): name for level, names in _ABSENT.items() for option, name in names.items()
 }
-"""Their names, by level and option."""
+"""The names of the unsupported options, by (level, option)."""
 
 
 def absent(level: int, option: int, value: bytes | int | None) -> str:
-    """The name of an option that a program switches on and the machine does not have; else empty."""
+    """Return the option's name if it is unsupported and `value` enables it, else ""."""
     name = ABSENT.get((level, option), "")
     return name if name and (any(value) if isinstance(value, bytes) else value) else ""

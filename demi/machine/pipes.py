@@ -1,10 +1,10 @@
-"""Pipes, with names or without, whose calls never wait.
+"""Simulate anonymous and named pipes with non-blocking calls.
 
-What a pipe takes is 16 pages and no number of bytes: a small write goes into the last page if
-it fits there whole, and else takes a new one, so many small writes fill it sooner.
+As in Linux, a pipe's capacity is 16 pages, not a number of bytes: a small write is appended to the last
+page only if it fits entirely. The calls follow the conventions of `tcp.py`.
 
-The calls are those of `tcp.py`, as far as both have them.  Source: pipe(7), fifo(7), `fs/pipe.c`;
-`tests/machine/test_local_as_linux.py` compares it with real ones.
+Sources: pipe(7), fifo(7), `fs/pipe.c`. `tests/machine/test_local_as_linux.py` compares this with real
+pipes.
 """
 
 from __future__ import annotations
@@ -19,9 +19,12 @@ ENDLESS = 1 << 62  # pages
 
 
 class Pipe:
-    """What is between its ends.  pages: how many there may be; ends: those that are open.
+    """The buffer between the ends of a pipe.
 
-    began: how often somebody has opened it to read, and to write.
+    Attributes:
+        pages: Its capacity in pages.
+        ends: The ends that are open.
+        began: How often it has been opened for reading and for writing.
     """
 
     __slots__ = ("began", "ends", "filled", "pages", "taken")
@@ -35,28 +38,33 @@ class Pipe:
 
     @property
     def size(self) -> int:
-        """Bytes that nobody has read."""
+        """The number of unread bytes."""
         return sum(map(len, self.filled)) - self.taken
 
     def put(self, data: bytes) -> None:
-        """Write what does not come from a program, whether there is room or not."""
+        """Add data that does not come from a program, ignoring the capacity."""
         if data:  # reading nothing is the end
             self.filled.append(bytearray(data))
             self.tell(reads=True)
 
     def tell(self, *, reads: bool) -> None:
-        """Those who read, or write, may look again."""
+        """Notify the reading ends, or the writing ends, that the pipe has changed."""
         for end in [*self.ends]:
             if end.reads if reads else end.writes:
                 end.changed(IN if reads else OUT)
 
     def has(self, *, writes: bool) -> bool:
-        """Is there somebody who writes, or reads?"""
+        """Return whether any open end writes, or with `writes` false, reads."""
         return any(end.writes if writes else end.reads for end in self.ends)
 
 
 class PipeEnd:
-    """One end.  seen: how often it had been opened to write when this end was, if nobody did then."""
+    """One open end of a pipe.
+
+    Attributes:
+        seen: How often the pipe had been opened for writing when this end was opened, or -1 if it had a
+            writer then. It decides whether poll reports a hang-up.
+    """
 
     __slots__ = ("pipe", "reads", "seen", "writes")
 
@@ -72,14 +80,17 @@ class PipeEnd:
 
     @property
     def size(self) -> int:
-        """Bytes that nobody has read."""
+        """The number of unread bytes in the pipe."""
         return self.pipe.size
 
     def changed(self, about: int = 0) -> None:
-        """Its `bits` may be others.  about: IN or OUT, where only one of them is."""
+        """Called when `bits` may have changed; `about` is IN or OUT if only that bit is affected."""
 
     def send(self, data: bytes) -> int:
-        """How many bytes were taken: all or none, up to a page.  Of -EPIPE the caller makes a signal."""
+        """Write data and return the number of bytes taken, or a negative errno.
+
+        Writes of up to one page are atomic. The caller turns -EPIPE into a signal.
+        """
         pipe, size = self.pipe, len(data)
         if not self.writes:
             return -EBADF
@@ -100,7 +111,7 @@ class PipeEnd:
         return done or -EAGAIN
 
     def recv(self, size: int, peek: bool = False) -> bytes | int:
-        """Bytes; none once nobody can write."""
+        """Read up to `size` bytes; return empty bytes once no writer is left, or a negative errno."""
         pipe = self.pipe
         filled = pipe.filled
         if not self.reads:
@@ -122,7 +133,7 @@ class PipeEnd:
         return bytes(found)
 
     def close(self) -> None:
-        """The last descriptor is gone."""
+        """Close this end, after its last descriptor has been closed."""
         pipe = self.pipe
         if self in pipe.ends:
             pipe.ends.remove(self)
@@ -134,7 +145,7 @@ class PipeEnd:
 
     @property
     def bits(self) -> int:
-        """What poll(2) says (`pipe_poll`)."""
+        """The events that poll(2) reports for this end (`pipe_poll`)."""
         pipe, found = self.pipe, 0
         if self.reads:
             found |= IN if pipe.filled else 0

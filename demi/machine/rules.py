@@ -131,8 +131,9 @@ def rules_of(machine: int) -> Rules:
     found = _RULES.get(machine or NEWEST.machine)
     if found is None:
         raise TargetError(
-            f"the run was recorded on machine {machine}, and this demi has {NEWEST.machine}",
-            remedy="use the demi that recorded it, or a later one",
+            f"the run was recorded with machine version {machine}, but this demi supports "
+            f"only up to {NEWEST.machine}",
+            remedy="use the version of demi that recorded it, or a later one",
         )
     return found
 

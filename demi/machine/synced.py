@@ -1,9 +1,11 @@
-"""The disk of a node whose files are real, and what a power loss leaves of them; see `disk.py`.
+"""Simulate power loss for a node whose files are real; `disk.py` does so for files in memory.
 
-Processes write real files at full speed, and only `fsync` and its kin are trapped; so at each of them the
-file is copied, and a power loss puts the copies back.  Files are known by inode, so a rename that nobody
-synced is undone: the directory remembers the names that it had at its last sync.  A full disk and one that
-fails are limits of the process (`RLIMIT_FSIZE`): the kernel stops the write, and the error is ours.
+Processes write real files at full speed, and only `fsync` and related calls are trapped. Each sync
+copies the file, and a power loss restores the copies. Files are tracked by inode and each directory
+remembers its names at its last sync, so an unsynced rename is undone.
+
+A full or failing disk is simulated with `RLIMIT_FSIZE`: the kernel stops the write, and demi supplies
+the error.
 """
 
 from __future__ import annotations
@@ -19,19 +21,19 @@ from weakref import finalize
 SECTOR = 512  # bytes that reach a disk together
 DISK_FULL, DISK_ERROR, DISK_WORKS = "disk_full", "disk_error", "disk_works"
 DISK_FAULTS = {DISK_FULL: errno.ENOSPC, DISK_ERROR: errno.EIO, DISK_WORKS: 0}
-"""Inputs with reserved names -> how writes fail from then on."""
+"""For each disk fault input, the errno with which writes fail from then on."""
 Draw = Callable[[int], int]
 
 
 class Content(NamedTuple):
-    """A file: its size, what it has where (the rest is zeros), and its rights."""
+    """A saved copy of a sparse file: its size, its (offset, data) parts and its permissions."""
 
     size: int
     parts: tuple[tuple[int, bytes], ...]
     mode: int
 
     def write(self, path: str) -> None:
-        """Make such a file."""
+        """Create a real file with this content at `path`."""
         with open(path, "wb") as file:
             for at, data in self.parts:
                 os.pwrite(file.fileno(), data, at)
@@ -43,7 +45,7 @@ _EMPTY = Content(0, (), 0o644)
 
 
 def read(path: str) -> Content:
-    """The content of a file; what was reserved and not written costs nothing."""
+    """Read a real file into a `Content`, skipping its holes."""
     with open(path, "rb", buffering=0) as file:
         descriptor, parts, end = file.fileno(), [], 0
         found = os.fstat(descriptor)
@@ -68,6 +70,7 @@ class _OpenDirectory:
 
 
 def _is_at(path: str, inode: int) -> bool:
+    """Return whether `path` exists and has this inode."""
     try:
         return os.lstat(path).st_ino == inode
     except OSError:
@@ -75,9 +78,12 @@ def _is_at(path: str, inode: int) -> bool:
 
 
 class SyncedFiles:
-    """The last synced state of a folder.  always: inodes of files whose writes are synced at once.
+    """The state of a real folder as of its last syncs, which a power loss restores.
 
-    Links to files and open directories keep the file system from using an inode again.
+    Hard links to files and open directories keep the file system from reusing their inodes.
+
+    Attributes:
+        always: The inodes of files whose writes are synced immediately.
     """
 
     def __init__(self, folder: str) -> None:
@@ -93,14 +99,14 @@ class SyncedFiles:
         self.sync_all()
 
     def sync_all(self) -> None:
-        """`sync`: every folder lasts with the names that it has now."""
+        """Save all files and folders as they are now, as `sync` does."""
         for path, inode in self._walk():
             self._save(path, inode)
 
     def sync(self, inode: int, name: str = "") -> None:
-        """`fsync` of a file or directory.  One that has no name here is left alone.
+        """Save a file or directory, as `fsync` does; ignore it if it is not in this folder.
 
-        name: where it may be, from the folder above this one on.
+        `name` is a hint for its path, relative to the parent of this folder.
         """
         path = self._path_of(inode, name)
         if path is None or (
@@ -111,10 +117,10 @@ class SyncedFiles:
         self._sync(path, inode)
 
     def fail(self, inode: int, date: int) -> None:
-        """`fsync` failed: what was written counts as clean now, so the next one saves nothing of it.
+        """Record a failed `fsync`: the written data now counts as clean, and the next sync skips it.
 
-        date: nanoseconds that its last write gets, and no later one has, so that a program that writes again
-        is known.  Source: fsync(2), ERRORS; PostgreSQL's manual, `data_sync_retry`.
+        The file's modification time is set to `date` (in nanoseconds), so that a later write can be
+        detected. Sources: fsync(2), ERRORS; `data_sync_retry` in the PostgreSQL manual.
         """
         path = self._path_of(inode)
         if path is not None:
@@ -145,6 +151,7 @@ class SyncedFiles:
         self._open += [_OpenDirectory(self._paths[inode]) for inode in replaced[:OPEN_MAX]]
 
     def _path_of(self, inode: int, name: str = "") -> str | None:
+        """Return the current path of an inode in this folder, or None; `name` is a hint."""
         known = self._paths.get(inode)
         if known is not None and _is_at(known, inode):
             return known
@@ -156,7 +163,7 @@ class SyncedFiles:
         return self._paths.get(inode)
 
     def _save(self, path: str, inode: int) -> None:
-        """What a file contains, or which names are in a folder."""
+        """Save the content of a file, or the names in a directory."""
         if os.path.isdir(path):
             names = self._directory(path, inode)
             with os.scandir(path) as entries:
@@ -176,6 +183,7 @@ class SyncedFiles:
             self._content[inode] = read(path)
 
     def _sync(self, path: str, inode: int) -> None:
+        """Save a file or directory, along with its name and those of the folders above it."""
         self._save(path, inode)
         while path != self._folder:  # with a file last the names that lead to it, and no older ones
             for directory, name in self._named.pop(inode, ()):
@@ -187,7 +195,7 @@ class SyncedFiles:
             inode = above
 
     def _name(self, directory: int, name: str, inode: int) -> None:
-        """What has this name in a directory, whatever had it before."""
+        """Record that `name` in a directory durably refers to `inode`, replacing any earlier entry."""
         before = self._names[directory].get(name)
         if before is not None:
             self._named[before].discard((directory, name))
@@ -195,7 +203,7 @@ class SyncedFiles:
         self._named.setdefault(inode, set()).add((directory, name))
 
     def _directory(self, path: str, inode: int) -> dict[str, int]:
-        """The synced names of a directory."""
+        """Return the synced names of a directory, starting to track it if necessary."""
         if inode not in self._names:
             self._names[inode] = {}
             if len(self._open) < OPEN_MAX:
@@ -203,7 +211,7 @@ class SyncedFiles:
         return self._names[inode]
 
     def _walk(self) -> Iterator[tuple[str, int]]:
-        """(path, inode) of the folder and all directories and plain files in it."""
+        """Yield (path, inode) for the folder and every directory and regular file in it."""
         yield self._folder, os.stat(self._folder).st_ino
         left = [self._folder]
         while left:
@@ -216,7 +224,7 @@ class SyncedFiles:
             left += [one.path for one in reversed(folders)]
 
     def lose_power(self, draw: Draw | None) -> None:
-        """Put the folder back.  draw: for a torn write, a number below n."""
+        """Restore the folder to its synced state; with `draw`, keep a random part of the unsynced writes."""
         for inode in sorted(self.always):
             self.sync(inode)
         if draw is not None:
@@ -235,6 +243,7 @@ class SyncedFiles:
         shutil.rmtree(old)
 
     def _restore(self, path: str, inode: int) -> None:
+        """Recreate the synced file or directory tree of `inode` at `path`."""
         if inode not in self._names:  # a file whose name alone was synced is empty
             self._content.get(inode, _EMPTY).write(path)
             return
@@ -244,7 +253,7 @@ class SyncedFiles:
 
 
 def give(folder: str, user: int, group: int) -> None:
-    """A folder with all that is in it belongs to a user."""
+    """Change the owner of a folder and everything in it."""
     if user == os.getuid():
         return
     os.chown(folder, user, group)
@@ -254,7 +263,7 @@ def give(folder: str, user: int, group: int) -> None:
 
 
 def torn(synced: Content, written: Content, draw: Draw) -> Content:
-    """Some of the sectors that were written since the last sync, and not the others."""
+    """Return the result of a torn write: each sector changed since the last sync is kept at random."""
     if synced == written:
         return synced
     before, after = _flat(synced, written.size), _flat(written, written.size)
@@ -265,6 +274,7 @@ def torn(synced: Content, written: Content, draw: Draw) -> Content:
 
 
 def _flat(content: Content, size: int) -> bytearray:
+    """Return a sparse file's content as exactly `size` contiguous bytes."""
     data = bytearray(max(size, content.size))
     for at, part in content.parts:
         data[at : at + len(part)] = part

@@ -1,10 +1,11 @@
-"""Unix sockets: streams, datagrams and packets inside one machine, whose calls never wait.
+"""Simulate Unix domain sockets (stream, datagram and seqpacket) with non-blocking calls.
 
-Both ends are in one machine, so a write is in the queue of the other end at once, and what it
-costs the kernel there, and not its length, decides how much a socket may write before somebody reads.
+Both ends are on one machine, so a write reaches the peer's queue immediately. How much a socket may
+write before the peer reads depends on the kernel memory used, not on the number of bytes. The calls
+follow the conventions of `tcp.py`. Socket files are handled elsewhere.
 
-The calls are those of `tcp.py`, as far as both have them.  Source: unix(7), `net/unix/af_unix.c`;
-`tests/machine/test_local_as_linux.py` compares it with real ones.  Not here: the files of their names.
+Sources: unix(7), `net/unix/af_unix.c`. `tests/machine/test_local_as_linux.py` compares this with real
+sockets.
 """
 
 from __future__ import annotations
@@ -50,18 +51,25 @@ _PLAIN_DATAGRAM, _MOST_PAGED = 4 * _PAGE - _BESIDE, 17 * _PAGE
 
 
 def _pages(size: int) -> int:
+    """Round a size up to a whole number of pages."""
     return -(-size // _PAGE) * _PAGE
 
 
 def cost(size: int, plain: int) -> int:
-    """Bytes of memory for a message.  plain: up to so many are in one piece."""
+    """Return the kernel memory that a message of `size` bytes takes; up to `plain` bytes are contiguous."""
     paged = min(size, _pages(max(0, min(size - plain, _MOST_PAGED))))
     piece = 1 << (max(512, size - paged + _BESIDE) - 1).bit_length()
     return _HEAD + piece + _pages(paged)
 
 
 class Received(NamedTuple):
-    """What was read.  src: who wrote it; size: of a datagram, as it was sent; with_it: what came with it."""
+    """The result of reading from a Unix socket.
+
+    Attributes:
+        src: The sending socket.
+        size: The original size of a datagram, before truncation.
+        with_it: The ancillary data, such as passed descriptors.
+    """
 
     data: bytes
     src: UnixSocket | None = None
@@ -70,7 +78,12 @@ class Received(NamedTuple):
 
 
 class _Message:
-    """Bytes in a queue.  taken: how many were read; src: who has paid for them."""
+    """A message in a Unix socket's receive queue.
+
+    Attributes:
+        src: The sender, whose send buffer is charged `cost` for it.
+        taken: The number of bytes already read.
+    """
 
     __slots__ = ("cost", "data", "src", "taken", "with_it")
 
@@ -80,10 +93,15 @@ class _Message:
 
 
 class UnixSocket:
-    """One socket.  kind: STREAM, DATAGRAM or PACKETS; names: who has which name in this machine.
+    """A simulated Unix domain socket.
 
-    shut: directions that are over; error: an errno that is told once; used: what it has written and nobody
-    has read, in the memory that this takes, of `most`.
+    Attributes:
+        names: The machine's bound sockets, by name.
+        kind: STREAM, DATAGRAM or PACKETS.
+        shut: The directions that have been shut down.
+        error: A pending errno, which is reported once.
+        used: The kernel memory taken by what it has sent and nobody has read.
+        most: The size of its send buffer.
     """
 
     __slots__ = (
@@ -103,24 +121,24 @@ class UnixSocket:
         self.backlog: deque[UnixSocket] = deque()
 
     def changed(self, about: int = 0) -> None:
-        """Its `bits` may be others.  about: IN or OUT, where only one of them is."""
+        """Called when `bits` may have changed; `about` is IN or OUT if only that bit is affected."""
 
     def unread(self, with_it: Any) -> None:
-        """Nobody will read the bytes with which this was sent."""
+        """Called with the ancillary data of a message that is discarded unread."""
 
     def like(self) -> UnixSocket:
-        """Another one of its kind."""
+        """Create another socket of the same class and kind."""
         return type(self)(self.names, self.kind)
 
     # ---- connections
 
     def pairs(self, other: UnixSocket) -> None:
-        """The two are connected from the beginning."""
+        """Connect this socket directly to `other`, as `socketpair` does."""
         self.peer, other.peer = other, self
         self.state = other.state = ESTABLISHED
 
     def bind(self, name: str) -> int:
-        """Have a name that nobody has."""
+        """Bind to an unused name; return 0 or a negative errno."""
         if name in self.names:
             return -EADDRINUSE
         if self.local:
@@ -130,7 +148,7 @@ class UnixSocket:
         return 0
 
     def listen(self) -> int:
-        """Take connections."""
+        """Start listening for connections; return 0 or a negative errno."""
         if self.kind == DATAGRAM:
             return -EOPNOTSUPP
         if not self.local or self.state not in (CLOSED, LISTEN):
@@ -139,7 +157,7 @@ class UnixSocket:
         return 0
 
     def accept(self) -> UnixSocket | int:
-        """The oldest connection that waits."""
+        """Return the oldest waiting connection, or a negative errno."""
         if self.kind == DATAGRAM:
             return -EOPNOTSUPP
         if self.state != LISTEN:
@@ -147,7 +165,7 @@ class UnixSocket:
         return self.backlog.popleft() if self.backlog else -EAGAIN
 
     def connect(self, name: str) -> int:
-        """Be connected, at once; a datagram socket sends to that name from now on."""
+        """Connect to a name immediately, or set a datagram socket's peer; return 0 or a negative errno."""
         there = self.names.get(name)
         if there is None:
             return -ECONNREFUSED
@@ -174,7 +192,7 @@ class UnixSocket:
         return 0
 
     def shutdown(self, how: int) -> int:
-        """End directions, at both ends where there is a connection."""
+        """Shut down one or both directions, at the peer too if there is a connection."""
         self.shut |= how
         other = self.peer
         if other is not None and self.kind != DATAGRAM:
@@ -184,7 +202,7 @@ class UnixSocket:
         return 0
 
     def close(self) -> None:
-        """The last descriptor is gone."""
+        """Close the socket, after its last descriptor has been closed."""
         other, self.gone = self.peer, True
         unread = bool(self.queue)
         if self.local and self.names.get(self.local) is self:
@@ -203,7 +221,9 @@ class UnixSocket:
             other.changed()
 
     def _leaves(self) -> None:
-        """A datagram socket has another peer, or none: what came is lost, and the old one is told of that."""
+        """Disconnect a datagram socket from its peer; if that discards unread data, the peer gets
+        an error.
+        """
         other, self.peer = self.peer, None
         if other is not None and self.queue:
             self._clear()
@@ -212,7 +232,7 @@ class UnixSocket:
                 other.changed()
 
     def _clear(self) -> None:
-        """Nobody will read what is there."""
+        """Discard all unread messages."""
         while self.queue:
             message = self.queue.popleft()
             self._frees(message)
@@ -220,16 +240,17 @@ class UnixSocket:
                 self.unread(message.with_it)
 
     def blame(self) -> int:
-        """The errno that waits to be told (SO_ERROR), which is then forgotten."""
+        """Return and clear the pending errno (SO_ERROR)."""
         code, self.error = self.error, 0
         return code
 
     # ---- bytes
 
     def send(self, data: bytes, name: str | None = None, with_it: Any = None) -> int:
-        """How many bytes were taken.  Of -EPIPE the caller makes a signal.
+        """Send data and return the number of bytes taken, or a negative errno.
 
-        name: whom a datagram is for, if not its peer.  with_it: comes with the first of them that is read.
+        `name` is a datagram's destination if that is not the peer, and `with_it` is ancillary data. The
+        caller turns -EPIPE into a signal.
         """
         if self.kind == STREAM:
             if name is not None:
@@ -261,6 +282,7 @@ class UnixSocket:
         return len(data)
 
     def _write(self, data: bytes, with_it: Any) -> int:
+        """Write as much to a stream as the send buffer allows; return the count or a negative errno."""
         there, done = self.peer, 0
         if there is None:
             return -ENOTCONN
@@ -274,17 +296,18 @@ class UnixSocket:
         return done if done or not data else -EAGAIN
 
     def _puts(self, there: UnixSocket, data: bytes, size: int, with_it: Any) -> None:
+        """Queue a message at `there`, and charge `size` bytes to this socket's send buffer."""
         self.used += size
         there.queue.append(_Message(self, data, size, with_it))
         there.changed(IN)
 
     def recv(self, size: int, peek: bool = False) -> bytes | int:
-        """Bytes; of a datagram what does not fit is lost."""
+        """Read up to `size` bytes, or return a negative errno; the rest of a longer datagram is lost."""
         found = self.receive(size, peek)
         return found if isinstance(found, int) else found.data
 
     def receive(self, size: int, peek: bool = False) -> Received | int:
-        """Bytes, and what came with them; none at the end."""
+        """Read data with its sender and ancillary data; the data is empty at the end of the stream."""
         if self.kind != DATAGRAM and self.state != ESTABLISHED:
             return -EINVAL if self.kind == STREAM else -ENOTCONN
         queue = self.queue
@@ -301,7 +324,7 @@ class UnixSocket:
         return self._read(size, peek)
 
     def _read(self, size: int, peek: bool) -> Received:
-        """Of a stream: up to the bytes that something was sent with, and with them."""
+        """Read from a stream, stopping after the first message that carries ancillary data."""
         found, with_it, at = bytearray(), None, 0
         while at < len(self.queue) and len(found) < size and with_it is None:
             message = self.queue[at]
@@ -320,7 +343,7 @@ class UnixSocket:
         return Received(bytes(found), self.peer, len(found), with_it)
 
     def _frees(self, message: _Message) -> None:
-        """A message is gone; its writer may go on once most of what it wrote is."""
+        """Release a message's share of its sender's buffer, and wake the sender if it is writable again."""
         src = message.src
         src.used -= message.cost
         if src.writable and not src.gone:
@@ -330,34 +353,34 @@ class UnixSocket:
 
     @property
     def writable(self) -> bool:
-        """Has it room, as poll(2) counts it?"""
+        """Whether poll(2) considers the socket writable: at most a quarter of its buffer is used."""
         return self.state != LISTEN and 4 * (self.used + 1) <= self.most
 
     @property
     def remote(self) -> str:
-        """The name of its peer."""
+        """The name of its peer, or ""."""
         return "" if self.peer is None else self.peer.local
 
     @property
     def connected(self) -> bool:
-        """Has it a peer that can be named?"""
+        """Whether the socket has a peer, so that `getpeername` succeeds."""
         return self.peer is not None
 
     @property
     def is_over(self) -> bool:
-        """Does a call that would wait for something to come give nothing instead?"""
+        """Whether reading has been shut down, so that a blocking read returns nothing instead of waiting."""
         return self.shut & READ != 0
 
     @property
     def size(self) -> int:
-        """Bytes that a read would give (FIONREAD)."""
+        """The number of bytes that a read would return (FIONREAD)."""
         if self.kind != STREAM:
             return len(self.queue[0].data) if self.queue else 0
         return sum(len(one.data) - one.taken for one in self.queue)
 
     @property
     def bits(self) -> int:
-        """What poll(2) says (`unix_poll`)."""
+        """The events that poll(2) reports for this socket (`unix_poll`)."""
         found = IN if self.queue or self.backlog or self.shut & READ else 0
         found |= RDHUP if self.shut & READ else 0
         found |= HUP if self.shut == BOTH or (self.kind != DATAGRAM and self.state == CLOSED) else 0

@@ -1,20 +1,16 @@
-"""What is said of a minimized run: what happens without each event, and which race would have avoided it.
+"""Certify a minimized run, and explain it.
 
-"Minimal" is a claim about runs that did *not* fail, so each of them is made once more
-and what it ended in is kept beside the event, where a reader can doubt it.
+The certificate says what happens without each event. Each event is removed alone (an external together
+with its atomic group), and the rest is replayed leniently in three ways: matching messages by content,
+by type with the newest first, and by the event that sent them. Replays that a pass has already made are
+reused (`model.py`). If a replay still fails like the original, it becomes the best run and
+certification starts again. If none does, the run is 1-minimal.
 
-*The certificate*.  Each event is left out alone (an external with its atomic group), the rest is replayed
-leniently by content, by type, the newest first, and by what the same event sent: the passes choose the ways
-that pay, so one of the three may not have been asked.  Where a pass has asked this of the very same run, its
-replay is the answer (`model.py`).  A replay that still fails as the original did is smaller: it becomes the
-best and certification starts again.  When none does, the run is 1-minimal in that sense.
+The explanation lists the races whose reversal avoids the violation, and for each node of the violation,
+the causal chain that led to its last event. `passes/forward_search.py` finds those races.
 
-*The explanation*.  The races whose reversal avoids the violation, and for each node of the violation the
-chain of sends that led to its last event, as a sentence.
-
-In the trace: the key `why` of an entry, the keys `minimality`, `bound` and `explanation` of the footer
-(docs/trace-format.md).  Not here: removing more than one event at a time, trying reversals
-(`passes/forward_search.py`).
+Both are stored in the trace, in the key `why` of each entry and the keys `minimality`, `bound` and
+`explanation` of the footer (docs/trace-format.md).
 """
 
 from __future__ import annotations
@@ -47,12 +43,15 @@ DIFFERENCES_MAX = 3  # fields named in a line
 
 @dataclass(frozen=True, slots=True)
 class RemovalResult:
-    """What happens without one event.
+    """What happens when one event is removed from a minimized run.
 
-    result: one of the four words above; `not judged` where the target could not run what is left.
-    fingerprint: of the other violation.  absent: positions of later events that found no match.
-    by_type: the rest matched by type, not by content.
-    ends: node -> field -> (value with the event, value without), where the runs end differently.
+    Attributes:
+        result: `no violation`, `another violation`, `not enabled`, or `not judged` if the target could
+            not run the rest.
+        fingerprint: The fingerprint of the other violation, if there is one.
+        absent: The positions of later events that could no longer happen.
+        by_type: Whether the remaining messages were matched by type instead of by content.
+        ends: Where the final states differ: node to field to (value with the event, value without).
     """
 
     result: str
@@ -63,7 +62,7 @@ class RemovalResult:
 
 
 def certify(problem: Problem) -> Questioning[tuple[RemovalResult, ...]]:
-    """One Why for each event of the best run, which may become smaller on the way."""
+    """Return a `RemovalResult` for each event of the best run, which may shrink in the process."""
     while True:
         whys = yield from _attempt(problem, problem.best)
         if whys is not None:
@@ -71,11 +70,11 @@ def certify(problem: Problem) -> Questioning[tuple[RemovalResult, ...]]:
 
 
 def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[RemovalResult, ...] | None]:
-    """The certificate of a run, or None where a smaller one fails too."""
+    """Return the certificate of a run, or None if removing an event gave a smaller failing run."""
     from demi.minimizer.engine import by_cause, exact, newest
 
     def untried(match: Match) -> list[int]:
-        """Where no replay so far would have been the same in that way."""
+        """Return the positions whose removal has not yet been replayed with this way of matching."""
         ends = (*contents.items(), *types.items())
         return sorted(contents.keys() - {at for at, end in ends if match in end.trial.same})
 
@@ -108,10 +107,14 @@ def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[RemovalResu
 def _some_can_go(
     problem: Problem, way: Way, positions: Iterable[int], ends: dict[int, End] | None = None
 ) -> Questioning[bool]:
-    """Does the best run fail without one of these events?  Then those behind it leave too, if they can."""
+    """Return whether the best run still fails without one of these events.
+
+    If so, also remove as many of the later events as possible, one at a time.
+    """
     from demi.minimizer.engine import Plans, smaller_than
 
     def each(run: ShorterRun, positions: Iterable[int]) -> Iterator[tuple[int, Candidate]]:
+        """Yield (position, the plan without that event) for each position."""
         return ((at, way(tuple([run.plan[i] for i in without(run, at)]))) for at in positions)
 
     # a higher oracle level, which is asked where no ends are wanted, may find a longer run
@@ -124,7 +127,7 @@ def _some_can_go(
 
 
 def without(run: ShorterRun, at: int) -> tuple[int, ...]:
-    """The positions that stay when an event leaves, with its atomic group if it has one."""
+    """Return the positions that remain when the event at `at` and its atomic group are removed."""
     external = run.plan[at].external
     group = external.group if external is not None else ""
     kept = []
@@ -139,10 +142,12 @@ def without(run: ShorterRun, at: int) -> tuple[int, ...]:
 def why_of(
     trial: Trial, kept: Sequence[int], by_type: bool, end: States, seen: States
 ) -> RemovalResult:
-    """What a replay without something ended in.
+    """Summarize a replay without one event as a `RemovalResult`.
 
-    kept: for each event that was asked for its position in the whole run.  end, seen: the final states of
-    that run and of this one.
+    Args:
+        kept: The position in the whole run of each event that was requested.
+        end: The final states of the whole run.
+        seen: The final states of this replay.
     """
     if trial.refusal:
         return RemovalResult(NOT_JUDGED, by_type=by_type)
@@ -154,7 +159,10 @@ def why_of(
 
 
 def differences(end: States, seen: States) -> dict[str, dict[str, tuple[Any, Any]]]:
-    """node -> field -> (with, without) of two final states; long values are left out."""
+    """Compare two sets of final states: node to field to (value in `end`, value in `seen`).
+
+    Long values are left out.
+    """
     found: dict[str, dict[str, tuple[Any, Any]]] = {}
     for node, fields in end.items():
         other = seen.get(node, {})
@@ -166,6 +174,7 @@ def differences(end: States, seen: States) -> dict[str, dict[str, tuple[Any, Any
 
 
 def _short(value: Any) -> bool:
+    """Return whether a value's JSON form is short enough to show."""
     try:
         return len(msgspec.json.encode(value)) <= VALUE_LENGTH_MAX
     except (TypeError, ValueError):  # not JSON: an observed value of the target's own kind
@@ -178,9 +187,9 @@ def _short(value: Any) -> bool:
 def annotated(
     trace: Trace, whys: Sequence[RemovalResult | None], bound: Bound | None = None
 ) -> Trace:
-    """The trace with its certificate; without one, `not established`.
+    """Return the trace with its certificate added; an incomplete one is marked `not established`.
 
-    None stands for an event that was not tried, as it comes in the ordinary order.
+    An item of `whys` is None for an event that was not tested because it happens in the default order.
     """
     assert trace.footer is not None  # it was recorded, not read
     complete = len(whys) == len(trace)  # also of a run without events, which needs none
@@ -208,6 +217,7 @@ def annotated(
 
 
 def _json(why: RemovalResult, entries: Sequence[Entry]) -> dict[str, Any]:
+    """Convert a `RemovalResult` to the JSON of an entry's `why` key."""
     data: dict[str, Any] = {"result": why.result}
     if why.fingerprint:
         data["fingerprint"] = why.fingerprint
@@ -224,13 +234,13 @@ def _json(why: RemovalResult, entries: Sequence[Entry]) -> dict[str, Any]:
 
 
 def minimality(trace: Trace) -> str:
-    """The verdict in a trace; `not established` where it has none."""
+    """Return the minimality verdict recorded in a trace, or `not established` if there is none."""
     verdict = trace.footer.extra.get(MINIMALITY) if trace.footer else None
     return verdict if isinstance(verdict, str) else NOT_ESTABLISHED
 
 
 def bound_of(trace: Trace) -> str:
-    """What was searched for a shorter run, in a line; "" where nothing was."""
+    """Describe in one line which shorter runs were ruled out by exhaustive search, or return ""."""
     bound = trace.footer.extra.get(BOUND) if trace.footer else None
     if not isinstance(bound, dict) or not all(isinstance(v, int) for v in bound.values()):
         return ""
@@ -247,9 +257,9 @@ def bound_of(trace: Trace) -> str:
 
 
 def explanation(trace: Trace, at: int) -> str:
-    """One line about an event of a certified trace, "" where the trace says nothing.
+    """Describe in one line what happens without the event at `at`, or return "" if it is not recorded.
 
-    The trace may come from a stranger: what has another shape is left out.
+    The trace may be untrusted, so malformed data is ignored.
     """
     entry = trace.entries[at]
     why = entry.extra.get(WHY)
@@ -269,7 +279,7 @@ def explanation(trace: Trace, at: int) -> str:
 
 
 def _ends(trace: Trace, ends: Any) -> str:
-    """`n2 ends with role candidate, not leader`, nodes of the violation first."""
+    """Describe how the final states differ, as in `n2 ends with role candidate (not leader)`."""
     if not isinstance(ends, dict):
         return ""
     guilty = trace.violation.detail.nodes if trace.violation else ()
@@ -287,6 +297,7 @@ def _ends(trace: Trace, ends: Any) -> str:
 
 
 def _said(value: Any) -> str:
+    """Format a value for a sentence: non-empty strings as they are, anything else as JSON."""
     return value if isinstance(value, str) and value else msgspec.json.encode(value).decode()
 
 
@@ -294,7 +305,7 @@ def _said(value: Any) -> str:
 
 
 def chains(run: ShorterRun, homes: Sequence[str]) -> list[tuple[str, tuple[int, ...]]]:
-    """For each node of the violation that did something: what led to its last event, as positions."""
+    """Return, for each node of the violation, the positions in the causal chain of its last event."""
     found = []
     for node in run.violation.detail.nodes:
         at = max((i for i, home in enumerate(homes) if home == node), default=-1)
@@ -310,7 +321,7 @@ def chains(run: ShorterRun, homes: Sequence[str]) -> list[tuple[str, tuple[int, 
 def explained(
     run: ShorterRun, homes: Sequence[str], found: Sequence[DecidingRace], entries: Sequence[Entry]
 ) -> dict[str, Any]:
-    """The `explanation` of a footer."""
+    """Build the `explanation` key of a trace's footer from causal chains and deciding races."""
     ids = [entry.id for entry in entries]
     lines = [chain_line(node, [entries[at] for at in chain]) for node, chain in chains(run, homes)]
     lines += race_lines([(ids[r.second], ids[r.first], r.node, r.result, r.absent) for r in found])
@@ -331,7 +342,7 @@ def explained(
 
 
 def explanation_lines(trace: Trace) -> list[str]:
-    """The lines of an explanation.  The trace may come from a stranger: another shape is left out."""
+    """Return the lines of a trace's explanation, ignoring malformed data."""
     found = trace.footer.extra.get(EXPLANATION) if trace.footer else None
     text = found.get("text") if isinstance(found, dict) else None
     return [line for line in text if isinstance(line, str)] if isinstance(text, list) else []
@@ -345,7 +356,7 @@ VALUE_MAX = 16  # characters of a value
 
 
 def chain_line(node: str, chain: Sequence[Entry]) -> str:
-    """`n2: n2!election#2 [role candidate] -> n2>n3:RequestVote#1 -> ...`."""
+    """Format a causal chain, as in `n2: n2!election#2 [role candidate] -> n2>n3:RequestVote#1`."""
     texts = [_event(entry) for entry in chain]
     if len(texts) > CHAIN_MAX:
         tail = CHAIN_MAX - HEAD - 1
@@ -355,12 +366,13 @@ def chain_line(node: str, chain: Sequence[Entry]) -> str:
 
 
 def _event(entry: Entry) -> str:
+    """Format an event's id with a summary of what it changed."""
     changed = changes(entry)
     return f"{entry.id} [{', '.join(changed)}]" if changed else entry.id
 
 
 def changes(entry: Entry) -> list[str]:
-    """What an event changed at its node, as far as it can be said in a word: `role leader`, `log +1`."""
+    """Summarize the state changes of an event in a few words each, such as `role leader` or `log +1`."""
     texts = []
     for name, value in entry.delta.items():
         if isinstance(value, dict) and isinstance(value.get("+"), list) and len(value) == 1:
@@ -371,11 +383,12 @@ def changes(entry: Entry) -> list[str]:
 
 
 def _in_a_word(value: Any) -> str:
+    """Format a short value, with booleans in lower case and an empty string as `""`."""
     return {True: "true", False: "false"}[value] if isinstance(value, bool) else str(value) or '""'
 
 
 def race_lines(found: Sequence[tuple[str, str, str, str, int]]) -> list[str]:
-    """(second, first, node, result, absent) of each race, those after which the run passes first."""
+    """Describe the deciding races, given as (second, first, node, result, absent), one per line."""
     lines: list[str] = []
     for second, first, node, result, absent in found[: OTHERS_MAX + 1]:
         which = "so does one with" if lines else "the nearest run that passes has"

@@ -61,7 +61,7 @@ class Report:
 
 Keep = Callable[[Trace], None]
 
-"""Gets every better trace as soon as it is known, so that a killed process leaves it."""
+"""A function that receives each better trace immediately, so that it survives a killed process."""
 
 
 def minimize(
@@ -143,7 +143,7 @@ class RecordedRun:
         self._last: tuple[Subject, ShorterRun, Trace] | None = None
 
     def better(self, run: ShorterRun) -> None:
-        """Record a better run and hand it over."""
+        """Record a better run as a trace and pass it to `keep`."""
         trace = _recorded(self._problem, run, self._original)
         self._last = self._problem.subject, run, trace
         assert self._keep is not None  # else nobody calls this
@@ -177,6 +177,7 @@ def _shrunk(
             def attempt(
                 problem: Problem, run: ShorterRun, certify: Certify = certify
             ) -> ShorterRun:
+                """Certify the best run as a pass, keeping the results in `whys`."""
                 whys[:] = engine.result(certify(problem))
                 return problem.best
 
@@ -186,6 +187,7 @@ def _shrunk(
 
 
 def _rounds(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> None:
+    """Repeat the pipeline's passes in rounds until a round removes nothing."""
     problem = engine.problem
     for _ in range(ROUNDS_MAX if pipeline.rounds else 0):
         before = problem.best.size
@@ -229,8 +231,10 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
         raise DivergenceError(
             f"the trace does not replay: {what}",
             where=f"event {len(planner.plan)} of {len(trace)}",
-            remedy="demi replay --lenient shows whether it fails all the same; for a target that does not"
-            " repeat exactly: demi minimize --repeat 5",
+            remedy=(
+                "`demi replay --lenient` shows whether it still fails; if the target is not "
+                "deterministic, use `demi minimize --repeat 5`"
+            ),
         )
     if trace.violation is not None and not same_bug(
         trace.violation.fingerprint, violation.fingerprint
@@ -263,6 +267,7 @@ def _verified(
 
 
 def _recorded(problem: Problem, run: ShorterRun, original: Trace) -> Trace:
+    """Execute a minimized run once more and return its trace, linked to the original."""
     choices = [want.choice for want in run.plan]
     trace = record(problem.subject, choices, problem.seed, strategy="minimized")
     if run.chosen is not None and trace.footer is not None:

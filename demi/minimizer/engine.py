@@ -59,7 +59,7 @@ class FailedPlan(NamedTuple):
 
 Questioning = Generator[Plans, FailedPlan | None, Result]
 Asking = Questioning[ShorterRun]
-"""A pass at work; it returns the run that it ended with."""
+"""A running pass: a generator of candidate plans that returns its best run."""
 Pass = Callable[[Problem, ShorterRun], ShorterRun | Asking]
 Way = Callable[[Candidate], Candidate]
 FADING = 0.9  # of the weight of the past per trial: about the last ten count
@@ -109,11 +109,13 @@ class Yield:
     trials: float = 1.0
 
     def note(self, events: int) -> None:
+        """Add one replay that removed `events` events to the average."""
         self.events = self.events * FADING + events
         self.trials = self.trials * FADING + 1
 
     @property
     def rate(self) -> float:
+        """The average number of events removed per replay."""
         return self.events / self.trials
 
 
@@ -180,6 +182,7 @@ class Engine:
         return None
 
     def _failing(self, plans: Plans, key: Any, plan: Any) -> ShorterRun | None:
+        """Replay one candidate plan and return its run if it shows the violation, else None."""
         problem = self.problem
         trial = None if plans.follow is None else problem.attempt(plans.follow(plan))
         if plans.ends is None:
@@ -203,7 +206,9 @@ class Engine:
 # ---- parts of a list
 
 Parts = Generator[list[list[Atom]], int | None, list[Atom]]
-"""Yields parts of a list and is told the first of them that fails; returns the smallest that did."""
+"""A generator that yields candidate sublists, is sent the index of the first that fails, and
+returns the smallest that did.
+"""
 
 
 def halves(atoms: Sequence[Atom]) -> Parts[Atom]:

@@ -195,7 +195,7 @@ class Spending:
         self._started = time.monotonic()
 
     def elapsed(self) -> float:
-        """Wall seconds since the start."""
+        """Return the wall-clock seconds since the start."""
         return time.monotonic() - self._started
 
     def replay(self) -> None:
@@ -207,7 +207,7 @@ class Spending:
         self.replays += 1
 
     def check_time(self) -> None:
-        """Raises BudgetSpent when the seconds are used up."""
+        """Raise BudgetSpent if the time limit has been reached."""
         if self._budget.seconds and self.elapsed() >= self._budget.seconds:
             raise BudgetSpent
 

@@ -1,14 +1,14 @@
-"""Oracles that ask more than one lenient replay: other messages, other orders, several runs.
+"""Test candidates more thoroughly than with one lenient replay.
 
-A candidate says what must happen, not that nothing else may.  Where lenient replay finds no violation, first
-a few messages that it does not ask for are let through where it waits for one (DEMi's peek, NSDI'16, section
-4), then the orders of all that can follow its beginning are searched.  Each level has a budget for each
-candidate and counts what it accepted.  The search is given by the caller, so that no engine imports another.
+A candidate says which events must happen, but others may happen too. If lenient replay finds no
+violation, the next level delivers a few unrequested messages where a requested one is missing (DEMi's
+peek, NSDI 2016, section 4). The level after that searches the orders of everything that can follow the
+candidate's prefix. Each level has a budget per candidate. The caller supplies the search, so that the
+minimizer does not import it.
 
-What does not replay exactly is asked several times, and the majority answers.  A rate is
-only worth its interval, so "reproduced" is always said with how often of how many.  Runs stop as soon as the
-majority is certain.  Intervals: Wilson (JASA 1927), 95 %, which stay honest for few runs and for rates near
-0 and 1.
+For a target that does not replay exactly, each candidate is run several times and the majority decides;
+the runs stop as soon as the majority is certain. Reproduction rates are reported with a 95 % Wilson
+interval (JASA 1927), which stays valid for few runs and for rates near 0 and 1.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ EXECUTIONS = 20  # of a search around one candidate
 
 
 class Peeking(Lenient):
-    """Where a message is absent, up to `PEEK` others are delivered if that makes it appear."""
+    """A lenient replay that delivers up to `PEEK` other messages if that makes a missing one appear."""
 
     _queue: Sequence[Event] = ()
     _awaited = -1  # place of the event for which others are let through
@@ -68,7 +68,10 @@ class Peeking(Lenient):
         return self._peek(want, choice)
 
     def _peek(self, want: RequestedEvent, choice: Event) -> Event | None:
-        """Look ahead and come back; the way is then taken step by step."""
+        """Try deliveries from a checkpoint until the requested message appears, then restore the state.
+
+        Returns the first of those deliveries and queues the rest, or returns None.
+        """
         world, way = self._world, list[Event]()
         here = world.checkpoint()
         found: Event | None = None
@@ -90,7 +93,7 @@ class Peeking(Lenient):
 
 @dataclass(frozen=True, slots=True)
 class Unexpected:
-    """Lenient replay with some deliveries that the candidate does not ask for."""
+    """The oracle level that replays leniently and also allows a few unrequested deliveries."""
 
     name: str = "unexpected"
 
@@ -106,9 +109,12 @@ class Unexpected:
 
 @dataclass(frozen=True, slots=True)
 class Around:
-    """What to search: every order of what can follow `prefix` with these externals still to come.
+    """A request to search the schedules that can follow `prefix`.
 
-    steps: after the prefix, in the longest run of interest.  executions: at most so many.
+    Attributes:
+        program: The externals that are still to come.
+        steps: The maximum number of steps after the prefix.
+        executions: The maximum number of runs.
     """
 
     subject: Subject
@@ -120,12 +126,14 @@ class Around:
 
 
 Searcher = Callable[[Around], tuple[Sequence[Taken] | None, int]]
-"""(the schedule of a violating run or None, executions made)."""
+"""A search function; it returns (the schedule of a violating run or None, the number of runs made)."""
 
 
 @dataclass(frozen=True, slots=True)
 class SearchedAround:
-    """A bounded search that begins with what the candidate could do before something was absent."""
+    """The oracle level that runs a bounded search from the point where a candidate first has an
+    absent event.
+    """
 
     search: Searcher
     executions: int = EXECUTIONS
@@ -160,14 +168,14 @@ ROUNDS_MAX = 6
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """`hits` of `tries` runs failed in the wanted way."""
+    """A reproduction rate: `hits` of `tries` runs showed the violation."""
 
     hits: int
     tries: int
 
     @property
     def interval(self) -> tuple[float, float]:
-        """Wilson's, 95 %; (0, 1) without any run."""
+        """The 95 % Wilson confidence interval of the rate; (0, 1) if there were no runs."""
         if not self.tries:
             return 0.0, 1.0
         n, p, z2 = self.tries, self.hits / self.tries, Z * Z
@@ -177,13 +185,13 @@ class Rate:
 
     @property
     def text(self) -> str:
-        """`7 of 10 (40-89 %)`."""
+        """The rate with its confidence interval, such as `7 of 10 (40-89 %)`."""
         low, high = self.interval
         return f"{self.hits} of {self.tries} ({100 * low:.0f}-{100 * high:.0f} %)"
 
 
 class Repeated(Problem):
-    """A problem whose every candidate is run up to `repeats` times."""
+    """A minimization in which each candidate is run up to `repeats` times and the majority decides."""
 
     repeats = REPEATS
 
@@ -213,11 +221,13 @@ def minimize_repeated(
     progress: Progress | None = None,
     keep: Keep | None = None,
 ) -> tuple[Report, Rate]:
-    """(the report, how often the result fails).  The result is the record of one failing run.
+    """Minimize a trace of a nondeterministic target; return the report and how often the result fails.
 
-    keep: gets a failing run of every better candidate, if one of `repeats` more runs fails.
+    The resulting trace records one failing run. `keep` receives a failing run of each better candidate,
+    if one of `repeats` further runs fails.
 
-    Raises UsageError without a violation, DivergenceError when the original fails in too few runs.
+    Raises UsageError if the trace has no violation, and DivergenceError if the original fails in too
+    few runs.
     """
     if trace.violation is None:
         raise UsageError("the trace shows no violation, so there is nothing to minimize")
@@ -253,9 +263,9 @@ def minimize_repeated(
 def _first(
     subject: Subject, trace: Trace, repeats: int, fingerprint: str
 ) -> tuple[ShorterRun, int]:
-    """A failing run of the original, and how many events earlier than recorded it fails.
+    """Return a failing run of the original trace, and how many events earlier than recorded it fails.
 
-    The first runs may fail by chance: most of them must.
+    Raises DivergenceError unless most of `repeats` runs fail.
     """
     world = subject.world
     plain = find_pipeline(subject.target.pipeline_of(subject.config)).plain
@@ -271,8 +281,11 @@ def _first(
         failed, rate = _majority(subject, trace, repeats, fingerprint, lambda: plain(inputs))
     if failed is None:
         raise DivergenceError(
-            f"the trace shows {fingerprint} in {rate.text} runs only",
-            remedy="a majority has to fail: take another trace, or make the target repeat (demi check)",
+            f"the trace reproduces {fingerprint} in only {rate.text} runs",
+            remedy=(
+                "most runs must fail; use another trace, or make the target deterministic (see "
+                "`demi check`)"
+            ),
         )
     return failed[0], 0
 
@@ -280,7 +293,7 @@ def _first(
 def _majority(
     subject: Subject, trace: Trace, repeats: int, fingerprint: str, make: Callable[[], Lenient]
 ) -> tuple[tuple[ShorterRun, Lenient] | None, Rate]:
-    """The last failing run and what it followed, when most fail; and how many did."""
+    """Replay `repeats` times; return the last failing (run, strategy) if most fail, and the rate."""
     hits, failed = 0, None
     for _ in range(repeats):
         planner, strategy = CandidateRecorder(subject.world), make()
@@ -295,6 +308,7 @@ def _majority(
 
 
 def _hand_over(problem: Repeated, original: Trace, keep: Keep) -> None:
+    """Try up to `repeats` times to record a failing trace of the best run, and pass it to `keep`."""
     stage = problem.stage  # oracles read it
     for _ in range(problem.repeats):
         trace = _once(problem, original)
@@ -305,18 +319,18 @@ def _hand_over(problem: Repeated, original: Trace, keep: Keep) -> None:
 
 
 def _recorded(problem: Problem, original: Trace) -> tuple[Trace, Rate]:
-    """The best run, run again and again; the record of the first that fails, and how many do."""
+    """Run the best candidate `MEASURED` times; return the first failing trace and the failure rate."""
     traces = [trace for _ in range(MEASURED) if (trace := _once(problem, original)) is not None]
     if traces:
         return traces[0], Rate(len(traces), MEASURED)
     raise DivergenceError(
-        f"the shrunk run did not show {problem.fingerprint} again in {MEASURED} runs",
+        f"the minimized run did not reproduce {problem.fingerprint} in {MEASURED} runs",
         remedy="ask more often: --repeat 15",
     )
 
 
 def _others(problem: Repeated, original: Trace) -> dict[str, Trace]:
-    """A record of each other violation that was met, where one of a few more runs shows it again."""
+    """Return a trace for each other violation that was met and can be reproduced, by fingerprint."""
     found = {}
     for fingerprint, run in sorted(problem.others.items()):
         for _ in range(problem.repeats):
@@ -328,12 +342,12 @@ def _others(problem: Repeated, original: Trace) -> dict[str, Trace]:
 
 
 def _once(problem: Problem, original: Trace) -> Trace | None:
-    """The record of one more run of the best, if it fails."""
+    """Run the best candidate once more, and return its trace if it fails."""
     return _record(problem, original, problem.again(), problem.fingerprint)
 
 
 def _record(problem: Problem, original: Trace, strategy: Lenient, fingerprint: str) -> Trace | None:
-    """The record of one more run, if it fails in that way."""
+    """Run a strategy once, and return the trace if it shows the violation `fingerprint`."""
     recording = Recording(problem.subject)
     outcome = execute(problem.subject, strategy, problem.seed, observer=recording)
     found = outcome.violation

@@ -47,9 +47,9 @@ LENIENT = "lenient"  # the lowest level of the oracle
 RUNGS_MAX = 150  # events; longer candidates are cut by lenient replay well enough
 
 Progress = Callable[[str, int, int], None]
-"""progress(stage, events left, replays so far)."""
+"""A progress callback that takes the stage, the number of events left and the replays so far."""
 Keep = Callable[[ShorterRun], None]
-"""Gets every better run as soon as it is known, so that a killed process leaves it."""
+"""A function that receives each better run immediately, so that it survives a killed process."""
 
 
 class ReplayPool(Protocol):
@@ -131,7 +131,7 @@ class Problem:
         return self._spending.replays
 
     def elapsed(self) -> float:
-        """Wall seconds since the start."""
+        """Return the wall-clock seconds since the start."""
         return self._spending.elapsed()
 
     def test(self, plan: Sequence[RequestedEvent]) -> ShorterRun | None:
@@ -227,6 +227,7 @@ class Problem:
         return self._oracle(self, self.best.plan)
 
     def _accepted(self, level: str) -> None:
+        """Count one candidate as accepted by an oracle level."""
         self.accepted[level] = self.accepted.get(level, 0) + 1
 
     def spend(self, replays: int) -> None:
@@ -235,10 +236,11 @@ class Problem:
             self._spending.replay()
 
     def check_time(self) -> None:
-        """Raises BudgetSpent when the seconds are used up."""
+        """Raise BudgetSpent if the time limit has been reached."""
         self._spending.check_time()
 
     def _replay(self, strategy: Lenient) -> Trial:
+        """Replay a strategy, or take a worker's result for it, and classify the outcome as a `Trial`."""
         answer = None if self.elsewhere is None else self.elsewhere.answer(strategy)
         if answer is not None:
             self._states = answer.states
@@ -274,6 +276,7 @@ class Problem:
         )
 
     def _refuse(self, refusal: str) -> Trial:
+        """Count a candidate that the target could not run; give up if it cannot run the best one either."""
         self.refusals += 1
         self._refused += 1
         self.refusal = refusal
@@ -294,6 +297,7 @@ class Problem:
         return True
 
     def _note_other(self, run: ShorterRun) -> None:
+        """Remember a run with a different violation if it is the shortest for that violation."""
         known = self.others.get(run.violation.fingerprint)
         if known is None or run.size < known.size:
             self.others[run.violation.fingerprint] = run
@@ -325,7 +329,7 @@ def whole(problem: Problem, plan: Sequence[RequestedEvent]) -> bool:
 
 
 Oracle = Callable[[Problem, Candidate], Lenient]
-"""The strategy that replays one candidate."""
+"""A function that builds the strategy for replaying one candidate."""
 
 
 def lenient(problem: Problem, plan: Candidate) -> Lenient:

@@ -1,10 +1,9 @@
-"""The processes of the engine: replays that are begun before their turn.
+"""Replay a minimizer's candidates speculatively in worker processes.
 
-Most candidates do not fail, so what a pass asks for is a list of which usually all are replayed
-(`engine.py`).  Each process replays the next of the list; an answer is used when its question comes, and
-those behind the first that fails are thrown away.  So the number of processes changes nothing but the time.
-
-Not here: replays that take less time than the hand-over, which the minimizer makes itself.
+Most candidates do not fail, so usually the whole list that a pass proposes is replayed (`engine.py`).
+Each worker takes the next candidate. Results are consumed in order, and those after the first failing
+candidate are discarded, so the number of workers affects only the time taken. Replays that are faster
+than the hand-over stay in the main process.
 """
 
 from __future__ import annotations
@@ -31,7 +30,13 @@ MASK = "_mask"  # a function of the target: each process has its own
 
 
 class ReplayQuestion(NamedTuple):
-    """What decides a replay.  fields: of the strategy before it began.  masked: has it a mask besides?"""
+    """A picklable description of one replay.
+
+    Attributes:
+        kind: The class of the strategy.
+        fields: The strategy's attributes before it began.
+        masked: Whether it also uses the target's mask.
+    """
 
     kind: type[Lenient]
     fields: dict[str, Any]
@@ -39,11 +44,11 @@ class ReplayQuestion(NamedTuple):
 
 
 Task = tuple[int, ReplayQuestion]
-"""A question with its number."""
+"""A replay question with its sequence number."""
 
 
 class Replayers:
-    """See the module."""
+    """A pool of worker processes that replay upcoming candidates in advance."""
 
     def __init__(self, problem: Problem, workers: int) -> None:
         self._problem = problem
@@ -57,11 +62,13 @@ class Replayers:
         self._number = 0
 
     def took(self, seconds: float) -> None:
-        """The minimizer has made a replay itself."""
+        """Record how long a replay took in the main process, which decides whether workers are used."""
         self._slow = seconds >= SLOW_SECONDS
 
     def expect(self, strategies: Iterator[Lenient]) -> None:
-        """These will be asked for in this order, unless one of them fails; some may be left out."""
+        """Announce the strategies that will be requested next, in order, so that workers can start
+        on them.
+        """
         if self._problem.subject is not self._subject:  # a smaller system
             self._subject = self._problem.subject
             self.close()
@@ -70,7 +77,7 @@ class Replayers:
         self._answers.clear()
 
     def answer(self, strategy: Lenient) -> ReplayAnswer | None:
-        """The replay of a strategy that has not begun; None: the minimizer has to make it."""
+        """Return a worker's result for a strategy, or None if the caller must replay it itself."""
         if not self._slow or self._count < 2 or self._problem.subject is not self._subject:
             return None
         question = _question(strategy)
@@ -95,14 +102,14 @@ class Replayers:
         return None if isinstance(found, Killed) else found
 
     def close(self) -> None:
-        """End all processes."""
+        """Stop all worker processes."""
         self._handed.clear()
         if self._workers is not None:
             self._workers.__exit__()
             self._workers = None
 
     def _hand_out(self, seconds: float = 0.0) -> None:
-        """Take the answers of so many seconds; each worker gets the next question."""
+        """Collect results for up to `seconds`, then give each idle worker the next candidate."""
         if self._workers is None:
             self._workers = Workers(self._count, self._worker)
         if self._workers.tasks:
@@ -121,7 +128,7 @@ class Replayers:
                 self._workers.submit(self._handed[-1])
 
     def _worker(self) -> Callable[[Task], ReplayAnswer]:
-        """In a worker: its own system, and how it replays."""
+        """Set up a worker's own copy of the system, and return its function for replaying a task."""
         subject = self._subject
         if subject.world.capabilities.how != "in process":  # Its processes are the coordinator's.
             start = shared_start_of(subject.world)
@@ -129,6 +136,7 @@ class Replayers:
         prefixes = Prefixes()
 
         def work(task: Task) -> ReplayAnswer:
+            """Rebuild the strategy from a task, replay it and return the result."""
             kind, fields, masked = task[1]
             strategy = object.__new__(kind)
             vars(strategy).update(fields, **{MASK: subject.target.mask if masked else None})
@@ -146,7 +154,7 @@ class Replayers:
 
 
 def _question(strategy: Lenient) -> ReplayQuestion | None:
-    """None for a strategy whose replay depends on more than its fields."""
+    """Describe a strategy for a worker, or return None if its fields do not determine its replay."""
     if not vars(type(strategy)).get("alone"):
         return None
     fields = dict(vars(strategy))

@@ -200,6 +200,7 @@ class CandidateRecorder:
         self._record_sources(len(self.rows) - 1, step)
 
     def _record_sources(self, position: int, step: Step) -> None:
+        """Record the event at `position` as the source of the messages and timers that its step created."""
         made = self._sources
         if step.sent:
             for _, nth, event in sent_messages(step):

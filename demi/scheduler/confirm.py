@@ -88,6 +88,7 @@ class _RealServicesStrategy:
         )
 
     def _find(self, entry: Entry, messages: Sequence[Event]) -> Event | None:
+        """Return the event that corresponds to a trace entry in the world with real services, or None."""
         if entry.is_external:
             found: Event = self._world.offer((entry.external(),))[0]
             if not self._world.allowed(found):
@@ -148,7 +149,8 @@ def confirm(modeled: Subject, trace: Trace, real: Subject) -> Confirmation:
     ):
         step = bisect_left(moments.ends, call.sent) + 1
         return Confirmation(
-            SPURIOUS, f"with the real {call.server} it does not occur; step {step}: {difference}"
+            SPURIOUS,
+            f"the violation does not occur with the real {call.server}; at step {step}, {difference}",
         )
     text = f"it does not occur with the real {services}, although all responses match the model"
     return Confirmation(UNDECIDED, text)
@@ -173,7 +175,10 @@ def _differing_responses(
             truth = f"{real_status} {real_body}" if status == real_status else str(real_status)
             yield (
                 call,
-                f"the model answers {call.label} with {difference}, {call.server} with {truth}",
+                (
+                    f"the model answers {call.label} with {difference}, but {call.server} answers "
+                    f"with {truth}"
+                ),
             )
 
 

@@ -31,6 +31,7 @@ def describe_timer_assumption(subject: Subject, trace: Trace, usual: Subject) ->
 
 
 def _describe_early_timer(world: World, event: Event) -> str:
+    """Describe how a timer fires early, before a message in flight arrives, or return ""."""
     messages = [other for other in world.enabled() if other[0] == Kind.DELIVER]
     left = due_of(world, event) - now_of(world)
     if not messages or left <= 0:

@@ -71,6 +71,7 @@ class PendingEvents:
     def _find(
         self, flight: Sequence[Event], dst: int, src: int, key: Hashable, newest: bool
     ) -> Event | None:
+        """Return the oldest or newest enabled message on a link that has this key, or None."""
         self._index_new_messages(flight, dst, src)
         bucket = self._buckets.get((dst, src, key))
         if not bucket:
@@ -218,6 +219,7 @@ class Lenient:
             self._armed[place, event[1], name, nth] = event
 
     def _match(self, want: RequestedEvent, enabled: Sequence[Event]) -> Event | None:
+        """Return the enabled event that corresponds to a requested one, or None."""
         choice = want.choice
         if isinstance(choice, External):
             return self._outside(choice)
@@ -239,6 +241,7 @@ class Lenient:
         return next((one for one in flight[: flight.index(wanted)] if world.allowed(one)), None)
 
     def _outside(self, external: External) -> Event | None:
+        """Offer an external and return its event; withdraw it and return None if it is not enabled."""
         event = self._world.offer((external,))[0]
         if self._world.allowed(event):
             return event
@@ -261,6 +264,7 @@ class Lenient:
         return armed if by_cause else named
 
     def _delivery(self, want: RequestedEvent, choice: Event) -> Event | None:
+        """Match a requested delivery, and note which watched ways of matching would choose differently."""
         event = self._message(want, choice, want.match)
         for match in self._watch:
             if match is want.match or match in self.apart:
@@ -270,6 +274,7 @@ class Lenient:
         return event
 
     def _message(self, want: RequestedEvent, choice: Event, match: Match) -> Event | None:
+        """Return the enabled message that `match` selects for a requested delivery, or None."""
         world, _, dst, src = self._world, *choice[:3]
         if match.by_cause and want.source:
             place, nth = want.source
@@ -288,6 +293,7 @@ class Lenient:
         return self._typed.newest(dst, src, want.label)
 
     def _masked(self, want: RequestedEvent, dst: int, src: int) -> Event | None:
+        """Return the first enabled message whose type and masked content equal the requested one's."""
         if self._mask is None:
             return None
         world, mask = self._world, self._mask
@@ -350,6 +356,7 @@ class FollowRecorded(Lenient):
         self._note_timers(step)
 
     def _note_timers(self, step: Step) -> None:
+        """Index the timers that a step set, by node and kind of wait."""
         for event in step.armed:
             kind = event[1], wait_kind(self._observed.label(event))
             self._slots.add(event[1:3])

@@ -90,6 +90,7 @@ class Namer:
         return found
 
     def _name_timer(self, event: Event, by: str) -> str:
+        """Assign an id to a timer that was set by the event `by`, and return it."""
         _, node, slot, nth = event
         stem = self._timers.get((node, slot))
         if stem is None:  # a slot never changes its name
@@ -238,6 +239,7 @@ class Recorder:
             self._emit_entry(row, facts)
 
     def _emit_entry(self, row: Noticed, facts: Facts) -> None:
+        """Build the trace entry of one recorded step and pass it to the sink."""
         (step, external, enabled, delta, extra), (payload, labels, digest) = row, facts
         event_id, cause, out, armed, lost = self._namer.labeled(step, labels)
         fail = None
@@ -293,6 +295,7 @@ def footer_locations(world: World, violation: Violation) -> list[Any]:
 
 
 def _drawn(drawn: Drawn) -> dict[str, Any]:
+    """Convert the random draws behind a generated input to JSON for the trace."""
     return {"choice": drawn.choice, "number": drawn.number, "draws": list(drawn.draws)}
 
 

@@ -70,6 +70,7 @@ class Script:
         return event
 
     def _wait(self, wait: Wait, now: int) -> None:
+        """Set the step or condition at which a `Wait` item ends."""
         self.due = now + wait.steps if wait.steps else NEVER - 1
         if wait.condition:
             self.condition = _lookup(self._conditions, wait.condition, "condition")
@@ -97,6 +98,7 @@ def _elapsed_condition(
 
 
 def _lookup(table: Mapping[str, Callable[..., Any]], name: str, what: str) -> Callable[..., Any]:
+    """Return the condition or selector with this name; raise TargetError if the target has none."""
     if name not in table:
         raise TargetError(f"the target has no {what} {name!r}", remedy=nearest(name, list(table)))
     return table[name]

@@ -1,16 +1,15 @@
-"""`demi.Serial()` for any system: what clients are told at once is what its inputs give one after the other.
+"""Implement `demi.Serial()` for any system: concurrent inputs must behave like some sequential order.
 
-The system itself takes the place of the model that `demi.Linearizable` needs.  Inputs are
-what can be repeated, so each operation belongs to the one that began it, and a second world of the same
-target gets the inputs of a run in other orders, each when the last operation has ended and no message is
-under way.
+The system itself takes the place of the model that `demi.Linearizable` needs. Each operation is
+attributed to the input that started it. A second world of the same target then runs those inputs in
+other orders, each after the previous operation has ended and no message is in flight.
 
-What is judged ends at the first fault, at an input that begins no operation, and where more operations
-overlap than orders can be tried.  A timer that fires between two operations, such as the end of a lease,
-fires between them in the other orders as well.
+Checking stops at the first fault, at an input that starts no operation, or when too many operations
+overlap to try all orders. A timer that fires between two operations, such as a lease expiry, fires
+between them in the other orders too.
 
-Not here: the search for an order (`demi/history/request_history.py`), web applications, whose requests and
-tables say more (`applications.py`).
+`demi/history/request_history.py` searches for the order. Web applications have their own check, which
+also compares tables.
 """
 
 from __future__ import annotations
@@ -56,7 +55,12 @@ PASSES = "time passes"
 
 
 class _FiredTimer(NamedTuple):
-    """A timer that fired, the check before which it did, and the timers before it."""
+    """A timer that fired, as a node of a linked list.
+
+    Attributes:
+        moment: The number of the invariant check before which it fired.
+        before: The timer that fired previously, if any.
+    """
 
     moment: int
     node: str
@@ -65,9 +69,11 @@ class _FiredTimer(NamedTuple):
 
 
 class _RepeatedOperation(NamedTuple):
-    """An operation with the input that began it.
+    """A client operation and the input that started it.
 
-    sent, answered: the check before which it was so; 0: never.
+    Attributes:
+        sent: The number of the invariant check before which it started.
+        answered: The number of the check before which it ended, or 0 if it has not.
     """
 
     external: External
@@ -81,11 +87,15 @@ class _RepeatedOperation(NamedTuple):
 
 
 class _Past(NamedTuple):
-    """What is remembered of a run.
+    """The memory of `InputOrders` about the run so far.
 
-    last: the event that was seen last.  calm: no message was under way then.  waiting: inputs that have begun
-    nothing yet.  open: process -> which operation.  fired: the last timer.
-    over: nothing more can be judged.
+    Attributes:
+        last: The last event seen.
+        calm: Whether no message was in flight after it.
+        waiting: The inputs that have not started an operation yet.
+        open: For each client with an unfinished operation, that operation's index.
+        fired: The last timer that fired.
+        over: Whether the rest of the run can no longer be checked.
     """
 
     progress: Any = ()
@@ -101,9 +111,9 @@ class _Past(NamedTuple):
 
 
 class InputOrders:
-    """What clients are told is what some order of the inputs, one after the other, gives.
+    """An invariant: clients get the responses that some sequential order of the inputs would give.
 
-    world: of the runs that are judged.  make: makes another one of the same system.
+    `world` is the world being checked, and `make` creates another world of the same system.
     """
 
     name = "Serial"
@@ -117,7 +127,7 @@ class InputOrders:
         weakref.finalize(self, self._runs.close)
 
     def premise(self, view: View) -> bool:
-        """See `Conditional`: have operations overlapped?"""
+        """Return whether any operations have overlapped; see `Conditional`."""
         return self._asked
 
     def start(self) -> _Past:
@@ -139,7 +149,7 @@ class InputOrders:
     # ---- what happened
 
     def _seen(self, view: View, past: _Past) -> _Past:
-        """With the last event, and with what the clients have noted since."""
+        """Return the memory updated with the last event and the clients' new history entries."""
         event: Event = self._world.current.event
         progress, events = read_new_events(view, past.progress, history_of)
         past = past._replace(progress=progress, moment=past.moment + 1)
@@ -172,6 +182,7 @@ class InputOrders:
     # ---- judging
 
     def _judged(self, past: _Past) -> tuple[_Past, Detail | None]:
+        """Search for a sequential order that explains the operations; return a violation if there is none."""
         why = None
         for exact in (False, True):
             parts = parts_of(_history(past, exact))
@@ -191,14 +202,17 @@ class InputOrders:
 
 
 def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) -> _Past:
-    """Raises TargetError for an operation that no input has begun, as it cannot be repeated."""
+    """Record the start of an operation; raise TargetError unless it has an input of its own."""
     mine = [one for one in past.waiting if one.nodes == (node,)]
     if source is None or source.nodes != (node,) or source in past.waiting:
         if not mine:
             raise TargetError(
                 f"the operation {event.f!r} of {event.process} was not started by an input",
-                remedy="demi.Serial() repeats inputs, so each may begin one operation; or check a model,"
-                " as in demi.Linearizable(demi.Register())",
+                remedy=(
+                    "demi.Serial() repeats inputs, so each input must start at most one "
+                    "operation; otherwise check against a model, as in "
+                    "demi.Linearizable(demi.Register())"
+                ),
             )
         if len(mine) > 1:
             return past._replace(over=True)  # nobody knows which
@@ -207,7 +221,7 @@ def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) 
     if any(one.external == source for one in past.operations):
         raise TargetError(
             f"the input {source.label} of {node} began two operations",
-            remedy="demi.Serial() repeats inputs, so each may begin one operation",
+            remedy="demi.Serial() repeats inputs, so each input must start at most one operation",
         )
     if not past.operations and not past.calm:
         return past._replace(over=True)  # the system was still starting
@@ -223,6 +237,7 @@ def _begun(past: _Past, node: str, event: ClientEvent, source: External | None) 
 
 
 def _ended(past: _Past, event: ClientEvent) -> _Past:
+    """Record the end of an operation; an unknown outcome ends the checking."""
     at = next((at for process, at in past.open if process == event.process), None)
     if at is None or event.type == INFO:  # it may happen later, or never
         return past._replace(over=True)
@@ -237,10 +252,10 @@ def _ended(past: _Past, event: ClientEvent) -> _Past:
 
 
 def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
-    """The operations, and the timers that fired between them, in the order in which they began.
+    """Return the operations, and the timers that fired between them, in order of their start.
 
-    exact: timers that fired while operations were under way have their place as well, which makes more
-    orders; else they fire behind these operations, if they are still armed.
+    With `exact`, timers that fired during operations are included too, which allows more orders.
+    Otherwise they fire after those operations if they are still armed.
     """
     rows: list[tuple[int, int, dict[str, Any], HttpResult]] = []
     for one in past.operations:
@@ -277,7 +292,7 @@ def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
 
 
 def _rows(why: SerialViolation) -> tuple[tuple[str, str, str], ...]:
-    """Without times, and with what operations are told in the place of the statuses of requests."""
+    """Return a violation's table rows without time steps, and with `ok` or `fail` for HTTP statuses."""
     return tuple(
         (word, asked, re.sub(r"^200\b", OK, re.sub(r"^409\b", FAIL, told)))
         for word, asked, told in why.rows
@@ -286,7 +301,7 @@ def _rows(why: SerialViolation) -> tuple[tuple[str, str, str], ...]:
 
 
 class _InputRuns:
-    """A `SerialRun`, in a world of its own that each process makes when it first needs it."""
+    """A `SerialRun` that executes inputs sequentially in a second world, and caches the results."""
 
     def __init__(self, make: Callable[[], World]) -> None:
         self._make = make
@@ -295,7 +310,7 @@ class _InputRuns:
         self._known: dict[str, tuple[HttpResult, ...]] = {}
 
     def close(self) -> None:
-        """Give the world back; the next run makes another."""
+        """Close the second world; the next run creates a new one."""
         if self._world is not None and self._owner == os.getpid():
             self._world.close()
         self._world = None
@@ -310,6 +325,7 @@ class _InputRuns:
         return ServiceRun(self._known[key], (), ())
 
     def _run(self, asked: Sequence[ServiceRequest], how: int) -> tuple[HttpResult, ...]:
+        """Reset the second world, run the inputs one after the other, and return their results."""
         if self._world is None or self._owner != os.getpid():
             self._world, self._owner = self._make(), os.getpid()
         world, seed = self._world, max(how, PLAIN)
@@ -333,7 +349,7 @@ class _InputRuns:
         return tuple(answers)
 
     def _later(self, seconds: float) -> None:
-        """The clocks of all nodes go forward, where they can."""
+        """Advance the clocks of all nodes by `seconds`, if the world supports that."""
         for name in self._world.names:
             try:
                 (event,) = self._world.offer(
@@ -344,7 +360,7 @@ class _InputRuns:
             self._world.step(event)
 
     def _answer(self, request: ServiceRequest) -> HttpResult | None:
-        """What the operation that an input begins is told; None where it does not end."""
+        """Inject one input and run until its operation ends; return the result, or None if it never does."""
         world, view = self._world, self._world.observe()
         node = world.names.index(request["node"])
         before = len(self._events(view, node))
@@ -376,11 +392,12 @@ class _InputRuns:
 
     @staticmethod
     def _events(view: View, node: int) -> Sequence[ClientEvent]:
+        """Return the client history of a node, which is empty while it is down."""
         state = view.state(node)
         return () if state is None else history_of(state)
 
     def _deliver(self) -> None:
-        """Until no message is under way."""
+        """Deliver messages in the default order until none is in flight."""
         for _ in range(STEPS_MAX):
             enabled = self._world.enabled()
             if not enabled or enabled[0][0] != Kind.DELIVER:
@@ -389,7 +406,7 @@ class _InputRuns:
                 return
 
     def _fire(self, node: str, label: str) -> None:
-        """A timer of that name, if one is armed, and what it sends."""
+        """Fire a node's timer with this label, if it is armed, and deliver what it sends."""
         world = self._world
         for event in world.enabled():
             if (
@@ -403,6 +420,7 @@ class _InputRuns:
 
 
 def _text_of(request: ServiceRequest, begun: ClientEvent) -> str:
+    """Format an operation for a report, as in `n1/c1: put(x, 1)`."""
     inside = ", ".join(brief(one) for one in (begun.key, begun.value) if one is not None)
     process = f"{request['node']}/{begun.process}" if begun.process else request["node"]
     return f"{process}: {begun.f}({inside})"

@@ -55,6 +55,7 @@ def own_code_of(target: Target) -> str:
 
 
 def _contents(sources: Iterable[Path]) -> list[bytes]:
+    """Return the contents of those source files that exist."""
     return [source.read_bytes() for source in sources if source.is_file()]
 
 
@@ -120,6 +121,7 @@ def _attribute_values(value: object) -> Iterator[Any]:
 
 
 def _cell_contents(cell: Any) -> Any:
+    """Return the value of a closure cell, or None if it is empty."""
     try:
         return cell.cell_contents
     except ValueError:  # it is still empty
@@ -196,6 +198,7 @@ def is_installed(file: Path) -> bool:
 
 @cache
 def _has_dist_info(folder: Path) -> bool:
+    """Return whether a folder directly contains an installed distribution's `.dist-info`."""
     return next(folder.glob("*.dist-info"), None) is not None
 
 

@@ -154,6 +154,7 @@ class Workers(Generic[Task, Answer]):
         return found
 
     def _receive_result(self, worker: _Worker[Task]) -> list[tuple[Task, Answer | Killed]]:
+        """Read a worker's result and return it with its task; raise the error if the task failed."""
         try:
             error, answer = worker.pipe.recv()
         except (EOFError, OSError):
@@ -177,6 +178,7 @@ class Workers(Generic[Task, Answer]):
         return []
 
     def _dispatch(self) -> None:
+        """Send waiting tasks to idle workers."""
         for worker in self._workers:
             if worker.task is None and self._waiting:
                 worker.task = self._waiting.popleft()
@@ -186,6 +188,7 @@ class Workers(Generic[Task, Answer]):
                     continue
 
     def _start(self) -> _Worker[Task]:
+        """Start a worker process."""
         context = multiprocessing.get_context(self._method)
         ours, theirs = context.Pipe()
         given = (theirs, os.getpid(), self._begin)
@@ -225,6 +228,7 @@ def forking(begin: Callable[[], Callable[[], Callable[[Any], Any]]]) -> Callable
     pool: Workers[Any, Any] = Workers(1, begin())
 
     def work(task: Any) -> Any:
+        """Run one task in the forked worker and wait for its result."""
         pool.submit(task)
         while not (found := pool.answers(1.0)):
             pass

@@ -1,9 +1,7 @@
-"""The application: keys to the model, the model to the screen, slices of work between keys.
+"""The viewer's Textual application: it passes keys to the model and draws the model.
 
-Every key ends in `show()`, which draws what changed on the screen from the model; there is
-no second copy of anything to keep up to date.
-
-Not here: what keys do (`model.py`), what is drawn (`lanes.py`, `panels.py`), other screens (`screens.py`).
+Every key ends in `show()`, which redraws from the model, so no state is duplicated. Long work runs in
+slices between keys.
 """
 
 from __future__ import annotations
@@ -52,13 +50,16 @@ BELOW_MIN, BELOW_MAX = 5, 14  # their height there
 ASKED = {
     "search": "text, or node:n1 term>=2; enter goes to the next match",
     "filter": "kind:deliver node:n1 from:n2 label:Vote term>=2 -text; empty shows all",
-    "save": "the file to write; nothing is overwritten",
+    "save": "the file to write; an existing file is never overwritten",
     "goto": "a step's number, or the beginning of an event's id",
 }
 
 
 class Viewer(Themed[int]):
-    """path: of the trace, for the command that `y` copies."""
+    """The Textual application that shows one trace, or two side by side.
+
+    `path` is the trace's path, for the command that `y` copies.
+    """
 
     CSS_PATH = "viewer.tcss"
     TITLE = "demi"
@@ -76,7 +77,7 @@ class Viewer(Themed[int]):
 
     @property
     def model(self) -> ViewerModel:
-        """What is shown now."""
+        """The model that is currently shown."""
         return self.desk.model
 
     # ---- the pieces
@@ -95,6 +96,7 @@ class Viewer(Themed[int]):
         yield Hints(hints(self.model), lambda: self.model.note, self.colours, self.model.plain)
 
     def _picture(self) -> Any:
+        """Return the lanes widget's current `Picture`."""
         return self.query_one(LanesWidget).picture
 
     def on_mount(self) -> None:
@@ -115,7 +117,7 @@ class Viewer(Themed[int]):
         gc.unfreeze()
 
     def _restore_on_signals(self) -> None:
-        """A killed viewer gives the terminal back."""
+        """Exit cleanly on SIGTERM and SIGHUP, so that the terminal is restored."""
         loop = self._loop
         for one in (signal.SIGTERM, signal.SIGHUP):
             try:
@@ -132,11 +134,12 @@ class Viewer(Themed[int]):
         self._place(event.size.width, event.size.height)
 
     def _columns(self) -> int:
+        """Return the number of panel columns for the current width."""
         width = self.size.width
         return 2 if TWO_COLUMNS <= width < WIDE else 1
 
     def _place(self, width: int, height: int) -> None:
-        """Panels at the right where there is room, else below, else nowhere."""
+        """Lay out the panels to the right if there is room, else below, else not at all."""
         side = self.query_one("#side", Sheet)
         wide = width >= WIDE
         main = self.query_one("#main", Container)
@@ -150,7 +153,7 @@ class Viewer(Themed[int]):
         self.show()
 
     def show(self) -> None:
-        """Draw everything from the model."""
+        """Redraw everything from the model."""
         for lanes in self.query(LanesWidget):
             lanes.renew()
         for piece in (*self.query(Sheet), *self.query(Hints)):
@@ -159,6 +162,7 @@ class Viewer(Themed[int]):
     # ---- work between keys
 
     def _tick(self) -> None:
+        """Do periodic work: continue long tasks, check whether the file grew, and collect replay results."""
         model = self.model
         busy = model.work is not None or model.reading
         now = time.monotonic()
@@ -177,7 +181,7 @@ class Viewer(Themed[int]):
             self.show()
 
     def _handle_exception(self, error: Exception) -> None:
-        """Keep what went wrong: the command line tells it when the terminal is back."""
+        """Store an exception, so that the command line can report it once the terminal is restored."""
         self.failure = error
         super()._handle_exception(error)
 
@@ -188,21 +192,23 @@ class Viewer(Themed[int]):
     # ---- actions; names as in the table of keys
 
     def _do(self, what: Any, *words: Any) -> None:
+        """Call a model action, do a slice of any work that it started, and redraw."""
         what(*words)
         self._pump()
         self.show()
 
     def _pump(self) -> None:
-        """A slice of the work that is going on."""
+        """Do one time slice of the model's background work."""
         end = time.monotonic() + SLICE_SECONDS
         if self.model.pump(lambda: time.monotonic() < end):
             gc.freeze()  # what is known of a trace stays; looking through it would delay a key
 
     def _page(self) -> int:
+        """Return the number of rows that one page-up or page-down moves."""
         return max(1, self.query_one(LanesWidget).size.height - 2)
 
     def action_act(self, name: str) -> None:
-        """What a key of the table does."""
+        """Perform the named action from the table of keys."""
         if name in ACTS:
             self._do(ACTS[name], self.model)
         elif name in ("page_down", "page_up"):
@@ -211,30 +217,36 @@ class Viewer(Themed[int]):
             getattr(self, f"action_{name}")()
 
     def action_next_panel(self) -> None:
+        """Rotate the panels forwards."""
         self.turned += 1
         self.show()
 
     def action_previous_panel(self) -> None:
+        """Rotate the panels backwards."""
         self.turned -= 1
         self.show()
 
     def action_panels(self) -> None:
+        """Show or hide the panels."""
         self.shown_panels = not self.shown_panels
         self._place(self.size.width, self.size.height)
 
     def action_diff(self) -> None:
+        """Start or stop comparing the trace with its original."""
         self.desk.diff()
         self._place(self.size.width, self.size.height)
 
     # ---- what if
 
     def action_what_if(self) -> None:
+        """Offer a menu of other events that could replace the selected step."""
         events = self.desk.choices()
         if not events:
             self.show()
             return
 
         def taken(event: str | None) -> None:
+            """Request the alternative run for the event chosen in the menu, if any."""
             if event:
                 self._do(self.desk.what_if, event, events[event])
 
@@ -242,9 +254,11 @@ class Viewer(Themed[int]):
         self.push_screen(MenuChoice(title, list(events), self.colours, self.model.plain), taken)
 
     def action_passing(self) -> None:
+        """Request the nearest passing run, in which one race is reversed."""
         self._do(self.desk.passing)
 
     def action_save(self) -> None:
+        """Ask for a file name under which to save the alternative run."""
         name = self.desk.suggested()
         if name:
             self._ask("save", name)
@@ -254,6 +268,7 @@ class Viewer(Themed[int]):
         self.exit(0)
 
     def action_copy(self) -> None:
+        """Copy the command that replays the trace up to the selected step."""
         step = self.model.step
         words = ["demi", "replay", self.path, *self.words]
         until = ["--until", str(step)] if step and step < self.model.steps else []
@@ -263,7 +278,7 @@ class Viewer(Themed[int]):
         self.show()
 
     def action_debug(self) -> None:
-        """The terminal is the debugger's until it ends."""
+        """Suspend the viewer and run `demi debug` at the selected step."""
         path, step = self.model.facts.source.path, max(1, self.model.step)
         words = [sys.executable, "-m", "demi", "debug", str(path), *self.words, "--at", str(step)]
         try:
@@ -273,11 +288,13 @@ class Viewer(Themed[int]):
                 )  # Ctrl-C is its own
                 try:
                     if subprocess.run(words, check=False).returncode:
-                        input("enter: back to the trace ")  # what it said is gone then
+                        input("Press enter to return to the trace ")  # what it said is gone then
                 finally:
                     signal.signal(signal.SIGINT, before)
         except SuspendNotSupported:
-            self.model.note = "no terminal for a debugger: " + shlex.join(["demi", *words[3:]])
+            self.model.note = "there is no terminal for a debugger; run: " + shlex.join(
+                ["demi", *words[3:]]
+            )
         self.show()
 
     def action_help(self) -> None:
@@ -287,6 +304,7 @@ class Viewer(Themed[int]):
         self._read(detail_rows(self.model))
 
     def _read(self, rows: Rows) -> None:
+        """Open a scrollable page with these rows."""
         self.push_screen(Page(rows, self.colours, self.model.plain))
 
     # ---- asking
@@ -301,10 +319,12 @@ class Viewer(Themed[int]):
         self._ask("goto", "")
 
     def _ask(self, what: str, text: str) -> None:
+        """Show the input prompt for a search, filter, file name or step, prefilled with `text`."""
         self.query_one(Hints).display = False
         self.query_one(Prompt).ask(what, text, ASKED[what])
 
     def on_prompt_typed(self, event: Prompt.Typed) -> None:
+        """Apply the text that was entered at the prompt, or do nothing if it was cancelled."""
         self.query_one(Prompt).done()
         self.query_one(Hints).display = True
         self.query_one(LanesWidget).focus()
@@ -322,9 +342,11 @@ class Viewer(Themed[int]):
             self.show()
 
     def on_lanes_widget_placed(self, event: LanesWidget.Placed) -> None:
+        """Redraw after the lanes have been resized."""
         self.show()
 
     def on_lanes_widget_picked(self, event: LanesWidget.Picked) -> None:
+        """Select the row that was clicked."""
         self._do(self.model.select, event.row)
 
     # ---- the palette

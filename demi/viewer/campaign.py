@@ -39,31 +39,36 @@ STEPS_ASCII = " .:-=+*#%"
 
 @dataclass(slots=True)
 class Curves:
-    """title: what runs.  past: the figures so far, the newest last."""
+    """The history of a running search's figures.
+
+    Attributes:
+        title: A description of the search.
+        past: Its figures so far, oldest first.
+    """
 
     title: str
     past: list[ProgressStats] = field(default_factory=list)
 
     def take(self, figures: ProgressStats) -> None:
-        """Newer figures; every second one of the older ones goes when there are too many."""
+        """Add the latest figures, thinning out the older ones if there are too many."""
         if len(self.past) >= KEPT_MAX:
             del self.past[1::2]
         self.past.append(figures)
 
     def before(self, seconds: float) -> ProgressStats:
-        """The figures of so many seconds ago, or the oldest."""
+        """Return the figures of `seconds` ago, or else the oldest."""
         now = self.past[-1].seconds
         older = [one for one in reversed(self.past[:-1]) if now - one.seconds >= seconds]
         return older[0] if older else self.past[0]
 
     def at(self, name: str, seconds: float) -> int:
-        """A count at a time: that of the last figures before it."""
+        """Return the value that a count had at a given time."""
         at = bisect_right(self.past, seconds, key=lambda one: one.seconds)
         return self.past[at - 1].counts.get(name, 0) if at else 0
 
 
 def rows(history: Curves, cells: int, height: int, plain: bool) -> list[Row]:
-    """The whole screen in `height` rows of `cells` cells; what matters less is left out first."""
+    """Render the whole progress screen in `height` rows of `cells` columns, dropping the least important."""
     glyphs = ASCII if plain else UNICODE
     lines = [styled(f"demi  {safe(history.title, plain)}", "head")]
     if not history.past:
@@ -83,6 +88,7 @@ def rows(history: Curves, cells: int, height: int, plain: bool) -> list[Row]:
 
 
 def _fitted(lines: Sequence[Row], cells: int, height: int, glyphs: Glyphs) -> list[Row]:
+    """Cut rows to the screen's width and height, with a last row that says how many were left out."""
     shown = list(lines)
     if len(shown) > height:
         more = len(shown) - height + 1
@@ -96,12 +102,13 @@ def _fitted(lines: Sequence[Row], cells: int, height: int, glyphs: Glyphs) -> li
 
 
 def _time(now: ProgressStats) -> str:
+    """Format the elapsed and remaining time."""
     left = f", at most {clock(now.left)} left" if now.left >= 0 else ""
     return f"running for {clock(now.seconds)}{left}"
 
 
 def _counts(history: Curves, glyphs: Glyphs) -> list[Row]:
-    """A row per count: how many, of how many, how fast, how many lately."""
+    """Return one row per count, with its value, its goal and its recent rate."""
     now, recent = history.past[-1], history.before(RECENT_SECONDS)
     span = now.seconds - recent.seconds
     rows = []
@@ -118,7 +125,7 @@ def _counts(history: Curves, glyphs: Glyphs) -> list[Row]:
 
 
 def _curve(history: Curves, name: str, cells: int, plain: bool) -> list[Row]:
-    """A count over the whole time, as columns of eighths."""
+    """Draw a count over time as a bar chart."""
     steps = STEPS_ASCII if plain else STEPS_UNICODE
     glyphs = ASCII if plain else UNICODE
     now = history.past[-1]
@@ -147,7 +154,10 @@ CHUNK = 1 << 16
 
 
 class CampaignScreen(Themed[None]):
-    """source: the descriptor to read, -1 for none.  stop: ends the work."""
+    """The Textual application that shows the progress of a running search.
+
+    `source` is the descriptor from which it reads figures, or -1 for none.
+    """
 
     CSS_PATH = "viewer.tcss"
     ENABLE_COMMAND_PALETTE = False
@@ -170,6 +180,7 @@ class CampaignScreen(Themed[None]):
         yield Hints([(k, w, a) for k, w, a in KEYS], lambda: "", self.colours, self._plain)
 
     def _rows(self, cells: int, height: int) -> list[Row]:
+        """Render the current figures for the given size."""
         return rows(self.history, cells, height, self._plain)
 
     def on_mount(self) -> None:
@@ -181,15 +192,13 @@ class CampaignScreen(Themed[None]):
             self.set_interval(PARENT_SECONDS, self._check)
 
     def _check(self) -> None:
-        """Other processes may hold the pipe open: a dead campaign is seen by its process.
-
-        A terminal that has gone is no reason to spin.
-        """
+        """Exit if the search process or the terminal has gone."""
         lost = not self.is_headless and gone()
         if lost or os.getppid() != self._campaign:
             self.exit()
 
     def _read(self) -> None:
+        """Read new figures from the pipe, and exit when it ends."""
         try:
             data = os.read(self._source, CHUNK)
         except BlockingIOError:
@@ -202,20 +211,20 @@ class CampaignScreen(Themed[None]):
             self.take(msgspec.json.decode(line, type=ProgressStats))
 
     def take(self, figures: ProgressStats) -> None:
-        """Show newer figures."""
+        """Add the latest figures and redraw."""
         self.history.take(figures)
         for sheet in self.query(Sheet):  # none yet, if the figures were there before the screen
             sheet.refresh()
 
     def action_act(self, name: str) -> None:
-        """A click on the bottom line."""
+        """Perform the action that was clicked in the bottom line."""
         getattr(self, f"action_{name}")()
 
     def action_leave(self) -> None:
         self.exit()
 
     def action_stop(self) -> None:
-        """As Ctrl-C without a screen: the work ends and tells what it found."""
+        """Stop the search as Ctrl-C would, so that it reports what it has found."""
         self.stopped = True
         if self._source >= 0:
             os.kill(self._campaign, signal.SIGINT)
@@ -223,6 +232,7 @@ class CampaignScreen(Themed[None]):
 
 
 def main() -> None:
+    """Run the progress screen, given the pipe's descriptor and a title as arguments."""
     signal.signal(
         signal.SIGINT, signal.SIG_IGN
     )  # a Ctrl-C before the screen is there is the campaign's

@@ -1,15 +1,11 @@
-"""Two traces on shared lanes, and other runs that a step could have led to.
+"""Compare two traces on shared lanes, and explore alternative runs from a step.
 
-An id says what an event is, so an event of both traces is one row; an event of both that
-happens at another moment is a row in each, and where two such events of one node changed places, that is a
-race with the other outcome: the first thing to look at.
+Events are matched by id. An event of both traces is one row, unless it happens at a different moment.
+If two such events at one node changed order, that is a race with the other outcome.
 
-Another run is a trace like any other, so seeing its consequences is comparing two traces, and going on from
-it is asking the same question there.  A comparison is another model over the same facts, so going back is
-keeping the first one.
-
-Aligning is `demi/render/differences.py`.  Not here: drawing (`lanes.py`), asking the user (`app.py`),
-running another run (`target_process.py`).
+An alternative run is an ordinary trace, so showing it means comparing two traces. A comparison is a
+second model over the same facts, and going back restores the first. `demi/render/differences.py` aligns
+the traces, and `target_process.py` makes the alternative runs.
 """
 
 from __future__ import annotations
@@ -39,7 +35,11 @@ WORDS = {
 
 
 class Pairs:
-    """Rows of two traces.  races: those whose outcome differs, in the order of the first trace."""
+    """The aligned rows of two traces.
+
+    Attributes:
+        races: The races whose outcome differs, in the order of the first trace.
+    """
 
     def __init__(self, left: Story[TraceFile], right: Story[TraceFile]) -> None:
         self._sides = left, right
@@ -60,6 +60,7 @@ class Pairs:
         return len(self._pairs)
 
     def spot(self, row: int) -> RowRef:
+        """Return the steps that a row shows, and how they differ."""
         pair = self._pairs[row]
         mark = self.mark(row)
         if pair.left is not None:
@@ -69,20 +70,23 @@ class Pairs:
         return RowRef(1, pair.right + 1, mark, 0 if pair.moved is None else pair.moved + 1)
 
     def row(self, step: int, side: int = 0) -> int:
+        """Return the row of a step of the trace `side`."""
         rows = self._rows[side]
         return rows[max(0, min(step, len(rows)) - 1)] if rows else 0
 
     def has(self, step: int, side: int = 0) -> bool:
+        """Return whether the trace `side` has this step."""
         return 0 < step <= len(self._rows[side])
 
     def mark(self, row: int) -> str:
-        """How the traces differ there."""
+        """Return the mark that says how the traces differ in a row."""
         found = self._marks.get(row)
         if found is None:
             found = self._marks[row] = self._compared(self._pairs[row])
         return found
 
     def _compared(self, pair: Pair) -> str:
+        """Classify an aligned pair as same, changed, moved, reversed, removed or added."""
         if pair.moved is not None:
             return REVERSED if pair.id in self._raced else MOVED
         if pair.right is None or pair.left is None:
@@ -90,34 +94,35 @@ class Pairs:
         return CHANGED if self.differences(pair.left + 1, pair.right + 1) else SAME
 
     def differences(self, left: int, right: int) -> list[str]:
-        """What an event did otherwise; steps from 1."""
+        """Describe how an event's effects differ between step `left` and step `right`, counted from 1."""
         return differences(self._sides[0].entry(left), self._sides[1].entry(right))
 
     def kind(self, row: int) -> str:
-        """Rows of a run that may be folded: those of only one trace."""
+        """Return REMOVED or ADDED for a row that only one trace has and that may be folded, else ""."""
         pair = self._pairs[row]
         if pair.moved is not None or (pair.left is not None and pair.right is not None):
             return ""
         return REMOVED if pair.right is None else ADDED
 
     def races_of(self, event: str) -> list[Race]:
-        """The races in which an event takes part."""
+        """Return the races in which an event takes part."""
         return [race for race in self.races if event in (race.first, race.second)]
 
 
 def _names(facts: Story[TraceFile]) -> list[tuple[str, EventName]]:
+    """Return the id and parsed name of each event of a trace."""
     source = facts.source
     return [((entry := source.entry(at)).id, entry.name) for at in range(len(source))]
 
 
 def check(left: Story[TraceFile], right: Story[TraceFile]) -> None:
-    """Raises UsageError for two traces that cannot stand side by side."""
+    """Raise UsageError if two traces are too long to compare or have no node in common."""
     one, other = left.source.header, right.source.header
     if len(left.source) + len(right.source) > STEPS_MAX:
         raise UsageError(
-            f"together they have more than {STEPS_MAX} steps",
+            f"the two traces have more than {STEPS_MAX} steps together",
             where=str(right.source.path),
-            remedy="minimize one first; demi diff prints them",
+            remedy="minimize one of them first, or print the differences with demi diff",
         )
     if not set(one.nodes) & set(other.nodes):
         raise UsageError(
@@ -128,7 +133,7 @@ def check(left: Story[TraceFile], right: Story[TraceFile]) -> None:
 
 
 def nodes_of(left: RunHeader, right: RunHeader) -> tuple[str, ...]:
-    """The lanes: the nodes of the first, then those that only the second has."""
+    """Return the nodes of the first trace, followed by those that only the second has."""
     return tuple(dict.fromkeys([*left.nodes, *right.nodes]))
 
 
@@ -136,7 +141,7 @@ AT_ONCE = 20_000  # steps that are folded before the first screen: half a second
 
 
 def opened(path: Path) -> Story[TraceFile]:
-    """A trace file.  Raises TraceError."""
+    """Open a trace file with its secrets masked, and analyse it at once if it is short; raises TraceError."""
     source = TraceFile(path)
     source.mask_secrets()
     facts = Story(source)
@@ -148,7 +153,7 @@ def opened(path: Path) -> Story[TraceFile]:
 def compared(
     left: Story[TraceFile], right: Story[TraceFile], plain: bool, live: Live | None = None
 ) -> ViewerModel:
-    """Two traces side by side.  Raises UsageError when they cannot be."""
+    """Return a model that shows two traces side by side; raise UsageError if they cannot be compared."""
     check(left, right)
     return ViewerModel(left, right, plain=plain, live=live, pairs=Pairs(left, right))
 
@@ -158,9 +163,9 @@ LOOKED_MAX = 2000  # steps in which they are looked for
 
 
 def choices(facts: Story[TraceFile], step: int, known: KnownBefore) -> dict[str, object]:
-    """Events that could happen in place of a step, with the content of those from outside.
+    """Return the events that could replace a step, each with its args if it is an input.
 
-    What is enabled, then inputs that the trace takes later: those the user may move forward.
+    These are the other enabled events, followed by inputs that occur later in the trace.
     """
     here = facts.entry(step).id
     found: dict[str, object] = {event: None for event in known.enabled if event != here}
@@ -174,21 +179,21 @@ def choices(facts: Story[TraceFile], step: int, known: KnownBefore) -> dict[str,
 
 
 def deciding(facts: Story[TraceFile], event: str) -> Reversal | None:
-    """The race to turn: one in which an event takes part, else the nearest; None where none is known."""
+    """Return a deciding race that involves `event`, else the nearest one, or None if none is recorded."""
     told = reversals(Trace(facts.source.header, (), facts.source.footer))
     mine = [race for race in told if event in (race.first, race.second)]
     return next(iter([*mine, *told]), None)
 
 
 def suggested(path: Path, step: int) -> Path:
-    """A free name beside a trace for a run that leaves it at a step."""
+    """Return an unused file name beside a trace, for a run that branches off at `step`."""
     names = [f"step-{step}", *(f"step-{step}-{number}" for number in range(2, 1000))]
     free = (made for name in names if not (made := beside(path, name)).exists())
     return next(free, beside(path, f"step-{step}-more"))
 
 
 def keep(made: Path, path: Path) -> None:
-    """Copy a run to where the user wants it; nothing is overwritten.  Raises TraceError."""
+    """Copy an alternative run's trace to `path` without overwriting anything; raises TraceError."""
     try:
         data = made.read_bytes()
         with path.open("xb") as file:
@@ -200,7 +205,12 @@ def keep(made: Path, path: Path) -> None:
 
 
 class WhatIf:
-    """model: what is shown.  branch: the other run that was made last."""
+    """Manages comparisons and alternative runs for the viewer.
+
+    Attributes:
+        model: The model that is currently shown.
+        branch: The alternative run that was made last.
+    """
 
     def __init__(self, model: ViewerModel) -> None:
         self.model = model
@@ -209,7 +219,7 @@ class WhatIf:
 
     @property
     def path(self) -> Path:
-        """The trace that was opened."""
+        """The path of the trace that was opened."""
         return self._first.sides[0].source.path
 
     def diff(self) -> None:
@@ -220,12 +230,12 @@ class WhatIf:
             return
         beside = original_of(self.path, first.sides[0].source.header.parent)
         if beside is None:
-            first.note = "no trace to compare with: demi view TRACE OTHER"
+            first.note = "there is no trace to compare with; use demi view TRACE OTHER"
             return
         self.model = compared(opened(beside), first.sides[0], first.plain, first.live)
 
     def choices(self) -> dict[str, object]:
-        """What could have happened in place of the selected step; empty, with a note, for nothing."""
+        """Return the events that could replace the selected step; if there are none, set a note."""
         model = self.model
         known = model.known() if model.step else None
         if known is None or known.problem:
@@ -239,13 +249,13 @@ class WhatIf:
         return found
 
     def what_if(self, event: str, args: object) -> None:
-        """Ask for the run with an event in place of the selected step."""
+        """Request the run in which `event` replaces the selected step."""
         model = self.model
         model.note = f"continuing with {event} ..."
         model.live.what_if(model.facts.source.path, model.step, event, args)
 
     def passing(self) -> None:
-        """Ask for the run in which the race that decides turns: of the selected event, or the nearest."""
+        """Request the run in which the selected event's deciding race, or the nearest one, is reversed."""
         first, model = self._first, self.model
         here = model.look(model.step).id if model.step else ""
         race = deciding(first.sides[0], here)
@@ -256,7 +266,9 @@ class WhatIf:
         first.live.reverse(self.path, race.first, race.second)
 
     def arrived(self) -> bool:
-        """Has the other run come?  Then it is compared with."""
+        """Show a comparison with the requested alternative run if it has arrived, and return
+        whether it has.
+        """
         branch = self._first.live.branch()
         if branch is None:
             return False
@@ -275,14 +287,14 @@ class WhatIf:
         return True
 
     def suggested(self) -> str:
-        """A name for the other run; "", with a note, when there is none to save."""
+        """Return a file name for the alternative run; if there is no such run, set a note and return ""."""
         if self.branch is None:
             self.model.note = "there is no other run to save; w or p makes one"
             return ""
         return str(suggested(self.path, self.branch.step))
 
     def keep(self, text: str) -> None:
-        """Save the other run.  Raises TraceError."""
+        """Save the alternative run under the path `text`; raises TraceError."""
         if self.branch is not None:
             keep(Path(self.branch.path), Path(text))
             self.model.note = f"saved; demi replay {shlex.quote(text)}"

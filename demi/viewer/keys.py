@@ -12,9 +12,14 @@ from demi.viewer.model import ViewerModel
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """keys: as Textual names them, comma-separated.  shown: as people read them.  action: `action_X`.
+    """One key binding of the viewer.
 
-    word: for the bottom line, "" to leave it out there.  help: one sentence.
+    Attributes:
+        keys: The keys as Textual names them, separated by commas.
+        shown: The keys as the help shows them.
+        action: The name of the action.
+        word: Its label in the bottom line, or "" to leave it out there.
+        help: A one-sentence description.
     """
 
     keys: str
@@ -93,7 +98,7 @@ KEYS = (*MOVES, *JUMPS, *FINDS, *BRANCHES, *LOOKS)
 
 
 def hints(model: ViewerModel) -> list[tuple[str, str, str]]:
-    """(key, word, action) for the bottom line, what a newcomer needs first."""
+    """Return the (key, label, action) hints for the bottom line, most useful to a newcomer first."""
     first = ["help", "leave", "calls"]
     known = [(key.shown.split()[0], key.word, key.action) for key in KEYS if key.word]
     known = [hint for hint in known if hint[2] != "calls" or has_calls(model)]
@@ -101,42 +106,46 @@ def hints(model: ViewerModel) -> list[tuple[str, str, str]]:
 
 
 def next_on_node(model: ViewerModel) -> None:
-    """The next step on the selected step's node."""
+    """Go to the next step on the selected step's node."""
     _on_node(model, "later", model.facts.next)
 
 
 def previous_on_node(model: ViewerModel) -> None:
-    """The step before on the selected step's node."""
+    """Go to the previous step on the selected step's node."""
     _on_node(model, "earlier", model.facts.previous)
 
 
 def _on_node(model: ViewerModel, word: str, find: Callable[[int], int]) -> None:
+    """Jump to the step that `find` returns for the selected one, or say that there is none."""
     if model.ready():
         node = model.name(model.step).node
         model.jump(find(model.step), f"no {word} step on {node or 'no node'}")
 
 
 def cause(model: ViewerModel) -> None:
-    """The step that sent the message or armed the timer."""
+    """Go to the step that sent the selected message or armed the selected timer."""
     if not model.ready():
         return
     outside = model.look(model.step).is_external
-    said = "comes from outside: no step caused it" if outside else "made at the start"
+    said = "this is an input, so no step caused it" if outside else "made at the start"
     model.jump(model.facts.cause(model.step), said)
 
 
 def effect(model: ViewerModel) -> None:
-    """The first step that this one caused."""
+    """Go to the first step that the selected one caused."""
     if not model.ready():
         return
     effects = model.facts.effects(model.step)
-    model.jump(effects[0] if effects else 0, "nothing that it sent or armed happens")
+    model.jump(
+        effects[0] if effects else 0,
+        "none of the messages or timers of this step happen in the trace",
+    )
     if len(effects) > 1:
         model.note = f"effect 1 of {len(effects)}; E: the next"
 
 
 def sibling(model: ViewerModel) -> None:
-    """The next effect of this step's cause."""
+    """Go to the next effect of the selected step's cause."""
     if not model.ready():
         return
     source = model.facts.cause(model.step)
@@ -150,7 +159,7 @@ def sibling(model: ViewerModel) -> None:
 
 
 def follow(model: ViewerModel) -> None:
-    """Pin a message and go to its other end; at either end, to the other."""
+    """Pin the selected message, and jump between its send and its delivery."""
     if not model.ready():
         return
     step, facts = model.step, model.facts
@@ -189,4 +198,4 @@ ACTS: Mapping[str, Callable[[ViewerModel], None]] = {
     "calls": toggle_calls,
 }
 
-"""Action of a key of the table -> what it does."""
+"""The function for each action that needs only the model."""

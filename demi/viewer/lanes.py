@@ -1,13 +1,8 @@
-"""The lines of the lane pane: the painter's rows with the selection's light and marks on them.
+"""Produce the lines of the viewer's lane pane, with the selection's highlights and marks.
 
-Light (bright past, dim concurrent) is a tone per whole line and repeats what a mark in
-the first column says, so the picture is complete without any colour.
-
-The requests between services are one more choice of rows, like a filter, so keys, panels and marks stay as
-they are: one row each, below the one that caused it.
-
-Not here: colours (`widgets.py`), what stands beside and below (`panels.py`), the tree of requests
-(`render/call_tree.py`).
+Each line has a tone (bright for the causal past, dim for concurrent steps) that repeats the mark in its
+first column, so no information depends on colour. The tree of requests between services is just another
+set of rows, like a filter, so keys, panels and marks work unchanged.
 """
 
 from __future__ import annotations
@@ -26,7 +21,7 @@ from demi.viewer.model import ViewerModel
 from demi.viewer.search import SAME, RowRef, Rows
 
 SAMPLED = 400
-"""Steps whose labels decide the width of the lanes, and in which a request is looked for."""
+"""The number of steps that are sampled to size the lanes and to look for requests."""
 
 
 CALLS = "calls"  # the filter that this view stands for
@@ -34,10 +29,10 @@ STEPS_MAX = 100_000  # of a longer trace the tree would take seconds
 
 
 class CallRows:
-    """before: the rows and the filter that were shown until now.
+    """The rows of the request tree, one per request.
 
-    The row of the request that the selected step belongs to keeps that step; every other row has the step at
-    which the request arrived.
+    The row of the selected step's request keeps that step; every other row stands for the step at which
+    its request arrived. `before` holds the rows and filter to return to.
     """
 
     def __init__(self, tree: CallPicture, step: int, before: tuple[Rows, str]) -> None:
@@ -58,27 +53,27 @@ class CallRows:
         return self._here if step == self._steps[self._here] else self._tree.place(step)
 
     def has(self, step: int, side: int = 0) -> bool:
-        """No: a jump to a step shows the lanes again."""
+        """Return False, so that a jump to a step switches back to the lanes."""
         return False
 
     def title(self, cells: int, plain: bool) -> Row:
-        """What stands above the rows."""
+        """Return the heading above the request rows."""
         return self._painted(cells, plain)[0]
 
     def painted(self, row: int, cells: int, plain: bool) -> Row:
-        """A request, what came of it, and who asked whom."""
+        """Render the row of one request, with its result and its client and server."""
         return self._painted(cells, plain)[row + 1]
 
 
 def has_calls(model: ViewerModel) -> bool:
-    """Is this one trace of services that send each other requests?"""
+    """Return whether the model shows a single trace that contains requests between services."""
     source = model.sides[0].source
     sample = (source.entry(at) for at in range(len(source)))
     return model.pairs is None and any(map(call_of, islice(sample, SAMPLED)))
 
 
 def toggle_calls(model: ViewerModel) -> None:
-    """Show the requests, or again what was shown before them."""
+    """Switch between the request tree and the previous rows."""
     if isinstance(model.rows, CallRows):
         rows, model.filter = model.rows.before
         model.show(rows)
@@ -86,7 +81,11 @@ def toggle_calls(model: ViewerModel) -> None:
     source = model.sides[0].source
     if not has_calls(model) or len(source) > STEPS_MAX:
         long = f"the trace has more than {STEPS_MAX} steps"
-        model.note = long if has_calls(model) else "no tree: this is no single trace with requests"
+        model.note = (
+            long
+            if has_calls(model)
+            else "there is no request tree, because this is not a single trace with requests"
+        )
         return
     entries = tuple(source.entry(at) for at in range(len(source)))
     tree = CallPicture(Trace(source.header, entries, source.footer))
@@ -97,7 +96,7 @@ def toggle_calls(model: ViewerModel) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Markers:
-    """How a row stands to the selected one, in one cell."""
+    """The one-character marks that show each row's causal relation to the selected row."""
 
     itself: str = "▸"
     cause: str = "c"
@@ -108,6 +107,7 @@ class Markers:
     unknown: str = " "
 
     def of(self, relation: str) -> str:
+        """Return the mark for a relation such as `cause` or `concurrent`."""
         return str(getattr(self, "itself" if relation == "self" else relation or "unknown"))
 
 
@@ -129,7 +129,7 @@ class Highlight:
 
 
 class Picture:
-    """The lines of a model in `cells` cells."""
+    """Renders the lines of a viewer model at a width of `cells` columns."""
 
     def __init__(self, model: ViewerModel, cells: int) -> None:
         self.model = model
@@ -157,7 +157,7 @@ class Picture:
         ]  # fmt: skip
 
     def titles(self) -> Row:
-        """The names of the lanes, or what the columns of requests are."""
+        """Return the header row: the node names, or the column titles of the request tree."""
         rows = self.model.rows
         if isinstance(rows, CallRows):
             return _shifted(rows.title(self.cells - 1, self.model.plain), " ")
@@ -167,7 +167,7 @@ class Picture:
         return _shifted(titles, " " + "A".rjust(self._number + 2) + " ")
 
     def line(self, number: int, cursor: bool = True) -> Highlight:
-        """One line; an empty one behind the end.  cursor: is there a selected row?"""
+        """Render one line, or an empty one past the end; `cursor` says whether to show the selection."""
         model = self.model
         if not 0 <= number < len(model.lines):
             return Highlight(Row(""))
@@ -184,13 +184,14 @@ class Picture:
         return self._step(spot, at == model.row, cursor)
 
     def _comment(self, spot: RowRef) -> Row:
-        """The verdict below the violating step."""
+        """Render the line that states the violation, below the violating step."""
         first = spot.on(spot.side) == self.model.bad(spot.side)
         side = spot.side if first else 1 - spot.side
         row = self.painters[side].violated(self.model.sides[side].after(spot.on(side)))
         return _shifted(row, " " * self.margin)
 
     def _step(self, spot: RowRef, selected: bool, cursor: bool) -> Highlight:
+        """Render the row of one step, with its causal mark and search matches."""
         model = self.model
         relation = "self" if selected else model.relation(spot)
         if not cursor or (relation == "self" and not selected):
@@ -205,19 +206,19 @@ class Picture:
         return Highlight(_shifted(row, self.marks.of(relation) + self._margin(spot)), relation)
 
     def _numbered(self, row: Row, number: str) -> Row:
-        """With the step of the second trace; that of the first stands in the margin."""
+        """Put the step number of the second trace into a row's gutter."""
         room = self.painters[0].layout.gutter - 1
         return replace(row, text=row.text[:1] + number.rjust(room) + row.text[1 + room :])
 
     def _margin(self, spot: RowRef) -> str:
-        """How the row differs, and its step in the first trace."""
+        """Return a comparison row's margin: its difference mark and its step in the first trace."""
         if not self.model.pairs:
             return ""
         mark = "" if spot.mark == SAME else spot.mark
         return f"{mark:<2}{spot.on(0) or '':>{self._number}} "
 
     def _fold(self, spot: RowRef, selected: bool) -> Highlight:
-        """The row in place of a run of steps that only one trace has."""
+        """Render the row that stands for a folded run of steps that only one trace has."""
         dots, word = self.glyphs.dot * 3, WORDS[spot.mark]
         said = f"{dots} {spot.folded} steps {word}, from {spot.step} on {dots}"
         relation = "self" if selected else ""
@@ -228,7 +229,7 @@ class Picture:
         return Highlight(Row(text, (StyledSpan(1, len(text), "dim"),)), relation)
 
     def _flight(self, step: int) -> str:
-        """The node on whose lane the followed message is on its way past a step."""
+        """Return the sender of the followed message if it is in flight during `step`, else ""."""
         way = self.model.following
         if way is None or not way[0] < step < way[1]:
             return ""
@@ -236,7 +237,7 @@ class Picture:
 
 
 def underlined(row: Row, needle: str) -> Row:
-    """The row with what was searched marked; expressions such as `term>=2` have no place in it."""
+    """Return the row with the search words highlighted; expressions such as `term>=2` are ignored."""
     words = [word for word in needle.split() if not re.search(r"[:=<>]|^-", word)]
     if not words:
         return row
@@ -256,13 +257,14 @@ def underlined(row: Row, needle: str) -> Row:
 
 
 def _shifted(row: Row, margin: str) -> Row:
+    """Return the row with `margin` prepended and its styles shifted to match."""
     by = len(margin)
     spans = tuple(StyledSpan(span.start + by, span.end + by, span.style) for span in row.spans)
     return Row(margin + row.text, spans, row.step)
 
 
 def title(model: ViewerModel, cells: int) -> Row:
-    """What is looked at and where one is: `demi  raft  ElectionSafety  22 steps   step 9/22`."""
+    """Render the title bar, such as `demi raft ElectionSafety 22 steps step 9/22`."""
     plain = model.plain
     more, dot = ("~", " - ") if plain else ("…", " · ")
     header = model.sides[0].source.header

@@ -1,10 +1,8 @@
-"""What is on the screen and what a key does to it, without a terminal.
+"""Hold the viewer's state and implement its key actions, without a terminal.
 
-The screen follows from a few numbers (the selected row, which rows there are, what is
-pinned), so every key is a method that changes them and says one line, and is tested by calling it.
-
-Work that may take long (a filter over a million steps) is a generator that gives up control all the
-time: the application pumps it between keys.  Not here: drawing (`lanes.py`, `panels.py`).
+The screen follows from a few values: the selected row, the rows shown and the pinned message. Each key
+is a method that changes them and sets a one-line note. Long work, such as filtering a million steps, is
+a generator that the application advances between keys.
 """
 
 from __future__ import annotations
@@ -42,6 +40,7 @@ READ_MAX = 2000  # steps that are read to find those that repeat each other
 
 
 def _outline(source: TraceFile) -> Outline:
+    """Return the outline of a trace's important steps; empty for an unfinished or very long trace."""
     if source.footer is None or (CHOSEN not in source.footer.extra and len(source) > READ_MAX):
         return Outline()
     entries = tuple(source.entry(at) for at in range(len(source)))
@@ -49,10 +48,16 @@ def _outline(source: TraceFile) -> Outline:
 
 
 class ViewerModel:
-    """sides: the facts of one trace, or of two.  row: the selected one.  note: what the last key said.
+    """The state of the viewer.
 
-    pinned: the send and the delivery (steps) of the message that is followed.  work: what is going on
-    in slices.  live: what a replay of the (first) trace's target knows.  version: grows with the file.
+    Attributes:
+        sides: The facts of the one or two traces shown.
+        row: The selected row.
+        note: The message of the last key.
+        pinned: The (send, delivery) steps of the message being followed.
+        work: The background work in progress, if any.
+        live: Answers questions by replaying the first trace's target.
+        version: Increases whenever the file grows.
     """
 
     def __init__(
@@ -102,7 +107,7 @@ class ViewerModel:
 
     @property
     def side(self) -> int:
-        """Which trace is looked at; on a row of both it stays the one looked at before."""
+        """The index of the trace in focus; on a row of both traces it stays unchanged."""
         spot = self.spot
         return self._side if spot is None or spot.shared else spot.side
 
@@ -113,16 +118,16 @@ class ViewerModel:
 
     @property
     def steps(self) -> int:
-        """How many steps that trace has so far."""
+        """The number of steps that the trace in focus has so far."""
         return len(self.facts.source)
 
     @property
     def bad_step(self) -> int:
-        """The step of that trace that violates, 0 for none."""
+        """The violating step of the trace in focus, or 0."""
         return self.bad(self.side)
 
     def bad(self, side: int) -> int:
-        """The step that violates in a trace, 0 for none."""
+        """Return the violating step of the trace `side`, or 0."""
         source = self.sides[side].source
         found = source.footer.violation if source.footer else None
         return min(found.step + 1, len(source)) if found else 0
@@ -133,7 +138,7 @@ class ViewerModel:
 
     @property
     def lines(self) -> ShownLines:
-        """The rows with what comments on them."""
+        """The shown rows together with the extra lines that state violations."""
         rows, state = self._rows, (len(self._rows), self.version)
         if self._lined is None or self._lined[0] is not rows or self._lined[1:] != state:
             found = {row for side in range(len(self.sides)) for row in self._bad_rows(side)}
@@ -141,12 +146,13 @@ class ViewerModel:
         return self._lines
 
     def _bad_rows(self, side: int) -> list[int]:
+        """Return the row of a trace's violating step as a list, which is empty if it is not shown."""
         bad = self.bad(side)
         return [self._rows.row(bad, side)] if bad and self._rows.has(bad, side) else []
 
     @property
     def spot(self) -> RowRef | None:
-        """What is selected; None when there is no row."""
+        """What the selected row refers to, or None if there are no rows."""
         return self._rows.spot(self.row) if len(self._rows) else None
 
     @property
@@ -157,7 +163,7 @@ class ViewerModel:
 
     @property
     def following(self) -> tuple[int, int] | None:
-        """(send, delivery) of the message whose way is drawn: the pinned one, else the selected one."""
+        """The (send, delivery) steps of the message to highlight: the pinned one, else the selected one."""
         if self.pinned is not None:
             return self.pinned
         step = self.step
@@ -165,12 +171,13 @@ class ViewerModel:
         return (sent, step) if sent and self.name(step).kind == Kind.DELIVER else None
 
     def name(self, step: int) -> EventName:
-        """The parsed id of a step of the trace that is looked at."""
+        """Return the parsed event id of a step of the trace in focus."""
         return self.facts.entry(step).name
 
     # ---- moves
 
     def select(self, row: int) -> None:
+        """Select a row, clamped to the rows shown, and clear the note."""
         self.row = max(0, min(row, len(self._rows) - 1))
         side, self._side = self._side, self.side
         if side != self._side:
@@ -178,28 +185,31 @@ class ViewerModel:
         self.note = ""
 
     def move(self, rows: int) -> None:
-        """So many rows down, or up."""
+        """Move the selection down by `rows`, or up if that is negative."""
         self.select(self.row + rows)
 
     def first(self) -> None:
+        """Jump to the first row."""
         self._jump_row(0)
 
     def last(self) -> None:
+        """Jump to the last row."""
         self._jump_row(len(self._rows) - 1)
 
     def _jump_row(self, row: int) -> None:
+        """Select a row, remembering the current one for `back`."""
         self._leave()
         self.select(row)
 
     def jump(self, step: int, missing: str = "") -> None:
-        """Select a step of the same trace, showing it whatever hides it; 0 says `missing`."""
+        """Go to a step of the trace in focus, or for step 0, show the note `missing`."""
         if step:
             self.go(step, self.side)
         else:
             self.note = missing
 
     def go(self, step: int, side: int) -> None:
-        """Select a step of a trace, showing it whatever hides it; `back` comes back."""
+        """Select a step of the trace `side`, removing any filter that hides it; `back` returns."""
         self._leave()
         if not self._rows.has(step, side):
             self._show_all()
@@ -208,13 +218,14 @@ class ViewerModel:
         self.select(self._rows.row(step, side))
 
     def _leave(self) -> None:
+        """Remember the selected row for `back`."""
         spot = self.spot
         if spot:
             self._trail.append(spot)
             del self._trail[:-TRAIL_MAX]
 
     def back(self) -> None:
-        """Where the last jump came from."""
+        """Return to the row before the last jump."""
         if not self._trail:
             self.note = "there is no jump to go back from"
             return
@@ -222,7 +233,7 @@ class ViewerModel:
         self.select(self._rows.row(spot.step, spot.side))
 
     def release(self) -> None:
-        """Clear the work and the pinned message first, then the search, then the filter."""
+        """Clear the first of these that is set: background work, pinned message, search, filter."""
         if self.work is not None:
             self.work = None
             self.note = "stopped"
@@ -234,7 +245,7 @@ class ViewerModel:
             self._show_all()
 
     def goto(self, text: str) -> None:
-        """A step by number, or an event by its id (or the beginning of one)."""
+        """Go to a step by its number, or to an event by a prefix of its id."""
         word = text.strip()
         if word.isascii() and word.isdigit():
             self.jump(max(1, min(int(word[:12]), self.steps)) if self.steps else 0, "no step")
@@ -244,7 +255,7 @@ class ViewerModel:
     # ---- filter and search
 
     def set_filter(self, text: str) -> None:
-        """Show only steps that pass.  Raises UsageError for what is no filter."""
+        """Show only the steps that match a filter; raise UsageError if it is invalid."""
         test = search.parse(text)
         if not text.strip():
             self._show_all()
@@ -252,22 +263,27 @@ class ViewerModel:
         self.work = filtered(self, text.strip(), test)
 
     def _show_all(self) -> None:
+        """Remove the filter and show all rows."""
         self.filter = ""
         self.show(self.base)
 
     def show(self, rows: Rows) -> None:
-        """Show these rows; the selected step stays selected, or the one before it."""
+        """Show these rows, keeping the selected step or the nearest one before it."""
         here = self.spot
         self._rows = rows
         if here:
             self.select(rows.row(here.step, here.side))
 
     def fold(self) -> None:
-        """Fold runs of steps that only one of two traces has, or unfold them; for one trace `_outline`."""
+        """Toggle folding: of steps that only one of two traces has, or for one trace, of its
+        routine steps.
+        """
         if self._shown.steps:
             self._fold_ordinary()
         elif self.pairs is None:
-            self.note = "folds the steps of only one of two traces; d compares two"
+            self.note = (
+                "folding applies to steps that only one of two traces has; press d to compare two"
+            )
         elif isinstance(self._rows, Folded):
             self._show_all()
         else:
@@ -275,7 +291,7 @@ class ViewerModel:
             self.show(Folded(self.base, self.pairs.kind))
 
     def _fold_ordinary(self) -> None:
-        """Show the outline of the run, or all of it."""
+        """Switch between the outline of the run and all its steps."""
         if self.filter == OUTLINE:
             self._show_all()
             return
@@ -284,17 +300,17 @@ class ViewerModel:
         self.note = f"{self._shown.told}; z: all {self.steps}"
 
     def repeated(self, step: int) -> str:
-        """What a step does with those that it stands for, "" where it stands for itself."""
+        """Return the summary of the repeated steps that a step stands for in the outline, or ""."""
         return self._shown.repeated.get(step, "") if self.filter == OUTLINE else ""
 
     def search(self, text: str) -> None:
-        """Go to the next step that has the text or passes the expression."""
+        """Go to the next step that contains the text or matches the expression."""
         self.needle = text.strip()
         if self.needle:
             self.again(True)
 
     def again(self, forward: bool) -> None:
-        """The next hit of the search, or the one before; around the end."""
+        """Go to the next or previous search match, wrapping around."""
         if not self.needle:
             self.note = "nothing was searched; /"
             return
@@ -310,11 +326,11 @@ class ViewerModel:
     # ---- time
 
     def known(self) -> KnownBefore | None:
-        """What the target knows before the selected step; None while it is asked."""
+        """Return what a replay knows before the selected step, or None while that is being computed."""
         return self.live.at(self.facts.source.path, self.step)
 
     def pump(self, going: Callable[[], bool]) -> bool:
-        """Work on while `going()`; True when something is left to do."""
+        """Do background work while `going()` is true, and return whether any is left."""
         while self.work is not None and going():
             work = self.work
             if next(work, self) is self and self.work is work:  # its end
@@ -326,11 +342,11 @@ class ViewerModel:
 
     @property
     def reading(self) -> bool:
-        """Are there steps without facts?"""
+        """Whether some steps have not been analysed yet."""
         return any(not facts.complete for facts in self.sides)
 
     def refresh(self) -> bool:
-        """Look whether a file grew; True when it did."""
+        """Read any steps appended to the trace file, and return whether there were some."""
         at_end = self.row >= len(self._rows) - 1
         if self.pairs is not None:
             return False  # two traces are compared as they were
@@ -346,7 +362,7 @@ class ViewerModel:
         return grew
 
     def ready(self) -> bool:
-        """Is the causality of the selected step known yet?"""
+        """Return whether the selected step has been analysed; if not, set a note."""
         if self.step and self.step <= self.facts.known:
             return True
         known = f"still reading: {self.facts.known} of {self.steps} steps"
@@ -354,7 +370,9 @@ class ViewerModel:
         return False
 
     def relation(self, spot: RowRef) -> str:
-        """How a row stands to the selected one: self, cause, effect, past, future, concurrent, ""."""
+        """Return a row's causal relation to the selected one: cause, effect, past, future,
+        concurrent or "".
+        """
         one, other, facts = self.step, spot.on(self.side), self.facts
         if other and other == facts.cause(one):
             return "cause"
@@ -363,8 +381,9 @@ class ViewerModel:
         return facts.relation(one, other)
 
     def event(self, spot: RowRef) -> Entry:
+        """Return the trace entry that a row refers to."""
         return self.sides[spot.side].entry(spot.step)
 
     def look(self, step: int) -> Entry:
-        """The event of a step of the selected row's trace."""
+        """Return the trace entry of a step of the trace in focus."""
         return self.facts.entry(step)

@@ -1,9 +1,7 @@
-"""What stands beside the lanes: sections of text about the selected step, in columns of equal width.
+"""Build the viewer's panels: sections of text about the selected step, in equal columns.
 
-Each section is a title and rows made from the model alone, so how many fit is counted in
-rows, and a golden test reads it as text.  What does not fit is named in the last row.
-
-A section for which the trace has nothing says why in one line, or is left out where it could not apply.
+Each section is a title and rows computed from the model alone, so it can be tested as text. The last
+row names what does not fit. An empty section says why in one line, or is left out if it does not apply.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ from demi.viewer.search import CHANGED
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """A title and what is below it; each line is (text, style)."""
+    """One panel: a title and its lines, each as (text, style)."""
 
     title: str
     lines: tuple[tuple[str, str], ...]
@@ -35,9 +33,9 @@ class Section:
 def arrange(
     made: Sequence[Section], cells: int, height: int, columns: int, plain: bool, turned: int = 0
 ) -> list[Row]:
-    """Sections in columns of equal width, top to bottom; what does not fit is said in the last row.
+    """Lay out sections in equal columns, top to bottom; the last row says what did not fit.
 
-    turned: how many sections go to the end first (the tab key).
+    `turned` is the number of sections rotated to the end by the tab key.
     """
     if not made or height < 1 or cells < 1:
         return []
@@ -72,7 +70,7 @@ def arrange(
 def _stacked(
     order: Sequence[Section], room: int, height: int, columns: int, glyphs: Glyphs
 ) -> tuple[list[list[tuple[str, str]]], int]:
-    """The rows of each column, and how many sections found no room."""
+    """Distribute sections over columns; return each column's rows and the number that did not fit."""
     stacks: list[list[tuple[str, str]]] = [[] for _ in range(columns)]
     column, left = 0, 0
     for section in order:
@@ -93,12 +91,13 @@ def _stacked(
 
 
 def _ruled(title: str, room: int, glyphs: Glyphs) -> str:
+    """Return a section title inside a horizontal rule of `room` cells."""
     text = clip(f"{glyphs.rule}{glyphs.rule} {title} ", room, glyphs.more)
     return text + glyphs.rule * (room - width(text))
 
 
 def folded(text: str, room: int, more: str, indent: str = "  ") -> list[str]:
-    """Text in rows of at most `room` cells, folded at blanks; a longer word is cut into pieces."""
+    """Wrap text at spaces into rows of at most `room` cells, splitting words that are longer."""
     rows: list[str] = []
     row = ""
     for word in text.split(" "):
@@ -127,7 +126,7 @@ TEXT_MAX = 2000
 
 
 def sections(model: ViewerModel) -> list[Section]:
-    """All sections that have something to say, the most wanted first."""
+    """Return the sections that apply to the selected step, most important first."""
     step = model.step
     if not step:
         return [Section("nothing", (("The trace has no step to show.", "dim"),))]
@@ -152,6 +151,7 @@ def _glyphs(model: ViewerModel) -> Glyphs:
 
 
 def _violation(model: ViewerModel, entry: Entry) -> Section | None:
+    """Return the section that describes the trace's violation, or None if it has none."""
     source, plain = model.facts.source, model.plain
     found = source.footer.violation if source.footer else None
     if found is None:
@@ -171,7 +171,7 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
 
 
 def _difference(model: ViewerModel, entry: Entry) -> Section | None:
-    """How the two traces differ here."""
+    """Return the section on how two compared traces differ at the selected row, if any."""
     spot, pairs, plain = model.spot, model.pairs, model.plain
     if spot is None or pairs is None:
         return None
@@ -191,6 +191,7 @@ def _difference(model: ViewerModel, entry: Entry) -> Section | None:
 
 
 def _step(model: ViewerModel, entry: Entry) -> Section:
+    """Return the section on the selected step: its cause, message, output and effects."""
     name, facts, plain, step = entry.name, model.facts, model.plain, model.step
     to = _glyphs(model).to
     lines: list[tuple[str, str]] = []
@@ -227,6 +228,7 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
 
 
 def _state(model: ViewerModel, entry: Entry) -> Section | None:
+    """Return the section with the state of the step's node and its changes, if it has a node."""
     node, step, facts = entry.name.node, model.step, model.facts
     if not node:
         return None
@@ -238,6 +240,7 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
     down, seen = node in fold.down, fold.node(node)
 
     def said(value: object) -> str:
+        """Format a state value briefly."""
         return brief(value, VALUE_MAX, glyphs.more, plain)
 
     lines = [("down", "fault")] if down else []
@@ -254,6 +257,7 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
 
 
 def _enabled(model: ViewerModel, entry: Entry) -> Section:
+    """Return the section that lists the events that were enabled before the step."""
     known, plain = model.known(), model.plain
     title = f"enabled before: {entry.en}" + (" (and inputs)" if entry.is_external else "")
     if known is None:
@@ -271,6 +275,7 @@ def _enabled(model: ViewerModel, entry: Entry) -> Section:
 
 
 def _invariants(model: ViewerModel, entry: Entry) -> Section:
+    """Return the section that shows which invariants hold after the step."""
     known, plain = model.known(), model.plain
     footer = model.facts.source.footer
     found = footer.violation if footer else None
@@ -291,6 +296,7 @@ def _invariants(model: ViewerModel, entry: Entry) -> Section:
 
 
 def _why(model: ViewerModel, entry: Entry) -> Section | None:
+    """Return the section on what happens without this step, if the trace has a certificate."""
     source = model.facts.source
     said = explanation(Trace(source.header, (entry,), source.footer), 0)
     if not said:
@@ -304,7 +310,7 @@ def _why(model: ViewerModel, entry: Entry) -> Section | None:
 
 
 def _log(model: ViewerModel, entry: Entry) -> Section | None:
-    """Newest lines of the node up to the step."""
+    """Return the section with the node's latest log lines up to the step, if there are any."""
     facts, at = model.facts, model.step
     lines: list[tuple[str, str]] = []
     for _ in range(LOG_STEPS_MAX):

@@ -1,7 +1,4 @@
-"""Screens over the main one: the help, and all that is known of one step.
-
-Both are long text that one scrolls through, so one screen shows either.
-"""
+"""The viewer's overlay screens: the help, the full details of a step, and a menu of events."""
 
 from __future__ import annotations
 
@@ -36,14 +33,14 @@ SIGNS = (
     ("flight", "message on its way"), ("same", "a duplicate of that step"),
     ("here", "violation"),
 )  # fmt: skip
-"""Glyphs of the lanes -> in words."""
+"""The name of each lane symbol, with its description for the help."""
 
 Rows = Callable[[int], list[Row]]
-"""Rows for a width."""
+"""A function that returns rows for a given width."""
 
 
 class ReadingScreen(ScrollView, can_focus=True):
-    """Rows that are longer than the screen."""
+    """A scrollable view of rows, which are regenerated when the width changes."""
 
     def __init__(self, rows: Rows, palette: Callable[[], Palette]) -> None:
         super().__init__(id="reading")
@@ -64,7 +61,7 @@ class ReadingScreen(ScrollView, can_focus=True):
 
 
 class Page(ModalScreen[None]):
-    """A page to scroll through; escape, q and the key that opened it close it."""
+    """A modal page of scrollable text; escape, q and the key that opened it close it."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,enter,question_mark,f1", "dismiss_page", "close"),
@@ -93,21 +90,25 @@ class Page(ModalScreen[None]):
         self.dismiss(None)
 
     def action_by(self, lines: int) -> None:
+        """Scroll by a number of lines."""
         self.query_one(ReadingScreen).scroll_relative(y=lines, animate=False)
 
     def action_page(self, screens: int) -> None:
+        """Scroll by a number of pages."""
         reading = self.query_one(ReadingScreen)
         reading.scroll_relative(y=screens * max(1, reading.size.height - 1), animate=False)
 
     def action_edge(self, end: int) -> None:
+        """Scroll to the end, or to the top if `end` is 0."""
         reading = self.query_one(ReadingScreen)
         reading.scroll_to(y=reading.max_scroll_y if end else 0, animate=False)
 
 
 def help_rows(plain: bool) -> Rows:
-    """The table of keys, the marks and the filter expressions."""
+    """Return the help page, with the marks, symbols, keys and filter syntax."""
 
     def make(cells: int) -> list[Row]:
+        """Render the help for a width of `cells`."""
         marks, glyphs = MARKS_ASCII if plain else MARKS, ASCII if plain else UNICODE
         rows = [_head("marks before a step", cells, plain)]
         told = [f"{getattr(marks, name)} {said}" for name, said in LEGEND]
@@ -131,7 +132,7 @@ def help_rows(plain: bool) -> Rows:
 
 
 def _columns(items: Sequence[str], cells: int) -> list[Row]:
-    """Short items, as many in a row as fit."""
+    """Arrange short items in as many columns as fit."""
     room = max(map(len, items)) + 2
     most = max(1, cells // room)
     lines = [items[at : at + most] for at in range(0, len(items), most)]
@@ -139,12 +140,13 @@ def _columns(items: Sequence[str], cells: int) -> list[Row]:
 
 
 def _head(text: str, cells: int, plain: bool) -> Row:
-    """A line across the page, with what comes below it."""
+    """Return a heading inside a horizontal rule across the page."""
     dash = "-" if plain else "─"
     return styled(f"{dash * 2} {text} ".ljust(cells, dash)[:cells], "head")
 
 
 def _entry(head: str, said: str, cells: int) -> list[Row]:
+    """Return the rows of a help entry: `head`, followed by its wrapped description."""
     room = max(8, cells - len(head) - 1)
     lines = folded(said, room, "", "")
     return [
@@ -156,9 +158,10 @@ def _entry(head: str, said: str, cells: int) -> list[Row]:
 
 
 def detail_rows(model: ViewerModel) -> Rows:
-    """Every section in full, then the whole content of the step as JSON."""
+    """Return the details page: every section in full, then the step's whole message as JSON."""
 
     def make(cells: int) -> list[Row]:
+        """Render the details for a width of `cells`."""
         rows: list[Row] = []
         for section in sections(model):
             rows.append(_head(section.title, cells, model.plain))
@@ -175,7 +178,7 @@ def detail_rows(model: ViewerModel) -> Rows:
 
 
 def _content(value: object, cells: int, plain: bool) -> list[str]:
-    """JSON, indented; long lines in pieces, control characters escaped."""
+    """Format a value as indented JSON, with long lines split and control characters escaped."""
     try:
         text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
     except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
@@ -195,7 +198,7 @@ def _content(value: object, cells: int, plain: bool) -> list[str]:
 
 
 def _fitting(text: str, cells: int) -> str:
-    """As much of the beginning as fits."""
+    """Return the longest prefix of `text` that fits in `cells` columns."""
     piece = text[:cells]
     while len(piece) > 1 and width(piece) > cells:
         piece = piece[:-1]
@@ -203,7 +206,7 @@ def _fitting(text: str, cells: int) -> str:
 
 
 class MenuChoice(ModalScreen[str]):
-    """One of several events; enter takes it, escape none (an empty text)."""
+    """A modal menu of events; it returns the chosen id, or "" on escape."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q", "leave", "none"),
@@ -226,7 +229,7 @@ class MenuChoice(ModalScreen[str]):
         yield Sheet(self._rows, self._palette, "choice")
 
     def _rows(self, cells: int, height: int) -> list[Row]:
-        """The events around the chosen one."""
+        """Render the part of the menu around the highlighted event."""
         glyphs = ASCII if self._plain else UNICODE
         room = max(1, height - 2)
         first = max(0, min(self._at - room // 2, len(self._events) - room))
@@ -239,10 +242,12 @@ class MenuChoice(ModalScreen[str]):
         return [*rows, styled(clip(place, cells, glyphs.more), "dim")]
 
     def action_by(self, rows: int) -> None:
+        """Move the highlight by a number of rows."""
         self._at = max(0, min(self._at + rows, len(self._events) - 1))
         self.query_one(Sheet).refresh()
 
     def action_take(self) -> None:
+        """Close the menu with the highlighted event."""
         self.dismiss(self._events[self._at])
 
     def action_leave(self) -> None:

@@ -1,14 +1,10 @@
-"""Which steps are shown, and looking through them: filters, searches, folded runs.
+"""Filter, search and fold the rows of the viewer.
 
-A filter such as `kind:deliver node:n3 term>=2 vote` has parts that must all hold.  What people filter by is
-what a row shows (kind, nodes, label, a field's new value, any text), so four forms of words suffice.
+A filter such as `kind:deliver node:n3 term>=2 vote` consists of words that must all match.
 
-The cursor moves over *rows*, each of which stands for something of the trace, and what only
-comments on a row (the verdict below the violating step) is a *line* without a row.  Rows and lines are
-counted from 0, steps from 1.  Rows are computed from the number of steps, so a million cost nothing; looking
-through them is a generator that gives up control every few hundred rows, so that a key can stop it.
-
-Not here: what a row looks like (`lanes.py`), rows of two traces (`comparison.py`).
+The cursor moves over rows, each of which stands for a step. The text below a violating step is a line
+without a row. Rows and lines are counted from 0, and steps from 1. Rows are computed on demand, and
+searching is a generator that yields every few hundred rows so that a key can stop it.
 """
 
 from __future__ import annotations
@@ -35,12 +31,13 @@ HELP = "kind:deliver node:n1 from:n2 label:Vote id:n1>n2, term>=2, or any text; 
 
 
 def parse(text: str) -> Test:
-    """A test of one event.  Raises UsageError that names what it does not understand."""
+    """Parse a filter into a predicate on events; raise UsageError for a word it does not understand."""
     tests = [_part(word) for word in text.split()]
     return lambda entry, name: all(test(entry, name) for test in tests)
 
 
 def _part(word: str) -> Test:
+    """Parse one word of a filter into a predicate."""
     if word.startswith("-") and len(word) > 1:
         inner = _part(word[1:])
         return lambda entry, name: not inner(entry, name)
@@ -57,6 +54,7 @@ def _part(word: str) -> Test:
 
 
 def _keyed(key: str, value: str) -> Test:
+    """Return the predicate for a `key:value` word, such as `kind:deliver` or `node:n1`."""
     wanted = value.lower()
     if key == "kind":
         if wanted not in _KINDS:
@@ -72,12 +70,14 @@ def _keyed(key: str, value: str) -> Test:
 
 
 def _compare(field: str, sign: str, value: str) -> Test:
+    """Return the predicate for a comparison such as `term>=2`."""
     try:
         wanted: Any = msgspec.json.decode(value)
     except msgspec.DecodeError:
         wanted = value
 
     def holds(entry: Entry, name: EventName) -> bool:
+        """Return whether the field satisfies the comparison in the event's state changes or message."""
         for place in (entry.delta, entry.msg):
             if isinstance(place, dict) and field in place and _ordered(place[field], sign, wanted):
                 return True
@@ -87,6 +87,7 @@ def _compare(field: str, sign: str, value: str) -> Test:
 
 
 def _ordered(value: Any, sign: str, wanted: Any) -> bool:
+    """Evaluate `value sign wanted`; an ordering holds only between numbers."""
     if sign == "=":
         return bool(value == wanted)
     if sign == "!=":
@@ -98,7 +99,7 @@ def _ordered(value: Any, sign: str, wanted: Any) -> bool:
 
 
 def searched(entry: Entry) -> str:
-    """The text of an event that a search looks at: id, message, changes, log; lower case."""
+    """Return the lower-case text in which a search looks: the event's id, message, changes and log."""
     try:
         said = msgspec.json.encode([entry.msg, entry.delta]).decode()
     except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
@@ -112,25 +113,33 @@ Work = Iterator[None]
 
 
 class Shown(Protocol):
-    """What is needed of the model."""
+    """The part of the viewer's model that filtering and searching need."""
 
     note: str
     filter: str
 
     @property
-    def base(self) -> Rows: ...
+    def base(self) -> Rows:
+        """All rows, without any filter."""
+        ...
 
-    def event(self, spot: RowRef) -> Entry: ...
+    def event(self, spot: RowRef) -> Entry:
+        """Return the trace entry that a row refers to."""
+        ...
 
-    def show(self, rows: Rows) -> None: ...
+    def show(self, rows: Rows) -> None:
+        """Show these rows."""
 
-    def go(self, step: int, side: int) -> None: ...
+    def go(self, step: int, side: int) -> None:
+        """Select a step of the trace `side`."""
 
-    def bad(self, side: int) -> int: ...
+    def bad(self, side: int) -> int:
+        """Return the violating step of the trace `side`, or 0."""
+        ...
 
 
 def filtered(model: Shown, text: str, test: Test) -> Work:
-    """Show the rows that pass, and the violation; when none passes, say so and change nothing."""
+    """Show only the matching rows and the violation, as background work; if none match, only say so."""
     kept, others = array("L"), 0
     count = len(model.base)
     for row in range(count):
@@ -153,7 +162,7 @@ def filtered(model: Shown, text: str, test: Test) -> Work:
 
 
 def looked(model: Shown, test: Test, start: int, forward: bool, what: str) -> Work:
-    """Go to the first hit, row by row from `start`, around the end; then count them all."""
+    """Go to the first match after row `start`, wrapping around, and count all matches, as background work."""
     count = len(model.base)
     ahead, behind = range(start + 1, count), range(max(0, start))
     order = chain(ahead, behind) if forward else chain(behind[::-1], ahead[::-1])
@@ -182,10 +191,14 @@ FOLD_MIN = 4  # rows of a run that are worth a row of their own instead
 
 @dataclass(frozen=True, slots=True)
 class RowRef:
-    """What a row stands for.  side: 0, or 1 for the second of two traces.  step: the step there.
+    """What a row of the viewer refers to.
 
-    mark: how two traces differ there, "" otherwise.  other: the step in the other trace, 0 for none.
-    folded: rows that this one stands for, when it stands for several; it has the step of the first.
+    Attributes:
+        side: 0, or 1 for the second of two traces.
+        step: The step in that trace.
+        mark: How two traces differ in this row, or "".
+        other: The corresponding step in the other trace, or 0.
+        folded: For a folded row, the number of rows it stands for; `step` is then the first.
     """
 
     side: int
@@ -196,40 +209,46 @@ class RowRef:
 
     @property
     def shared(self) -> bool:
-        """Is it a row of both traces?"""
+        """Whether the row shows an event that both traces have at this position."""
         return self.mark in (SAME, CHANGED)
 
     def on(self, side: int) -> int:
-        """The step in a trace, 0 when it has none."""
+        """Return the row's step in the trace `side`, or 0 if it has none there."""
         return self.step if side == self.side else self.other
 
 
 class Rows(Protocol):
+    """A sequence of viewer rows, with a mapping between rows and steps."""
+
     def __len__(self) -> int: ...
 
-    def spot(self, row: int) -> RowRef: ...
+    def spot(self, row: int) -> RowRef:
+        """Return what a row refers to."""
+        ...
 
     def row(self, step: int, side: int = 0) -> int:
-        """The row of a step; the nearest one before it when it has none, else 0."""
+        """Return the row of a step, or the nearest row before it, or 0."""
 
-    def has(self, step: int, side: int = 0) -> bool: ...
+    def has(self, step: int, side: int = 0) -> bool:
+        """Return whether a step of the trace `side` has a row of its own."""
+        ...
 
 
 class ComparedRows(Rows, Protocol):
-    """The rows of two traces."""
+    """The aligned rows of two compared traces."""
 
     def kind(self, row: int) -> str:
-        """Rows of a run that may be folded: those of only one trace."""
+        """Return a non-empty mark for a row that only one trace has and that may be folded, else ""."""
 
     def differences(self, left: int, right: int) -> list[str]:
-        """What an event did otherwise; steps from 1."""
+        """Describe how an event's effects differ between step `left` and step `right`, counted from 1."""
 
     def races_of(self, event: str) -> Sequence[Any]:
-        """The races in which an event takes part."""
+        """Return the races in which an event takes part."""
 
 
 class AllRows:
-    """All steps of one trace, however many there are by now."""
+    """One row for each step of a single trace, which may still be growing."""
 
     def __init__(self, source: Sized) -> None:
         self._source = source
@@ -248,7 +267,7 @@ class AllRows:
 
 
 class FilteredRows:
-    """Some rows of others.  kept: their numbers there, ascending."""
+    """The subset of `base` rows whose ascending numbers are in `kept`."""
 
     def __init__(self, base: Rows, kept: Sequence[int]) -> None:
         self._base = base
@@ -271,10 +290,7 @@ class FilteredRows:
 
 
 class Folded:
-    """Rows of others with each long run of one kind in one row.
-
-    kind(row): rows of a run have an equal kind; "" is never folded.
-    """
+    """The `base` rows with each long run of the same `kind(row)` folded into one; "" is never folded."""
 
     def __init__(self, base: Rows, kind: Callable[[int], str]) -> None:
         self._base = base
@@ -309,7 +325,12 @@ class Folded:
 
 @dataclass(frozen=True, slots=True)
 class ShownLines:
-    """Rows with the lines that comment on them.  below: rows that have such a line, ascending."""
+    """Maps between rows and screen lines, given that some rows have an extra line below them.
+
+    Attributes:
+        rows: The number of rows.
+        below: The rows that have an extra line, in ascending order.
+    """
 
     rows: int
     below: tuple[int, ...] = ()
@@ -318,10 +339,11 @@ class ShownLines:
         return self.rows + len(self.below)
 
     def line(self, row: int) -> int:
+        """Return the screen line of a row."""
         return row + bisect_left(self.below, row)
 
     def at(self, line: int) -> tuple[int, bool]:
-        """(the row of a line, is it the comment below that row?)"""
+        """Return (the row of a screen line, whether the line is the extra one below that row)."""
         for passed, row in enumerate(self.below):
             if line <= row + passed:
                 return line - passed, False

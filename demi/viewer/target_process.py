@@ -1,11 +1,10 @@
-"""A process that replays the target of a trace: what is enabled at a step, and how a run goes on otherwise.
+"""Replay a trace's target in a helper process, to list enabled events and make alternative runs.
 
-The target runs in a process of its own, forked before the screen starts, so that neither
-its substitutes for clocks and sockets nor its output can touch the terminal, and a slow replay never delays
-a key. A question that nobody waits for any more is dropped; an answer that cannot be had carries the reason.
+The process is forked before the screen starts, so neither its patches nor its output can affect the
+terminal, and a slow replay never delays a key. A question is dropped when a newer one arrives.
 
-Ids are structural, so the rest of a run can be tried by name after any change: what is still enabled happens,
-what is not is counted as absent, and the first violation ends it, as in any run.
+Event ids are structural, so after a change the rest of a run can be followed by id: events that are
+still enabled happen, the others count as absent, and the first violation ends the run.
 """
 
 from __future__ import annotations
@@ -34,9 +33,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class KnownBefore:
-    """Before a step: ids that were enabled.  invariants: name and doc of each that is checked.
+    """What a replay knows just before a step.
 
-    problem: why nothing is known.
+    Attributes:
+        enabled: The ids of the enabled events.
+        invariants: The name and description of each checked invariant.
+        problem: The reason why nothing is known, if so.
     """
 
     enabled: tuple[str, ...] = ()
@@ -46,9 +48,13 @@ class KnownBefore:
 
 @dataclass(frozen=True, slots=True)
 class OtherRun:
-    """Another run.  path: its trace, not kept unless the user saves it.  step: where it leaves the first.
+    """An alternative run.
 
-    absent: events of the rest that could not happen any more.  problem: why there is none.
+    Attributes:
+        path: Its temporary trace file.
+        step: The step at which it departs from the original.
+        absent: The number of later events that could no longer happen.
+        problem: The reason why there is no such run, if so.
     """
 
     path: str = ""
@@ -63,11 +69,16 @@ REVERSED_MAX = 20_000  # steps of a trace whose causality is computed for a reve
 
 
 class Abandoned(Exception):
-    """A newer question came."""
+    """A replay was abandoned because a newer question arrived."""
 
 
 class ReplayServer:
-    """A target that replays traces.  folder: where other runs go.  newer: has another question come?"""
+    """Answers the viewer's questions by replaying traces.
+
+    Attributes:
+        folder: Where the traces of alternative runs are written.
+        newer: Returns whether another question has arrived.
+    """
 
     def __init__(
         self, make: Callable[[Path], Subject], folder: str, newer: Callable[[], bool]
@@ -82,6 +93,7 @@ class ReplayServer:
         self._made = 0
 
     def _open(self, path: Path) -> tuple[Subject, TraceFile]:
+        """Return the target's subject and the open trace file, creating them if necessary."""
         if self._subject is None:
             self._subject = self._make(path)
         if self._source is None or self._source.path != path:
@@ -92,7 +104,7 @@ class ReplayServer:
         return self._subject, self._source
 
     def before(self, path: Path, step: int, newer: Callable[[], bool]) -> tuple[Subject, Driver]:
-        """The run before a step.  Raises DivergenceError when it is not as recorded, Abandoned."""
+        """Replay a trace up to just before `step`; raises DivergenceError or Abandoned."""
         subject, source = self._open(path)
         driver = self._driver
         if driver is None or len(driver.entries) >= step:
@@ -118,14 +130,14 @@ class ReplayServer:
         return subject, driver
 
     def known(self, path: Path, step: int) -> KnownBefore:
-        """What is enabled before a step, and which invariants are checked."""
+        """Return the events enabled before a step, and the invariants that are checked."""
         if step > STEPS_MAX:
             return KnownBefore(problem=f"not asked after step {STEPS_MAX}")
         subject, driver = self.before(path, step, self._newer)
         return KnownBefore(driver.enabled, tuple((one.name, one.doc) for one in subject.invariants))
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> OtherRun:
-        """The run with another event in place of a step, then the rest by name."""
+        """Make the run in which `event` replaces a step, and follow the rest of the trace by id."""
         _, driver = self.before(path, step, lambda: False)
         self._driver = None
         driver.take(event, args)
@@ -134,7 +146,7 @@ class ReplayServer:
         return self._finish(driver, step, (one for one in rest if one.id != event))
 
     def reverse(self, path: Path, first: str, second: str) -> OtherRun:
-        """The run with `second` before `first`, then the rest by name."""
+        """Make the run in which `second` happens before `first`, and follow the rest of the trace by id."""
         trace = load(path)
         order, step = reversed_order(trace, first, second)
         subject, source = self._open(path)
@@ -142,6 +154,7 @@ class ReplayServer:
         return self._finish(Driver(subject, source.header.seed), step, order)
 
     def _finish(self, driver: Driver, step: int, rest: Iterable[Entry]) -> OtherRun:
+        """Execute the remaining entries as far as possible, and save the resulting trace."""
         absent = 0
         for entry in rest:
             if driver.violation is not None:
@@ -154,21 +167,23 @@ class ReplayServer:
 
 
 def reversed_order(trace: Trace, first: str, second: str) -> tuple[list[Entry], int]:
-    """The entries with `second` and what it needs before `first`, and the step where they change.
+    """Return the entries with `second` and its causes moved before `first`, and the first changed step.
 
-    Raises UsageError when `second` needs `first`.
+    Raises UsageError if `second` depends on `first`.
     """
     places = {entry.id: at for at, entry in enumerate(trace.entries)}
     if first not in places or second not in places or places[first] >= places[second]:
         raise UsageError(f"{first} does not come before {second} in the trace")
     if len(trace) > REVERSED_MAX:
-        raise UsageError("the trace is too long for that", remedy="demi minimize makes it short")
+        raise UsageError(
+            "the trace is too long to reverse a race", remedy="shorten it with demi minimize"
+        )
     a, b = places[first], places[second]
     causality = Causality(trace)
     between = range(a + 1, b)
     after = [at for at in between if causality.happens_before(a, at)]
     if trace.entries[b].cause in {trace.entries[at].id for at in (a, *after)}:
-        raise UsageError(f"{second} is caused by what {first} did: it cannot come first")
+        raise UsageError(f"{second} is caused by {first}, so it cannot come first")
     before = [at for at in between if at not in set(after)]
     order = [*range(a), *before, b, a, *after, *range(b + 1, len(trace))]
     return [trace.entries[at] for at in order], a + len(before) + 1
@@ -180,7 +195,7 @@ def serve(
     make: Callable[[Path], Subject],
     folder: str,
 ) -> None:
-    """Answer until the other side is gone.  Nothing that the target prints is seen."""
+    """Answer the viewer's questions until it closes the pipe, discarding the target's output."""
     ours.close()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     nothing = os.open(os.devnull, os.O_RDWR)
@@ -195,7 +210,7 @@ def serve(
 
 
 def answer(stage: ReplayServer, question: tuple[Any, ...]) -> tuple[str, Any]:
-    """One answer; whatever goes wrong is one."""
+    """Answer one question from the viewer, turning any error into an answer with a `problem`."""
     kind, path, *words = question
     telling = "at" if kind == "at" else "branch"
     try:
@@ -217,26 +232,26 @@ GONE = "the target's process has ended"
 
 
 class Live(Protocol):
-    """Where such knowledge comes from."""
+    """A source of information that requires replaying a trace's target."""
 
     def at(self, path: Path, step: int) -> KnownBefore | None:
-        """What is known before a step of a trace; None while it is not known yet."""
+        """Return what is known before a step of a trace, or None while it is being computed."""
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> None:
-        """Ask for the run with another event in place of a step."""
+        """Request the run in which `event` replaces a step."""
 
     def reverse(self, path: Path, first: str, second: str) -> None:
-        """Ask for the run with `second` before `first`."""
+        """Request the run in which `second` happens before `first`."""
 
     def changed(self) -> bool:
-        """Did an answer arrive since this was last asked?"""
+        """Return whether an answer has arrived since the last call."""
 
     def branch(self) -> OtherRun | None:
-        """The other run that was asked for, once."""
+        """Return the requested alternative run once it has arrived, and only once; else None."""
 
 
 class NoTarget:
-    """No target: the trace alone must do."""
+    """A `Live` for when no target is available; every answer gives the reason `why`."""
 
     def __init__(self, why: str = "the target was not asked") -> None:
         self._problem = why
@@ -260,9 +275,10 @@ class NoTarget:
 
 
 class TargetProcess:
-    """The target in another process.  make: builds it there, from a trace file.
+    """A `Live` that replays the target in a forked process.
 
-    Raises OSError where there is no room for a temporary folder or for a process.
+    `make` builds the target there from a trace file. Raises OSError if the process or its temporary
+    folder cannot be created.
     """
 
     def __init__(self, make: Callable[[Path], Subject]) -> None:
@@ -293,11 +309,13 @@ class TargetProcess:
         return found
 
     def _ask(self) -> None:
+        """Send the latest wanted question, unless one is still unanswered."""
         if self._wanted is not None and self._waiting is None:
             self._waiting, self._wanted = self._wanted, None
             self._send(("at", *self._waiting))
 
     def _send(self, question: tuple[object, ...]) -> None:
+        """Send a question to the process, noting if it has ended."""
         try:
             self._pipe.send(question)
         except (OSError, ValueError):
@@ -321,6 +339,7 @@ class TargetProcess:
         return changed
 
     def _take(self, answer: tuple[str, Any]) -> None:
+        """Store an answer from the process and send the next question."""
         kind, told = answer
         if kind == "branch":
             self._branch = told
@@ -333,6 +352,7 @@ class TargetProcess:
         self._ask()
 
     def _end(self) -> None:
+        """Note that the process has ended."""
         if not self._ended:
             self._ended = True
             self._branch = OtherRun(problem=GONE)

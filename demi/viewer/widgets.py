@@ -1,11 +1,10 @@
-"""The pieces of the screen: lanes on a virtual scroll, panels, title and bottom line, and their colours.
+"""The viewer's widgets and colours: the scrolling lanes, the panels, the title and the bottom line.
 
-Every piece is lines made from the model at the moment they are drawn (Textual's Line API),
-so the length of a trace costs nothing and nothing has to be kept in step with anything.
+Each widget produces its lines from the model when they are drawn (Textual's Line API), so the length of
+a trace costs nothing. Rows carry semantic styles such as `deliver` and `bad`, so a theme is one small
+table; without colour, bold, dim and reverse remain.
 
-Rows name what they mean (`deliver`, `bad`), so a theme is one table of a dozen lines, and without colour only
-bold, dim and reverse are left, which repeat what the marks say.  When the terminal is gone, whoever writes to
-it may wait for ever, so the one who ends the process is a thread that never writes.
+Writing to a terminal that has gone can block forever, so a thread that never writes ends the process.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ VARIABLES = {
     "changed": "text-success",
     "hit": "text-warning",
 }
-"""Style of a row -> variable of the theme."""
+"""The theme variable that colours each row style."""
 BOLD = {"head", "bad", "flight", "changed", "section"}
 DIM = {"dim", "lane", "payload", "lost"}
 TONES = {
@@ -65,7 +64,7 @@ TONES = {
 
 
 class Palette:
-    """variables: of the theme.  Styles are made once per theme."""
+    """The Rich styles for the viewer's row styles, built from a theme's variables."""
 
     def __init__(self, variables: Mapping[str, str]) -> None:
         self._styles: dict[str, Style] = {}
@@ -75,10 +74,11 @@ class Palette:
             self._styles[name] = style + _coloured(variables.get(VARIABLES.get(name, ""), ""))
 
     def style(self, name: str) -> Style:
+        """Return the Rich style for the name of a row style."""
         return self._styles.get(name, Style.null())
 
     def strip(self, lit: Highlight, cells: int, base: Style) -> Strip:
-        """A row over `base`, of exactly `cells` cells."""
+        """Convert a highlighted row to a strip of exactly `cells` cells, on top of the style `base`."""
         base = base + TONES.get(lit.tone, Style.null())
         segments = []
         at = 0
@@ -98,23 +98,24 @@ class Palette:
 
 
 def plain_strip(row: Row, cells: int, base: Style, palette: Palette) -> Strip:
-    """A row without a tone."""
+    """Convert a row without a highlight to a strip of exactly `cells` cells."""
     return palette.strip(Highlight(row), cells, base)
 
 
 class Themed(App[Result]):
-    """An application whose rows have the colours of its theme."""
+    """A Textual application that provides a `Palette` for its current theme."""
 
     _palette_of: tuple[str, Palette] | None = None
 
     def colours(self) -> Palette:
-        """The styles of the theme."""
+        """Return the palette of the current theme."""
         if self._palette_of is None or self._palette_of[0] != self.theme:
             self._palette_of = self.theme, Palette(self.theme_variables)
         return self._palette_of[1]
 
 
 def _coloured(value: str) -> Style:
+    """Return a style with the given colour, or an empty style if it is not a valid colour."""
     try:
         return Style(color=Color.parse(value).rich_color) if value else Style.null()
     except ColorParseError:  # `auto 60%`: the theme leaves it to the background
@@ -127,16 +128,17 @@ GONE = 128 + signal.SIGHUP  # the exit code, as if the signal had come
 
 
 def gone() -> bool:
-    """Is there no terminal any more?"""
+    """Return whether the terminal has gone."""
     return not os.isatty(sys.__stdin__.fileno()) if sys.__stdin__ else True
 
 
 def guard() -> None:
-    """End this process some time after its terminal has gone; for one that has a terminal."""
+    """Start a thread that ends this process shortly after its terminal has gone."""
     threading.Thread(target=_watch, name="terminal", daemon=True).start()
 
 
 def _watch() -> None:
+    """Wait until the terminal has gone, allow a grace period, and exit the process."""
     while not gone():
         time.sleep(LOOK_SECONDS)
     time.sleep(GRACE_SECONDS)
@@ -144,9 +146,11 @@ def _watch() -> None:
 
 
 def marked_scrollbar(model: Callable[[], ViewerModel]) -> type[ScrollBarRender]:
-    """A scroll bar that shows where the violation is."""
+    """Return a scroll bar renderer that marks where the violation is."""
 
     class Marked(ScrollBarRender):
+        """A scroll bar with a red mark at each violating step."""
+
         @classmethod
         def render_bar(cls, size: int = 25, *args: Any, **options: Any) -> Segments:
             bar = super().render_bar(size, *args, **options)
@@ -164,9 +168,9 @@ ROWS_ABOVE = 2  # lines kept in sight before and behind the selected one
 
 
 class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
-    """The lanes, and all keys: they mean something only while the lanes have the focus.
+    """The scrolling lanes pane, which also holds all key bindings.
 
-    The wheel scrolls; a click selects.
+    The mouse wheel scrolls, and a click selects a row.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -194,11 +198,11 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
 
     @property
     def model(self) -> ViewerModel:
-        """What is shown now."""
+        """The model that is currently shown."""
         return self._model()
 
     def renew(self) -> None:
-        """The model or the size changed: draw again, the selected row in sight."""
+        """Redraw after the model or the size has changed, scrolling the selected row into view."""
         cells = self.scrollable_content_region.width
         model, old = self.model, self.picture
         if (cells and (old.cells, old.version) != (cells, model.version)) or old.model is not model:
@@ -217,7 +221,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         self.refresh()
 
     class Placed(Message):
-        """The lanes stand elsewhere now."""
+        """The lanes have been resized."""
 
     def on_resize(self, event: events.Resize) -> None:
         self.renew()
@@ -234,7 +238,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
 
 
 class Sheet(Widget):
-    """Rows made by `rows(width, height)` whenever it is drawn."""
+    """A widget that shows the rows returned by `rows(width, height)` each time it is drawn."""
 
     def __init__(
         self, rows: Callable[[int, int], list[Row]], palette: Callable[[], Palette], id: str
@@ -254,7 +258,7 @@ class Sheet(Widget):
 
 
 class Hints(Widget):
-    """The bottom line: keys that can be clicked, or what the last key had to say."""
+    """The bottom line: clickable key hints, or the note left by the last key."""
 
     def __init__(
         self,
@@ -287,10 +291,10 @@ class Hints(Widget):
 
 
 class Prompt(Container):
-    """One line to type into.  what: filter, search or goto."""
+    """A one-line input field; `what` says whether it asks for a filter, search, step or file name."""
 
     class Typed(Message):
-        """Enter was pressed, or escape (text is None)."""
+        """The prompt was submitted with `text`, or cancelled, in which case `text` is None."""
 
         def __init__(self, what: str, text: str | None) -> None:
             super().__init__()
@@ -306,7 +310,7 @@ class Prompt(Container):
         yield Input(id="typed", select_on_focus=False)
 
     def ask(self, what: str, text: str, hint: str) -> None:
-        """Show it with a text to change."""
+        """Show the prompt, prefilled with `text`, and give it the focus."""
         self.what = what
         asked = self.query_one("#asked", Static)
         asked.update(f" {what}> ")
@@ -318,6 +322,7 @@ class Prompt(Container):
         typed.focus()
 
     def done(self) -> None:
+        """Hide the prompt."""
         self.display = False
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
@@ -333,7 +338,7 @@ class Prompt(Container):
 def title_rows(
     model: Callable[[], ViewerModel], picture: Callable[[], Picture]
 ) -> Callable[[int, int], list[Row]]:
-    """The two lines on top: what is looked at, and the names of the lanes."""
+    """Return the function that renders the two top lines: the title and the lane names."""
 
     def make(width: int, height: int) -> list[Row]:
         return [title(model(), width), picture().titles()]
@@ -344,7 +349,7 @@ def title_rows(
 def panel_rows(
     model: Callable[[], ViewerModel], columns: Callable[[], int], turned: Callable[[], int]
 ) -> Callable[[int, int], list[Row]]:
-    """The panels, in as many columns as there is room for."""
+    """Return the function that renders the panels for a given width and height."""
 
     def make(width: int, height: int) -> list[Row]:
         made = sections(model())

@@ -86,11 +86,11 @@ def of_two_servers(entries):
 @pytest.mark.parametrize(
     ("change", "said"),
     [
-        (without_time, "request 3 has no time, so nobody knows which were answered before it"),
+        (without_time, "request 3 has no time, so its order relative to the others is unknown"),
         (all_overlap, '6 requests overlap, the first is POST /accounts {"balance": 100}'),
-        (without_content, "the answer to POST /accounts is recorded without its content"),
+        (without_content, "the response to POST /accounts was recorded without its content"),
         (of_two_servers, "requests to 2 servers: 127.0.0.1:8931, 127.0.0.2"),
-        (list.clear, "there is no HTTP request in it"),
+        (list.clear, "the file contains no HTTP request"),
     ],
 )
 def test_what_cannot_be_judged_is_one_line(place: Demi, change, said) -> None:

@@ -59,7 +59,7 @@ def test_http_requests_are_calls_with_what_they_said() -> None:
     trace, notes = read("har", json.dumps(broken))
     assert len(trace) == 1
     assert notes == [
-        "request 1 has no time, so nobody knows which were answered before it; it is left out",
+        "request 1 has no time, so its order relative to the others is unknown; it is left out",
         "request 2 is left out: it has no 'response'",
     ]
 
@@ -202,7 +202,7 @@ def test_half_a_file_is_read_up_to_its_end(tmp_path: Path) -> None:
         trace.footer is None and len(trace) == 4 + 2
     )  # the charge seems to go to nobody who told of it
     assert recording.notes == [
-        "the file ends within a value; what stands behind line 1 is left out"
+        "the file ends in the middle of a value; everything after line 1 is left out"
     ]
 
 
@@ -219,7 +219,7 @@ def test_a_file_with_nothing_in_it_is_refused(tmp_path: Path) -> None:
         with pytest.raises(TraceError, match=said):
             read_recording(file)
     file.with_suffix(".txt").write_text("once upon a time")
-    with pytest.raises(TraceError, match="not a recording that demi knows"):
+    with pytest.raises(TraceError, match="not a recording in a format that demi knows"):
         read_recording(file.with_suffix(".txt"))
 
 
@@ -266,7 +266,7 @@ def test_reasons_are_told_where_nothing_is_left() -> None:
         FORMATS["otlp"].read(json.dumps(whole))
     strange = {"resourceSpans": [otlp("shop", {**span(1, 0, "GET /", 2, 0, 9), "kind": 77})]}
     notes = FORMATS["otlp"].read(json.dumps(strange)).notes
-    assert notes == ["span 1 of shop has the unknown kind 77; it is taken for internal work"]
+    assert notes == ["span 1 of shop has the unknown kind 77; it is treated as an internal span"]
 
 
 def test_names_and_long_texts_stay_whole(tmp_path: Path) -> None:

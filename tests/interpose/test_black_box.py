@@ -117,7 +117,7 @@ def test_where_nothing_can_be_intercepted_programs_run_as_black_boxes(
     target = demi.processes("one", {"n1": "true"}).target
     made = target.make(configure(target))
     assert isinstance(made, BlackBoxWorld)
-    assert "on Linux only" in made.notices.take()[0]
+    assert "only on Linux" in made.notices.take()[0]
     made.close()
 
 

@@ -130,8 +130,9 @@ def test_an_outcome_is_a_choice_and_one_that_never_happens_is_spurious() -> None
     found = confirm(modeled, trace, real)
     assert found.verdict == SPURIOUS
     assert found.text == (
-        "with the real payment it does not occur; step 4: the model answers POST /charge with 402, "
-        "payment with 200"
+        "the violation does not occur with the real payment; at step 4, "
+        "the model answers POST /charge with 402, "
+        "but payment answers with 200"
     )
     modeled.world.close()
     real.world.close()

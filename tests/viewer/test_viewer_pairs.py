@@ -148,7 +148,7 @@ def test_d_compares_with_the_original_and_back() -> None:
 def test_z_alone_says_what_it_is_for() -> None:
     async def play(session: Session) -> None:
         await session.press("z")
-        assert "d compares two" in session.text()
+        assert "press d to compare two" in session.text()
 
     drive(MCS, play)
 

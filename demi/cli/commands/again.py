@@ -101,6 +101,7 @@ def _check(session: CommandSession, finding: Finding, root: Path, seconds: float
         activity, limit = "replaying", ""
 
         def on_replay(result: Reproduction) -> None:
+            """Report that the first replay passed, and restart the progress line for trying other orders."""
             nonlocal progress, activity, limit
             display.close()
             text = f"finding {finding.id}: {result.reason}; trying other orders"
@@ -123,6 +124,7 @@ def _check(session: CommandSession, finding: Finding, root: Path, seconds: float
 
 
 def _result_message(finding: Finding, result: Reproduction) -> Message:
+    """Build the message that reports whether a finding still occurs."""
     word = outcome_word(result.verdict)
     style = {"gone": "good", "still": "bad", "unclear": "warn"}[word]
     text = f"finding {finding.id}, {finding.fingerprint} in {finding.target}: {result.reason}"

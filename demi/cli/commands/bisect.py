@@ -102,6 +102,7 @@ def _bisect_and_report(
     """Print the result of each version as it arrives, and then the summary."""
 
     def show_result(index: int, result: Reproduction) -> None:
+        """Print whether the version at `index` fails."""
         fails = fails_in(result)
         text = {True: "fails", False: "does not fail", None: f"skipped: {result.reason}"}[fails]
         data = {"version": names[index], "fails": fails, "reason": result.reason}
@@ -143,6 +144,7 @@ def _bisect_and_report(
 
 
 def _describe_change(names: Sequence[str], change: CodeChange, was_fixed: bool) -> str:
+    """Describe in which version a violation appeared or was fixed."""
     verb = "was corrected" if was_fixed else "appeared"
     before, after = names[change.before], names[change.after]
     if skipped := change.after - change.before - 1:

@@ -73,6 +73,7 @@ def check(
         with session.progress() as progress:
 
             def show(index: int, title: str = f"check  schedule {number} of {runs}") -> None:
+                """Show which process is running in the progress line."""
                 progress.update(f"{title}  process {index + 1} of {len(variants)}")
 
             trace, mismatch = compare_processes(schedule, variants, show)
@@ -148,4 +149,5 @@ def _report_mismatch(
 
 
 def _list_lines(head: str, texts: Sequence[str]) -> list[Line]:
+    """Return one output line per text, with the heading on the first only."""
     return [Line("" if index else head, text, "warn") for index, text in enumerate(texts)]

@@ -269,6 +269,7 @@ def debugger_output(kept: bool) -> Iterator[tuple[int, Callable[[], str]]]:
     with tempfile.TemporaryFile() as file:
 
         def text() -> str:
+            """Return everything that the debugger has printed so far."""
             file.seek(0)
             return file.read().decode("utf-8", "replace")
 

@@ -51,7 +51,7 @@ SYSTEMS = {
     ),
     "raft": Demonstration("raft", "raft-45", "the Raft that demi includes, four nodes"),
 }
-"""In the order of a tour."""
+"""The demonstrations by name, in the order of a tour."""
 LAST_RELEASE = "0.3.15"  # of pysyncobj that has the bug
 RUNS = 20_000
 OUT = "traces/demo"
@@ -185,6 +185,7 @@ def _has_bug() -> bool:
 
 
 def _version_numbers(release: str) -> list[int]:
+    """Return the first three numbers of a version string."""
     return [int(number) for number in re.findall(r"\d+", release)[:3]]
 
 

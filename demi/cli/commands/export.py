@@ -306,6 +306,7 @@ def _row(pair: Pair, left: Trace, right: Trace) -> Message:
 
 
 def _step(index: int | None) -> int | None:
+    """Convert an index to a step number, counted from 1; None stays None."""
     return None if index is None else index + 1
 
 

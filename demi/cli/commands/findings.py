@@ -84,6 +84,7 @@ def outcome_word(verdict: str) -> str:
 
 
 def _as_data(finding: Finding) -> dict[str, Any]:
+    """Convert a finding to the data of its JSON message."""
     return {
         **asdict(finding),
         "first": finding.first._asdict(),
@@ -158,6 +159,7 @@ def _apply(
 
 
 def _show(session: CommandSession, store: Store, action: str, shown: Sequence[Finding]) -> None:
+    """Print the details and notes of findings, followed by the commands to run next."""
     for finding in shown:
         notes = table.notes(store, finding.id)
         lines = (*_describe(finding), *(Line("note", note.text) for note in notes))
@@ -168,6 +170,7 @@ def _show(session: CommandSession, store: Store, action: str, shown: Sequence[Fi
 
 
 def _describe(finding: Finding) -> list[Line]:
+    """Return the output lines that describe one finding."""
     title = f"{finding.fingerprint} in {finding.target}, {plural(finding.events, 'event')}"
     lines = [Line("finding", f"{finding.id}: {title}", "bad"), Line("", finding.text)]
     if (severity := finding.severity) is not Severity.FAILURE:
@@ -187,11 +190,13 @@ def _describe(finding: Finding) -> list[Line]:
 
 
 def _when(sighting: Sighting) -> str:
+    """Format the date and commit at which a finding was seen."""
     day = time.strftime("%Y-%m-%d", time.gmtime(sighting.at))
     return f"{day} at commit {sighting.place}" if sighting.place else day
 
 
 def _next_commands(store: Store, finding: Finding) -> list[str]:
+    """Return the commands to suggest for a finding, leaving out those that cannot work."""
     if not finding.trace.is_file():
         return ["demi findings"]
     verbs = ["view", "replay", "again"]

@@ -332,6 +332,7 @@ def _recheck(
     with job.session.progress() as progress:
 
         def keep_going(attempts: int) -> bool:
+            """Update the progress line, and return whether time remains for another order."""
             nonlocal timed_out
             progress.update(
                 f"replay  {attempts} of {orders} other orders  {progress.elapsed:.0f} s"

@@ -57,6 +57,7 @@ def serve(
         ) from None
 
     def ready(address: str) -> None:
+        """Print the dashboard's address, and open it in a browser if requested."""
         line = Line("serving", address, "good", wrap=False)
         session.writer.emit(Message("serving", {"address": address}, (line,)))
         if browser:

@@ -90,6 +90,7 @@ def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: s
     lines: list[str] = []
 
     def show(line: str) -> None:
+        """Collect and print one line of the command's output."""
         lines.append(line)
         session.writer.emit(Message("said", {"text": line}, (Line("", line, wrap=False, room=0),)))
 

@@ -293,10 +293,12 @@ def call_tree(run: Trace, path: object, columns: int, ascii_only: bool) -> list[
 
 
 def _message(row: Row) -> Message:
+    """Wrap a rendered row as an output message."""
     return Message("row", {"step": row.step, "text": row.text}, (_line(row),))
 
 
 def _line(row: Row) -> Line:
+    """Convert a rendered row to an output line that keeps its colours."""
     from demi.render.cells import ansi
 
     return Line("", row.text, room=0, wrap=False, painted=ansi(row))
@@ -371,6 +373,7 @@ def run_viewer(
 
 
 def _run_with(path: Path, request: ViewRequest, colour: bool, live: Live) -> int:
+    """Run the viewer with the given source of replay results, and return its exit code."""
     if not colour:
         os.environ["NO_COLOR"] = "1"  # how Textual is told
     else:

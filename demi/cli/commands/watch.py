@@ -126,6 +126,7 @@ def _watch_line(job: ReplayJob, place: str, expressions: list[str]) -> int:
     nodes, times = python_nodes(job), 0
 
     def show(found: LineReached) -> None:
+        """Print the watched values for one visit of the source line."""
         nonlocal times
         times += 1
         values = ", ".join(f"{word} = {value}" for word, value in found.values.items())

@@ -1,13 +1,7 @@
-"""Programs as the operating system runs them, and the proxies that stand between them.
+"""Run real programs, with a proxy on each connection between them.
 
-What a node is to the others arrives on connections, and a connection can be taken apart
-wherever it passes; so a real socket on each side of a proxy is joined with an end of the network that all
-ways of intercepting share, and messages wait there as they do everywhere.
-
-Each node sees the others, and itself, at addresses of its own in 127.0.0.0/8.  Where another one listens, a
-proxy listens at the address by which the node knows it.
-
-Not here: what is done to nodes, and when (`BlackBoxWorld`).
+Each proxy joins a real socket to a socket of the simulated network, where messages wait for the
+scheduler. Every node sees the others at its own addresses in 127.0.0.0/8, and a proxy listens there.
 """
 
 from __future__ import annotations
@@ -49,7 +43,7 @@ _CHUNK = 1 << 16
 
 
 class RealTime(ProcessClock):
-    """Nanoseconds since the run began.  Nobody can set it."""
+    """A clock of real nanoseconds since the run began."""
 
     __slots__ = ("_begun",)
 
@@ -58,19 +52,21 @@ class RealTime(ProcessClock):
 
     @property
     def now(self) -> int:
+        """The real nanoseconds since the run began."""
         return time.monotonic_ns() - self._begun
 
     @now.setter
     def now(self, value: int) -> None:
+        """Restart the clock if `value` is 0. Other values are ignored."""
         if not value:  # a run begins
             self._begun = time.monotonic_ns()
 
     def reach(self, at: int) -> None:
-        """Time passes by itself."""
+        """Do nothing: real time passes by itself."""
 
 
 class BoxProgram:
-    """A program that runs.  number: the id under which its output is known; ended: as `wait` gives it."""
+    """A running program. `number` identifies its output, and `ended` is its wait status once it exits."""
 
     def __init__(self, child: subprocess.Popen[bytes], number: int, keeper: Keeper) -> None:
         self.child, self.number, self._keeper = child, number, keeper
@@ -79,32 +75,35 @@ class BoxProgram:
         keeper.watch(child.pid)
 
     def kill(self) -> None:
-        """End it and all that it started."""
+        """Kill the program and all of its descendants."""
         end_tree(self.child)
         self._keeper.forget(self.child.pid)
 
     def signal(self, number: int) -> None:
+        """Send a signal to the program and all of its descendants."""
         for process in tree_of(self.child.pid):
             with suppress(psutil.Error):
                 process.send_signal(number)
 
 
 class Computer(ProcessNode):
-    """One node.  restless: something may still happen by itself, as time passes."""
+    """A black-box node. `restless` means that it may still do something as time passes."""
 
     def reset(self, seed: int) -> None:
+        """Reset the node for a new run."""
         super().reset(seed)
         self.restless = True
 
     def earliest(self) -> int | None:
+        """Return the current time if the node may still act by itself, or else None."""
         return self.time.now if self.restless else None
 
     def expire(self, *, naps: bool = False, late: int = 0) -> None:
-        """Its clock is the real one."""
+        """Do nothing: real timers expire by themselves."""
 
 
 class BoxWire:
-    """A real connection of a program, joined with the socket that stands for it in the network."""
+    """A program's real TCP connection, joined to its counterpart in the simulated network."""
 
     def __init__(self, machines: BoxMachines, real: socket.socket, end: NodeSocket) -> None:
         self._machines, self.real, self.end = machines, real, end
@@ -113,27 +112,27 @@ class BoxWire:
         real.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def pass_on(self) -> bool:
-        """Give the program what has arrived for it; False when the connection is over."""
+        """Move data between the real and the simulated socket. Returns False once the connection is over."""
         end = self.end
         broken = end.error != 0
         with suppress(OSError):  # it is gone, and reading will say so
-            self._give()
+            self._deliver_to_program()
             if end.finished and not self._finished:
                 self._finished = True
                 self.real.shutdown(socket.SHUT_WR)
         if broken or (self._finished and end.state == CLOSED):
             if broken:
                 self.real.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _AT_ONCE)
-            self._hear(False)
+            self._set_reading(False)
             self.real.close()
             end.close()
             return False
         self._write()
-        self._hear(end.state in OPEN and not (self._left or end.shut & WRITE))
+        self._set_reading(end.state in OPEN and not (self._left or end.shut & WRITE))
         return True
 
-    def _give(self) -> None:
-        """The program gets the bytes that have arrived."""
+    def _deliver_to_program(self) -> None:
+        """Write the bytes that have arrived in the simulated socket to the real one."""
         while self.end.buffer:
             data = self.end.recv(_CHUNK)
             assert isinstance(data, bytes)
@@ -142,11 +141,12 @@ class BoxWire:
             self.real.setblocking(False)
 
     def _write(self) -> None:
-        """What the program wrote is on its way, as far as there is room."""
+        """Send the program's pending output into the simulated network, as far as it fits."""
         while self._left and (done := self.end.send(self._left)) > 0:
             self._left = self._left[done:]
 
-    def _hear(self, wanted: bool) -> None:
+    def _set_reading(self, wanted: bool) -> None:
+        """Start or stop watching the real socket for data."""
         if wanted != self._reads:
             self._reads = wanted
             if wanted:
@@ -155,6 +155,7 @@ class BoxWire:
                 self._machines.selector.unregister(self.real)
 
     def _read(self) -> None:
+        """Read what the program has written, and pass it or the end of file to the simulated socket."""
         try:
             data = self.real.recv(_CHUNK)
         except BlockingIOError:
@@ -166,7 +167,7 @@ class BoxWire:
             self._left += data
             self._write()
         else:
-            self._hear(False)
+            self._set_reading(False)
             self.end.shutdown(WRITE)
 
 
@@ -177,9 +178,11 @@ class _AllCores(nullcontext[None]):
 
 
 class BoxMachines:
-    """All nodes of a run: what `Supervisor` is for intercepted processes.
+    """The black-box nodes of a run; the counterpart of `Supervisor` for intercepted processes.
 
-    address(src, dst): where src sees dst.  tell: hears why runs may differ.
+    Attributes:
+        address: Returns the address at which one node sees another.
+        tell: Receives warnings about why runs may differ.
     """
 
     def __init__(
@@ -203,7 +206,7 @@ class BoxMachines:
         ] = {}  # who stands for a program that listens, and its port
 
     def reset(self, seed: int) -> None:
-        """All programs are gone, and all connections."""
+        """Kill all programs and close all connections, ready for a new run."""
         for host in self.hosts:
             for program in host.processes:
                 program.kill()
@@ -216,17 +219,17 @@ class BoxMachines:
         self.clock.now = 0
 
     def close(self) -> None:
-        """Nothing is left."""
+        """Kill all programs, and release the keeper and the selector."""
         self.reset(0)
         self._keeper.close()
         self.selector.close()
 
     def now(self, host: Computer) -> float:
-        """Real seconds."""
+        """Return the real seconds since the run began."""
         return self.clock.now / 1e9
 
     def notify_waiters(self, thing: Any) -> None:
-        """Something has changed: whoever arrives at a port is connected with the program there."""
+        """Accept the pending connections of a simulated listener, and connect each to the real program."""
         port = self._doors.get(thing)
         while port is not None and not isinstance(end := thing.accept(), int):
             self._dial(thing.host, port, end)
@@ -234,7 +237,7 @@ class BoxMachines:
     # ---- programs
 
     def start(self, host: Computer, command: Command, *, reads: bool) -> BoxProgram:
-        """A program begins.  reads: its standard input is a pipe.  Raises TargetError."""
+        """Start a program on a node, with a pipe as its input if `reads`. Raises TargetError."""
         try:
             child = subprocess.Popen(
                 command.argv, cwd=command.folder, env=command.environment, start_new_session=True,
@@ -248,11 +251,12 @@ class BoxMachines:
         for number, output in program.outputs.items():
             assert output is not None
             os.set_blocking(output.fileno(), False)
-            print_it = partial(self._print, host, program, number)
+            print_it = partial(self._read_output, host, program, number)
             self.selector.register(output, selectors.EVENT_READ, print_it)
         return program
 
-    def _print(self, host: Computer, program: BoxProgram, number: int) -> None:
+    def _read_output(self, host: Computer, program: BoxProgram, number: int) -> None:
+        """Read a program's stdout (1) or stderr (2) into its node's output."""
         output = program.outputs[number]
         data = output.read(_CHUNK) if output is not None else None
         if data:
@@ -262,8 +266,8 @@ class BoxMachines:
             output.close()
             program.outputs[number] = None
 
-    def _collect(self) -> None:
-        """Note which programs have ended."""
+    def _reap(self) -> None:
+        """Record which programs have exited, and collect their remaining output."""
         for host in self.hosts:
             for program in [*host.processes]:
                 code = program.child.poll()
@@ -271,7 +275,7 @@ class BoxMachines:
                     continue
                 for number, output in program.outputs.items():
                     if output is not None:
-                        self._print(host, program, number)
+                        self._read_output(host, program, number)
                 program.ended = -code if code < 0 else code << 8
                 program.kill()  # what it started
                 host.processes.remove(program)
@@ -283,7 +287,7 @@ class BoxMachines:
     # ---- letting them run
 
     def settle(self, host: Computer) -> None:
-        """Let programs run until those of the node rest, or for a while."""
+        """Let the programs run until the node's are idle, or until a timeout."""
         host.written = 0
         programs: list[Any] = host.processes
         patience, before, seconds = self._patience(REST_SECONDS, host), None, LOOK_SECONDS
@@ -301,23 +305,23 @@ class BoxMachines:
                 f"{host.name} was still at work {REST_SECONDS:g} s after an event, "
                 "and the run went on without waiting for it: runs may differ"
             )
-        self._collect()
+        self._reap()
 
     def _patience(self, seconds: float, *hosts: Computer) -> Patience:
-        """So long for what runs there; a busy machine makes it no shorter."""
+        """Return a timeout for these nodes' programs that excludes their time waiting for a CPU."""
         programs: list[Any] = [program for host in hosts for program in host.processes]
         return Patience(seconds, *(program.child.pid for program in programs))
 
     def wait(self, seconds: float, enough: Callable[[], bool]) -> bool:
-        """Let time pass until something happens, at most so long; did it?"""
+        """Let real time pass until `enough()` is true or `seconds` are over, and return `enough()`."""
         patience = self._patience(seconds, *self.hosts)
         while not enough() and not patience.over():
             self._exchange(seconds / 10)
-            self._collect()
+            self._reap()
         return enough()
 
     def _exchange(self, seconds: float) -> bool:
-        """Pass on what there is, and hear what programs say; did any?"""
+        """Forward pending data, and read the programs' output. Returns whether there was any."""
         self._wires = [wire for wire in self._wires if wire.pass_on()]
         ready = self.selector.select(seconds)
         for key, _ in ready:
@@ -327,7 +331,7 @@ class BoxMachines:
     # ---- connections
 
     def find_ports(self, host: Computer) -> None:
-        """Where a node listens now, the others find a proxy."""
+        """Start proxies for the ports on which a node has begun to listen."""
         own = self._address(host.index, host.index)
         programs: list[Any] = host.processes
         for process in [one for program in programs for one in tree_of(program.child.pid)]:
@@ -340,14 +344,16 @@ class BoxMachines:
                     continue
                 if one.laddr.ip in _EVERYWHERE:
                     raise TargetError(
-                        f"{host.name} listens at all addresses, so nothing can stand between it and others",
+                        f"{host.name} listens on all addresses, so demi cannot put a proxy in "
+                        "front of it",
                         where=f"port {one.laddr.port}",
                         remedy=f"let it listen at {{{host.name}}}, which is its own address",
                     )
                 if one.laddr.ip == own:
-                    self._open(host, one.laddr.port)
+                    self._start_proxies(host, one.laddr.port)
 
-    def _open(self, host: Computer, port: int) -> None:
+    def _start_proxies(self, host: Computer, port: int) -> None:
+        """Create a simulated listener for a node's port, and a real proxy for each other node."""
         door = host.network.stream(host)
         door.bind(("0.0.0.0", port))
         door.listen()
@@ -362,7 +368,7 @@ class BoxMachines:
                 self.selector.register(proxy, selectors.EVENT_READ, enter)
 
     def _enter(self, proxy: socket.socket, src: Computer, dst: Computer, port: int) -> None:
-        """A program connects: for the network it begins to."""
+        """Accept a program's connection at a proxy, and start the simulated connection to `dst`."""
         try:
             real, (_, own_port) = proxy.accept()
         except OSError:
@@ -373,7 +379,7 @@ class BoxMachines:
         end.connect((dst.address, port))
 
     def _dial(self, host: Computer, port: int, end: NodeSocket) -> None:
-        """The connection has arrived: make it a real one, which comes from where the node sees the other."""
+        """Connect to the real program for a simulated connection that has arrived at its port."""
         here = self._address(host.index, host.index)
         there = self._address(host.index, end.out.dst)
         try:

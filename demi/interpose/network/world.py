@@ -1,12 +1,10 @@
-"""The part of a world that lies between its nodes, where these talk over connections: threads, processes.
+"""Share the network side of the thread and process worlds.
 
-Whatever runs a node, messages in flight, cuts and what was offered from outside are the same
-data, so reading, hashing, cutting and healing them is the same code.
+Messages in flight, partitions and pending externals are the same data in both runtimes, so the code to
+read, hash, cut and heal them is shared.
 
-No look at a program says all that it is between two steps (its threads have local variables), but all that
-came into it does, since what it does follows from that; so a node's past is what a digest covers.
-
-Not here: what runs a node, and connections themselves (`nodes.py`).
+A running program's state cannot be read in full, because its threads have local variables. But its
+state follows from its inputs, so the state digest covers each node's input history.
 """
 
 from __future__ import annotations
@@ -40,10 +38,14 @@ _ORDERED = TimerPolicy("ordered")
 
 
 class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
-    """What `ThreadsWorld` and `ProcessWorld` share, over what they keep.
+    """The base class of `ThreadsWorld` and `ProcessWorld`.
 
-    kernel: has the hosts, each with its past.  links: what is in flight; net: the connections.  paused:
-    nodes that take no steps.  rules: of the machine, from the next reset on.
+    Attributes:
+        kernel: Holds the hosts, each with its input history.
+        links: The messages in flight.
+        net: The connections.
+        paused: The nodes that currently take no steps.
+        rules: The machine rules that apply from the next reset.
     """
 
     names: Sequence[str]
@@ -69,26 +71,26 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     _show: Callable[[bytes], Any] = staticmethod(shown)
 
     def enabled(self) -> Sequence[Event]:
-        """The events that may happen now."""
+        """Return the events that may happen now."""
         raise NotImplementedError
 
     def work(self, node: int, function: Callable[[], Any]) -> None:
-        """Do something at a node, and let it run until it waits."""
+        """Call `function` on a node, then let the node run until it blocks."""
         raise NotImplementedError
 
     def later(self, node: int, seconds: float, function: Callable[[], Any]) -> None:
-        """Do something when so much time has passed at a node."""
+        """Call `function` on a node after `seconds` of that node's virtual time."""
         raise NotImplementedError
 
     # ---- messages
 
     def _working(self, node: int) -> Sequence[tuple[str, int]] | None:
-        """See `CallTree`."""
+        """Report what a node is working on, for `CallTree`."""
         raise NotImplementedError
 
     def _no_messages(self) -> None:
-        """A run begins, with nothing on its way and every link whole."""
-        self.calls = CallTree(self.names, self._said, self._working)
+        """Create an empty network and call tree for a new run."""
+        self.calls = CallTree(self.names, self._decode_packet, self._working)
         self.events, self.paused = [], set()
         self._timers_race_until, self._condition = -inf, ""
         aged = self._policy.word == "bounded" and not self.rules.endless
@@ -117,16 +119,16 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         return logs
 
     def follow(self, rules: Rules) -> None:
-        """Have the machine of these rules, from the next reset on."""
+        """Use the given machine rules from the next reset on."""
         self.rules = rules
         self.capabilities = replace(self.capabilities, machine=rules.machine)
 
     def _seconds(self) -> float:
-        """The time of all nodes, where they have one."""
+        """Return the virtual time, under timer policies where all nodes share one clock."""
         raise NotImplementedError
 
     def _may_fire(self, armed: Armed, deliveries: bool) -> list[Event]:
-        """The timers that may go off now.  deliveries: something else can happen."""
+        """Return the timer events that may fire now; `deliveries` says whether other events are enabled."""
         now, since = self._seconds(), self.links.waiting_since(self.paused)
         if deliveries and now <= self._timers_race_until:
             racing = {
@@ -166,12 +168,12 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
 
     @property
     def held(self) -> set[tuple[int, int]]:
-        """Directions that are cut."""
+        """The directions (a, b) that a one-way partition blocks."""
         return self.links.held
 
     @property
     def cut(self) -> set[tuple[int, int]]:
-        """Links that are cut, in both directions."""
+        """The pairs of nodes that are partitioned in both directions."""
         return self.links.cut
 
     def diagnostics(self) -> RunDiagnostics:
@@ -179,7 +181,7 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         return RunDiagnostics(loopback_only_listeners=[*self.net.out_of_reach])
 
     def packet(self, event: Event) -> WirePacket:
-        """A message in flight, or the one that has just arrived."""
+        """Return the packet of a message that is in flight or has just arrived."""
         if self._last is not None and self._last[0] == event:
             return self._last[1]
         found: WirePacket = self.links.peek(event)
@@ -198,13 +200,13 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
 
     def payload_of(self, packet: WirePacket) -> Any:
         """Return the content of a message as JSON data."""
-        said = self._said(packet) if packet.data else None
+        said = self._decode_packet(packet) if packet.data else None
         if not packet.call:
             return said
         return {"call": packet.call, **(said if isinstance(said, dict) else {"data": said})}
 
-    def _said(self, packet: WirePacket) -> Any:
-        """What a message says, as JSON or text."""
+    def _decode_packet(self, packet: WirePacket) -> Any:
+        """Decode a packet for display as JSON or text, falling back to hexadecimal."""
         read = packet.read if self._show is shown else None
         try:
             said = to_json((read or self._show)(packet.data))
@@ -221,10 +223,11 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     # ---- digests
 
     def _text(self, node: int) -> str:
+        """Return a text that identifies a node's state, for digests."""
         raise NotImplementedError
 
     def _waiting(self) -> object:
-        """The timers that are armed, for a digest."""
+        """Return a description of the armed timers, for the state digest."""
         raise NotImplementedError
 
     def node_digest(self, node: int) -> str:
@@ -251,26 +254,27 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         return up
 
     def sever(self, a: int, b: int, one_way: bool) -> None:
-        """Cut a link, or hold one of its directions."""
+        """Partition two nodes, or with `one_way`, hold the messages from a to b."""
         self.net.cut(a, b, one_way)
 
     def mend(self, a: int, b: int, one_way: bool) -> None:
-        """It delivers again."""
+        """Heal a partition between two nodes."""
         self.net.heal(a, b, one_way)
 
     def on_time(self, src: int, dst: int) -> None:
-        """What was late on its way from one node to another may arrive."""
+        """Release the delayed messages from `src` to `dst`."""
         for lane in self.links.lanes(src, dst):
             self.links.unhold(lane, DELAY)
 
     def _isolate(self, node: int, off: bool = False) -> None:
-        """The node is gone.  What it sent arrives, and behind it the end of each of its connections.
+        """Disconnect a crashed node; what it already sent arrives, followed by the end of each connection.
 
-        off: its machine has lost power.
+        With `off`, its machine has lost power as well.
         """
         self.paused.discard(node)
         self.current.wide = True  # others' connections are not what they were
         self.net.dies(self.kernel.hosts[node], off)
 
     def _report(self, why: str) -> None:
+        """Add a warning to the log of the current step."""
         self._log.append(why)

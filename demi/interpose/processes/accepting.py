@@ -1,8 +1,8 @@
-"""Which worker of a server gets a connection.
+"""Choose which worker of a server accepts a connection.
 
-All who wait at a socket are woken in the order in which they began to, and the first one takes it; sockets
-that share a port take turns.  Linux promises no order, so an interruption with `workers` lets the first ones
-go to the end of the line.
+Waiters on a socket are woken in the order they began to wait, and sockets that share a port take turns.
+Linux guarantees no order, so an `interrupt` input with `workers` sends the first ones to the back of
+the queue.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from demi.machine.tcp import LISTEN
 
 
 def _lines(node: ProcessNode) -> Iterator[list[Any]]:
-    """Who waits, for each socket that listens."""
+    """Yield the list of waiters of each listening socket of a node."""
     for there in node.machine.listening.values():
         sockets: Any = there
         yield from (one.watch for one in sockets)
@@ -24,22 +24,22 @@ def _lines(node: ProcessNode) -> Iterator[list[Any]]:
 
 
 def _waiting(line: list[Any]) -> list[Any]:
-    """Without epolls that nobody asks now."""
+    """Return the waiters in a list, without the epoll instances that no thread is polling."""
     return [one for one in line if not isinstance(one, Interest) or one.epoll.watch]
 
 
 def _sharing(node: ProcessNode) -> Iterator[dict[Any, None]]:
-    """Sockets that listen at one port (SO_REUSEPORT)."""
+    """Yield each group of sockets that listen on one port with SO_REUSEPORT."""
     return (there for there in node.machine.listening.values() if all(one.shares for one in there))
 
 
 def workers_of(node: ProcessNode) -> int:
-    """How many could take the next connection, where they are most."""
+    """Return the largest number of workers that could accept the next connection on any socket."""
     return max(map(len, [*map(_waiting, _lines(node)), *_sharing(node)]), default=0)
 
 
 def pass_over(node: ProcessNode, many: int) -> None:
-    """So many who are first go to the end of each line."""
+    """Move the first `many` workers of each listening socket to the back of its queue."""
     for line in _lines(node):
         waiting = _waiting(line)
         for one in waiting[: many % (len(waiting) or 1)]:

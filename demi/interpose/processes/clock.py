@@ -1,13 +1,10 @@
-"""The clock of intercepted programs: virtual time in a page that all of them read.
+"""Give intercepted processes a virtual clock, through a memory page that they all share.
 
-Programs look at the clock more often than they do anything else, through functions that the
-kernel maps into each of them (the vdso); so those functions are written over in the stopped process with code
-that reads the page, and a look costs nanoseconds instead of a switch to us and back.
-
-A look adds `LOOK` nanoseconds, as a trapped one does.  Where the page cannot be mapped (a program started by
-another one that closed all descriptors) the vdso is hidden (`launch.py`), and looks are trapped.
-
-Not here: when time passes (`__init__.py`), timeouts and the clocks' differences (`node.py`).
+Programs read the clock very often, through the vDSO. demi therefore overwrites the vDSO functions in
+the stopped process with code that reads the page, so a read costs nanoseconds instead of a trap. Each
+read advances the clock by `CLOCK_READ_COST_NS`, as a trapped one does. If the page cannot be mapped,
+for example because the parent closed all descriptors, the vDSO is hidden (`launch.py`) and reads are
+trapped.
 """
 
 from __future__ import annotations
@@ -56,7 +53,7 @@ _CODE = bytes.fromhex(
     "0f05660f1f440000"  # a system call, for us
 )  # behind it: what each clock shows at virtual time 0, in nanoseconds
 LOOKS = {"clock_gettime": 228, "gettimeofday": 96, "time": 201}
-"""Functions that tell the time, by the numbers of their system calls."""
+"""The vDSO functions that read the time, with the numbers of their system calls."""
 _ENTRIES = {"clock_gettime": 0, "gettimeofday": 29, "time": 67, "getcpu": 88, "clock_getres": 105,
             "getrandom": 124}  # fmt: skip
 _CALL = 168
@@ -66,11 +63,12 @@ _CLOSED_BY_EXEC = 1
 
 
 class ProcessClock:
-    """Virtual time since the run began, in nanoseconds: one for all nodes, in a page that programs may
-    share.
+    """The virtual time of all nodes, in nanoseconds since the run began, stored in a shared page.
 
-    descriptor: of the page.  page, words: it, in bytes and in words; behind the time is what
-    `own_answers.py` leaves there.
+    Attributes:
+        descriptor: The memfd of the page.
+        page: The page as bytes. The space after the time is used by `own_answers.py`.
+        words: The page as 64-bit words.
     """
 
     __slots__ = ("_now", "address", "descriptor", "page", "words")
@@ -87,7 +85,9 @@ class ProcessClock:
     if TYPE_CHECKING:
 
         @property
-        def now(self) -> int: ...
+        def now(self) -> int:
+            """The virtual time in nanoseconds."""
+            ...
 
         @now.setter
         def now(self, value: int) -> None: ...
@@ -98,16 +98,16 @@ class ProcessClock:
         )
 
     def look(self) -> int:
-        """Read it; that takes a moment."""
+        """Read the clock as a program would, which advances it slightly."""
         self.words[0] += CLOCK_READ_COST_NS
         return self.words[0]
 
     def reach(self, at: int) -> None:
-        """It is at least this late."""
+        """Advance the clock to `at`, unless it is already later."""
         self.words[0] = max(self.words[0], at)
 
     def close(self) -> None:
-        """Give the page back."""
+        """Unmap and close the shared page."""
         del self._now
         self.words.release()
         self.page.close()
@@ -116,7 +116,7 @@ class ProcessClock:
 
 @cache
 def functions() -> dict[str, tuple[int, int]]:
-    """Name -> (place, size) of the functions of this kernel's vdso; empty when it cannot be read."""
+    """Return the (offset, size) of each function in this kernel's vDSO; empty if it cannot be read."""
     library = ctypes.CDLL(None)
     library.getauxval.restype = ctypes.c_ulong
     base = library.getauxval(_AUXV_VDSO)
@@ -143,11 +143,15 @@ def functions() -> dict[str, tuple[int, int]]:
 def install(
     machine: Registers, memory: int, vdso: int, clocks: list[int], *, trapped: bool = False
 ) -> int:
-    """Map the page into a program that stopped before its first instruction, and write the code.
+    """Map the clock page into a process that is stopped before its first instruction, and patch its vDSO.
 
-    memory: descriptor of its memory.  vdso: where it is mapped.  clocks: what each shows at virtual time 0.
-    trapped: its looks are system calls, until `untrap`.
-    Returns the address of the list of clocks, to change it later; 0 when the program has to do without.
+    Returns the address of the table of clock offsets in the process, or 0 if that failed.
+
+    Args:
+        memory: A descriptor of the process's memory.
+        vdso: The address of its vDSO.
+        clocks: What each clock shows at virtual time 0.
+        trapped: Whether clock reads stay system calls until `untrap`.
     """
     known = functions()
     start, room = known.get("clock_gettime", (0, 0))
@@ -170,13 +174,14 @@ def install(
 
 
 def _jump(distance: int) -> bytes:
+    """Return the machine code of a relative jump over `distance` bytes."""
     return b"\xe9" + struct.pack("<i", distance - 5)
 
 
 def untrap(memory: int, table: int) -> None:
-    """From now on a program reads the page itself.  table: as `install` gave it.
+    """Let a process read the clock page directly from now on; `table` is the result of `install`.
 
-    It may be at a look, so the end of its call stays where it is.
+    The process may be in the middle of a trapped read, so the code that finishes it is left in place.
     """
     known = functions()
     start = known["clock_gettime"][0] + _JUMP
@@ -188,12 +193,12 @@ def untrap(memory: int, table: int) -> None:
 
 
 def write_clocks(memory: int, table: int, clocks: list[int]) -> None:
-    """What each clock shows at virtual time 0."""
+    """Write into a process what each of its clocks shows at virtual time 0."""
     os.pwrite(memory, struct.pack(f"<{CLOCKS}q", *clocks), table)
 
 
 def _map_page(machine: Registers, call: int) -> bool:
-    """Let the stopped thread make a system call of ours, and put it back."""
+    """Make a stopped thread map the clock page, restore its registers, and return whether it worked."""
     regs = machine.regs
     machine.go_on(to_exit=True)  # the end of exec
     kept: Any = regs[:]

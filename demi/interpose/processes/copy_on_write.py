@@ -29,7 +29,7 @@ _AT_SYMLINK_NOFOLLOW, _AT_REMOVEDIR, _AT_SYMLINK_FOLLOW = 0x100, 0x200, 0x400
 
 
 class _Path(NamedTuple):
-    """A path among the arguments of a call."""
+    """Describes a path argument of a system call: its position, how it is accessed, and its base folder."""
 
     argument: int | None
     """Its position; None if the call has only a descriptor."""
@@ -46,6 +46,7 @@ _READ, _CREATE, _REPLACE, _CHANGE, _REMOVE_FOLDER, _MOVE = Access
 
 
 def _calls(names: str, *paths: _Path) -> dict[str, Sequence[_Path]]:
+    """Map each of the space-separated call names to the same path arguments."""
     return dict.fromkeys(names.split(), paths)
 
 
@@ -94,6 +95,7 @@ def with_copy_on_write(name: str, answer: Answer) -> Answer:
         return answer
 
     def redirected(thread: Thread, *arguments: int) -> int | None:
+        """Answer the call, redirecting its paths to the node's copy-on-write view if it has one."""
         shadow = node_of(thread).shadow
         if shadow is None:
             return answer(thread, *arguments)
@@ -113,12 +115,14 @@ def pass_uncounted(thread: Thread) -> int:
 
 
 def _pass(thread: Thread, *_: int) -> int:
+    """Let the kernel execute the call unchanged."""
     return PASS
 
 
 def _answer_redirected(
     thread: Thread, shadow: Shadow, name: str, answer: Answer, arguments: Sequence[int]
 ) -> int | None:
+    """Answer a system call after replacing its paths with their physical ones in the shadow."""
     process, physical = thread.process, dict[int, str]()
     for path in _paths_of(name, arguments):
         if path.access is _READ and shadow.is_empty:
@@ -170,6 +174,7 @@ def _paths_of(name: str, arguments: Sequence[int]) -> Iterator[_Path]:
 
 
 def _access_of_open(flags: int) -> Access:
+    """Return the kind of access that the flags of `open` ask for."""
     if flags & os.O_CREAT and flags & os.O_EXCL:
         return _CREATE
     if flags & os.O_TRUNC:
@@ -178,6 +183,7 @@ def _access_of_open(flags: int) -> Access:
 
 
 def _path_of_descriptor(process: Process, descriptor: int) -> str:
+    """Return the real path of a process's descriptor, or of its working directory for AT_FDCWD."""
     name = "cwd" if descriptor == _AT_FDCWD else f"fd/{descriptor}"
     return os.readlink(f"/proc/{process.pid}/{name}")
 

@@ -1,12 +1,11 @@
-"""The monitor of Go's runtime (`sysmon`), which is woken late while it has nothing to do.
+"""Wake the monitor thread of Go's runtime (`sysmon`) less often while it has nothing to do.
 
-It sleeps for microseconds and looks whether a goroutine waits in a system call, to give the others to another
-thread.  It also wakes for every timer of its program, though another thread does that work: so it would make
-nearly half of the stops of a server that has heartbeats.  While all other threads wait as idle ones of the
-runtime do, its short sleep ends at the next whole ten seconds; that is enough for the rest of its work, which
-is to begin a collection of garbage now and then.
+The monitor sleeps for microseconds, checks for goroutines blocked in system calls, and also wakes for
+every timer. In a server with heartbeats it would cause almost half of all stops. While all other
+threads are idle, its short sleep is therefore extended to the next multiple of ten seconds, which is
+enough to trigger periodic garbage collection.
 
-Source: `sysmon`, `notesleep` and `netpoll` in the package `runtime`.
+Source: `sysmon`, `notesleep` and `netpoll` in Go's `runtime` package.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ _PRIVATE_WAIT, _POLL, _EVENTS = 128, NUMBERS["epoll_pwait"], 128
 
 
 def is_of_go(process: Process) -> bool:
-    """Is it a program in Go?"""
+    """Return whether a process runs a program written in Go."""
     for one in mapped(process.pid):
         if one.inode and not one.offset:
             return _GO in process.read(one.first, 4096)
@@ -30,7 +29,7 @@ def is_of_go(process: Process) -> bool:
 
 
 def note_sleep(node: ProcessNode, thread: Thread, duration: int) -> None:
-    """A thread begins to sleep for nanoseconds: is it a monitor?"""
+    """Recognize Go's monitor thread by the `duration`, in nanoseconds, of its first sleep."""
     process = thread.process
     if duration != _FIRST_NAP or process.monitor is not None or node.network.rules.watchful:
         return
@@ -39,9 +38,9 @@ def note_sleep(node: ProcessNode, thread: Thread, duration: int) -> None:
 
 
 def time_monitors(node: ProcessNode) -> bool:
-    """Say when the monitors wake that sleep at a node at rest.  True: one that was to be late is not.
+    """Set when the sleeping Go monitors of an idle node wake; return True if one must wake now after all.
 
-    One that is alone in waiting for time is not late: its sleep is an event, and then it waits for work.
+    A monitor that is the node's only sleeper is not delayed, because its sleep is an event.
     """
     sooner = False
     for thread in node.sleepers:
@@ -55,7 +54,7 @@ def time_monitors(node: ProcessNode) -> bool:
 
 
 def _has_no_work(monitor: Thread) -> bool:
-    """Are all other threads idle?  Calls of the program, or of a library in C, have other arguments."""
+    """Return whether all other threads wait in the calls that idle threads of Go's runtime use."""
     for thread in monitor.process.threads.values():
         if not thread.rests and thread is not monitor:
             regs = thread.machine.regs

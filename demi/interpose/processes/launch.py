@@ -1,12 +1,9 @@
-"""Starting a program so that its first instruction is already ours; and whether that is possible here.
+"""Start a program under ptrace and seccomp, and check whether this machine allows that.
 
-Everything that makes a program differ from run to run enters at its start (addresses, the
-auxiliary vector, the time-stamp counter, descriptors), so it is taken away there, once.
-
-Up to `exec` a new process makes system calls from a list, in the memory of this one.  Each reason why
-processes cannot be intercepted has its own remedy, so each is found by itself, before anything runs.
-
-Not here: the clock (`clock.py`), what happens afterwards (`supervisor.py`).
+What differs from run to run at a program's start (addresses, the auxiliary vector, the time-stamp
+counter, inherited descriptors) is removed here. Until `exec`, the new process only executes a prepared
+list of system calls, sharing this process's memory. Each reason why interception is impossible is
+detected separately, so that it gets its own remedy.
 """
 
 from __future__ import annotations
@@ -44,9 +41,9 @@ _SETSID, _PERSONALITY, _PRCTL, _PRLIMIT = 112, 135, 157, 302
 _SETGROUPS, _SETRESUID, _SETRESGID = 116, 117, 119
 BUSY_SECONDS = 4  # of processor time without a system call: more is a thread that spins
 _WHY = {
-    errno.ENOENT: "the program that runs it is missing: see its first line, or `ldd`",
-    errno.ENOEXEC: "it is no program for this machine",
-    errno.EACCES: "it is a folder, or may not be executed",
+    errno.ENOENT: "its interpreter or loader is missing; check its first line, or run `ldd` on it",
+    errno.ENOEXEC: "it is not an executable for this machine",
+    errno.EACCES: "it is a folder, or it is not executable",
 }
 _AT_NULL, _AT_IGNORE, _AT_RANDOM, _AT_VDSO = 0, 1, 25, 33
 _PAIR = struct.Struct("QQ")
@@ -54,11 +51,15 @@ _PAIR = struct.Struct("QQ")
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A program as a node runs it.  argv[0] is found by the caller: an absolute path.
+    """A command line with everything needed to start it on a node.
 
-    folder: where it runs.  seen_as: the path by which it sees the folder above that, the same in every run.
-    layers: what it writes to the folders of this machine stays in its node; space: a descriptor of the mounts
-    that its node has.  user: the name of its user, when this process is root.
+    Attributes:
+        argv: The arguments; the first is an absolute path.
+        folder: Its working directory.
+        seen_as: The path under which it sees that folder's parent, which is the same in every run.
+        layers: Whether its writes to shared system folders go to a private overlay.
+        space: A descriptor of its node's mount namespace, or -1.
+        user: The user to run it as, if this process is root.
     """
 
     argv: tuple[str, ...]
@@ -75,7 +76,7 @@ class Command:
 
 
 def ids_of(user: str) -> tuple[list[int], int, int] | None:
-    """(groups, user id, group id) that a program gets; None where it keeps those of this process."""
+    """Return the (groups, user id, group id) to run as `user`, or None to keep this process's ids."""
     if not user or os.getuid():
         return None
     try:
@@ -88,10 +89,10 @@ def ids_of(user: str) -> tuple[list[int], int, int] | None:
 
 
 def launch(command: Command, memory_of: Callable[[int], int], page: int = -1) -> tuple[int, int]:
-    """Start a program and stop it before its first instruction: (process id, descriptor of its memory).
+    """Start a program and stop it before its first instruction; return (process id, memory descriptor).
 
-    memory_of(process id) opens its memory.  page: descriptor of the clock.  Raises TargetError when it
-    cannot be started.
+    `memory_of(pid)` opens a process's memory, and `page` is the descriptor of the clock page. Raises
+    TargetError if the program cannot be started.
     """
     library = libc()
     with closing(_Kept()) as kept:
@@ -124,10 +125,9 @@ def launch(command: Command, memory_of: Callable[[int], int], page: int = -1) ->
 
 
 def make_space(command: Command, begins: Callable[[int], None]) -> None:
-    """Make the mounts of a node for which no program was started yet.
+    """Create the mount namespace of a node that has not started a program yet.
 
-    begins(process id) is told of a process that has them, and is gone afterwards.  Where they are not allowed
-    nobody is told.
+    `begins(pid)` is called with a temporary process in that namespace, unless mounts are not allowed.
     """
     place = os.path.dirname(command.folder)
     for layers in (True, False):
@@ -145,13 +145,16 @@ def make_space(command: Command, begins: Callable[[int], None]) -> None:
 
 
 def _stop(pid: int) -> int:
+    """Wait until a process stops or ends, and return its wait status."""
     return os.waitpid(pid, native.WALL)[1]
 
 
 class _Kept:
-    """What a new process needs until it is another program.
+    """The buffers and descriptors that a new process needs until it calls `exec`.
 
-    nothing: a descriptor of `/dev/null`.  ends: of a pipe without an input.
+    Attributes:
+        nothing: A descriptor of `/dev/null`.
+        ends: The ends of an empty pipe.
     """
 
     def __init__(self) -> None:
@@ -160,12 +163,12 @@ class _Kept:
         self.nothing, self.ends = os.open("/dev/null", os.O_RDWR), os.pipe()
 
     def put(self, data: bytes) -> int:
-        """The address of these bytes, and a zero."""
+        """Store null-terminated bytes and return their address."""
         self._buffers.append(ctypes.create_string_buffer(data))
         return ctypes.addressof(self._buffers[-1])
 
     def close(self) -> None:
-        """It is one, or gone."""
+        """Close the descriptors, once the new process has called `exec` or ended."""
         if self.ruleset is not None:
             self.ruleset.close()
         for descriptor in (self.nothing, *self.ends):
@@ -173,7 +176,7 @@ class _Kept:
 
 
 def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ...]]:
-    """The system calls that a new process makes, up to `execve`."""
+    """Return the list of system calls that a new process makes, ending with `execve`."""
     put = kept.put
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
     limits = {
@@ -272,7 +275,7 @@ def _restrict_writes(folder: str, kept: _Kept) -> list[tuple[int, ...]]:
 
 
 def _inherited() -> list[int]:
-    """Descriptors that a new program would get from this process, besides the first three."""
+    """Return the descriptors above 2 that a new program would inherit from this process."""
     found = []
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         with suppress(OSError):  # that of the list itself
@@ -282,10 +285,10 @@ def _inherited() -> list[int]:
 
 
 def prepare_image(memory: int, stack: int, chance: bytes) -> tuple[int, int]:
-    """Before the first instruction of a program: no chance but ours.
+    """Replace the random bytes in a new program's auxiliary vector with the 16 bytes of `chance`.
 
-    memory: descriptor.  stack: the stack pointer, where arguments, environment and auxiliary vector begin.
-    chance: 16 bytes.  Returns (address of the vdso, where the vector says so), or zeros.
+    `memory` is a descriptor of its memory and `stack` its stack pointer. Returns (the address of the
+    vDSO, the address of that entry in the vector), or zeros.
     """
     found, vdso = bytearray(), (0, 0)
     at = skipped = 0
@@ -307,32 +310,32 @@ def prepare_image(memory: int, stack: int, chance: bytes) -> tuple[int, int]:
 
 
 def hide_vdso(memory: int, place: int) -> None:
-    """Programs look at the clock by system calls.  place: of the entry in the auxiliary vector."""
+    """Remove the vDSO entry at `place` from the auxiliary vector, so that clock reads are system calls."""
     if place:
         os.pwrite(memory, _AT_IGNORE.to_bytes(8, "little"), place)
 
 
 _KERNEL = (4, 8)  # before it, a tracer could not skip a call that seccomp stopped
-_ELSEWHERE = "asyncio services and threaded Python programs are intercepted on every system"
+_ELSEWHERE = "asyncio services and threaded Python programs can be tested on every operating system"
 
 
 def missing() -> tuple[str, str]:
-    """(what is missing, what to do), both empty where processes can be intercepted."""
+    """Return (problem, remedy) if processes cannot be intercepted here, or else two empty strings."""
     if not sys.platform.startswith("linux"):
         return (
-            f"processes are intercepted on Linux only, and this is {platform.system()}",
+            f"processes can be intercepted only on Linux, but this is {platform.system()}",
             _ELSEWHERE,
         )
     if platform.machine() not in ("x86_64", "AMD64"):
         return (
-            f"processes are intercepted on x86-64 only, and this machine is {platform.machine()}",
+            f"processes can be intercepted only on x86-64, but this machine is {platform.machine()}",
             _ELSEWHERE,
         )
     release = platform.release()
     version = tuple(int(part) for part in release.split("-")[0].split(".")[:2] if part.isdigit())
     if version < _KERNEL:
         return (
-            f"this kernel is {release}; processes are intercepted from 4.8 on",
+            f"intercepting processes needs Linux 4.8 or later, but this kernel is {release}",
             "use a newer kernel",
         )
     scope = Path("/proc/sys/kernel/yama/ptrace_scope")
@@ -343,7 +346,7 @@ def missing() -> tuple[str, str]:
 
 @cache
 def _tried() -> tuple[str, str]:
-    """Start a small program in the way that all are started."""
+    """Try to launch a small program under tracing; return (problem, remedy) or two empty strings."""
     try:
         pid, _ = launch(Command(("/proc/self/exe", "--version"), "/"), lambda pid: pid)
     except (TargetError, OSError):
@@ -357,7 +360,7 @@ def _tried() -> tuple[str, str]:
 
 
 def require_support() -> None:
-    """Raises TargetError where processes cannot be intercepted."""
+    """Raise TargetError if processes cannot be intercepted here."""
     if is_installed(PROBE_CONNECTIONS):  # That filter would take their connections from the tracer.
         raise TargetError(
             "processes cannot be intercepted by a command that has also run a Python target",

@@ -36,7 +36,7 @@ SAME_EVERYWHERE = {
     "/proc/uptime": "1000.00 1000.00\n",
     "/proc/sys/vm/overcommit_memory": "1\n",
 }
-"""Files of the machine -> what every program finds there."""
+"""The fixed contents of system files, by path, that every program sees."""
 
 _NO_SOCKETS = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid\n"
 _IO_COUNTERS = "rchar", "wchar", "syscr", "syscw", "read_bytes", "write_bytes"
@@ -86,6 +86,7 @@ def is_hidden(node: ProcessNode, path: str) -> bool:
 
 
 def _draw_uuid(stream: Stream, *, version_4: bool) -> str:
+    """Return a line with a UUID drawn from a node's random stream."""
     digits = f"{stream.getrandbits(128):032x}"
     if version_4:
         digits = f"{digits[:12]}4{digits[13:16]}8{digits[17:]}"
@@ -109,6 +110,7 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, st
     has_folder = False
 
     def room(name: str) -> str:
+        """Return the path for a file in the machine's folder, creating the folder on first use."""
         nonlocal has_folder
         if not has_folder:
             folder.mkdir(exist_ok=True)
@@ -116,6 +118,9 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Mapping[str, st
         return f"{folder}/{name}"
 
     def substitute(path: str) -> str | None:
+        """Return the file to open in place of a system file, writing it on first use; None if there
+        is none.
+        """
         if path == _UUID and path in written and not is_old:
             Path(written.pop(path)).unlink()  # whoever still has it open keeps the earlier value
             texts[path] = _draw_uuid(node.random, version_4=True)

@@ -1,11 +1,8 @@
-"""Nodes that speak Maelstrom: lines of JSON on the standard input and output instead of connections.
+"""Support nodes that speak Maelstrom's protocol: lines of JSON on standard input and output.
 
-A line that a program prints names its receiver, so a message is a line that arrives on
-another node's standard input; everything else that it prints is its log, as ever.
-
-As in Maelstrom nodes are called n1, n2, ... and clients c1, c2, ...; each node is first told its name by an
-`init` message, and where that is wanted who its neighbours are.  Messages between two nodes keep their order
-here.
+A printed line that names a receiver is a message and arrives on that node's standard input; all other
+output is the node's log. As in Maelstrom, nodes are named n1, n2, ... and clients c1, c2, ... Each node
+first gets an `init` message, and optionally a `topology` message.
 
 Source: https://github.com/jepsen-io/maelstrom, `doc/protocol.md`.
 """
@@ -24,7 +21,7 @@ _NODE = re.compile(r"n\d+")
 
 
 class Addressed(NamedTuple):
-    """A line for another node."""
+    """A Maelstrom message with its receiver and its type."""
 
     to: str
     label: str
@@ -32,7 +29,7 @@ class Addressed(NamedTuple):
 
 
 def read_line(line: str) -> Addressed | None:
-    """A message, or None for something else that a program prints."""
+    """Parse a printed line as a Maelstrom message, or return None if it is not one."""
     try:
         said = json.loads(line)
         to, label = said["dest"], said["body"]["type"]
@@ -42,14 +39,11 @@ def read_line(line: str) -> Addressed | None:
 
 
 ANSWERS = "init_ok", "topology_ok"
-"""What nodes say to whoever sent the first lines, which is no node."""
+"""The replies to the initial messages, which are addressed to no real node."""
 
 
 def first_lines(name: str, names: Sequence[str], neighbours: bool) -> bytes:
-    """What a node is told at its start; nothing for clients and services.
-
-    neighbours: also who is next to whom, as in the workload `broadcast`.
-    """
+    """Return the `init` message for a node, and with `neighbours` its `topology`; empty for a client."""
     nodes = [one for one in names if _NODE.fullmatch(one)]
     if name not in nodes:
         return b""
@@ -63,7 +57,7 @@ def first_lines(name: str, names: Sequence[str], neighbours: bool) -> bytes:
 
 
 def grid(nodes: Sequence[str]) -> dict[str, list[str]]:
-    """Each node with those beside it in rows of equal length, which is what Maelstrom does by itself."""
+    """Return each node's neighbours in a square grid, which is Maelstrom's default topology."""
     width = ceil(sqrt(len(nodes)))
     found = {}
     for at, node in enumerate(nodes):

@@ -22,16 +22,17 @@ LAYERED = "/run", "/var", "/dev/shm", "/tmp"
 _NEW_MOUNTS, _PRIVATE, _BIND = 0x20000, 0x44000, 0x5000
 _MOUNT, _MKDIR, _CHMOD, _CHDIR = (NUMBERS[name] for name in ("mount", "mkdir", "chmod", "chdir"))
 MOUNTS = _MOUNT, _MKDIR, _CHMOD, NUMBERS["unshare"], NUMBERS["setns"]
-"""Calls that may fail where a program could start without them."""
+"""The mount-related system calls, whose failure does not prevent a program from starting."""
 LAYERS = "layers"
-"""The folder of a run above which each node has a file system in memory, for its layers."""
+"""The folder of a run on which each node mounts a tmpfs for its overlays."""
 Calls = list[tuple[int, ...]]
 
 
 def own_mounts(place: str, seen: str, layers: bool, put: Callable[[bytes], int]) -> Calls:
-    """What the first process of a node does: `place` has the name `seen`, and folders get their layers.
+    """Return the system calls that create a node's mount namespace.
 
-    put: the address of a text.
+    They mount `place` at `seen`, and with `layers`, overlays on the shared folders. `put` stores a
+    string and returns its address.
     """
 
     def text(word: str) -> int:
@@ -47,12 +48,12 @@ def own_mounts(place: str, seen: str, layers: bool, put: Callable[[bytes], int])
 
 
 def join(space: int) -> Calls:
-    """What the next ones do.  space: a descriptor."""
+    """Return the system call that enters the mount namespace with the descriptor `space`."""
     return [(NUMBERS["setns"], space, _NEW_MOUNTS)]
 
 
 def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
-    """What is written lies in memory: other file systems may not be the upper part of an overlay."""
+    """Return the calls that mount overlays; their upper layers are on a tmpfs, which always qualifies."""
     made: Calls = [
         (_MOUNT, text("none"), text(LAYERS), text("tmpfs"), 0, text("mode=755")),
     ]
@@ -75,14 +76,14 @@ def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
 
 
 def _may_be_layered(folder: str, mounted: list[str]) -> bool:
-    """A file system that is mounted below would be hidden.  In `/run` it is of those who are logged in."""
+    """Return whether a folder can get an overlay without hiding mounts below it; `/run` always can."""
     if not os.path.isdir(folder) or os.path.islink(folder):
         return False
     return folder == "/run" or not any(one.startswith(f"{folder}/") for one in mounted)
 
 
 def layered(pid: int) -> tuple[str, ...]:
-    """The folders above which a process has a layer."""
+    """Return the shared folders on which a process has an overlay."""
     return tuple(
         folder
         for folder in LAYERED
@@ -92,9 +93,9 @@ def layered(pid: int) -> tuple[str, ...]:
 
 
 def listed(place: str, folders: tuple[str, ...]) -> dict[str, str]:
-    """Folders where anybody of this machine writes -> where a node finds only what it wrote there itself.
+    """Map `/tmp` and `/dev/shm`, if overlaid, to their upper layers, which hold only the node's own files.
 
-    place: the folder of the run.  folders: those that have a layer.
+    `place` is the folder of the run, and `folders` are those that have an overlay.
     """
     shared = [folder for folder in ("/tmp", "/dev/shm") if folder in folders]
     return {folder: f"{place}/{LAYERS}/{LAYERED.index(folder)}" for folder in shared}
@@ -109,7 +110,7 @@ class Overlay(NamedTuple):
 
 
 class _Space:
-    """The mounts of a node, which last as long as a run or a checkpoint refers to this object."""
+    """The mount namespace of one node, held open by descriptors."""
 
     def __init__(self, pid: int, layers: str) -> None:
         self.mounts = self._open(f"/proc/{pid}/ns/mnt")
@@ -124,7 +125,9 @@ class _Space:
         return descriptor
 
     def _state(self) -> list[int]:
-        """Return numbers that change with each file that is written, even if it is deleted again."""
+        """Return figures that change whenever a file is written in the overlays, even if it is
+        deleted again.
+        """
         if not self._names:
             return []
         room = os.fstatvfs(self._layers)
@@ -132,7 +135,7 @@ class _Space:
         return [room.f_ffree, room.f_bfree, *dates]
 
     def is_new(self) -> bool:
-        """Return whether nobody has written to the layers."""
+        """Return whether nothing has been written to the overlays."""
         return self._state() == self._initial_state
 
     def overlays(self) -> Iterator[Overlay]:
@@ -143,27 +146,27 @@ class _Space:
 
 
 class Spaces:
-    """The mounts of each node, kept for its next processes."""
+    """The mount namespace of each node, kept for its later processes."""
 
     def __init__(self) -> None:
         self._kept: dict[str, _Space] = {}
 
     def of(self, node: str) -> int:
-        """A descriptor; -1 for a node that has none yet."""
+        """Return a descriptor of a node's mount namespace, or -1 if it has none yet."""
         return self._kept[node].mounts if node in self._kept else -1
 
     def keep(self, node: str, pid: int, layers: str) -> None:
-        """The first process of a node has them.  layers: where it sees what they have; "" without any."""
+        """Keep the mount namespace of a node's first process; `layers` is its overlay folder, or ""."""
         if os.stat(f"/proc/{pid}/ns/mnt").st_ino != os.stat("/proc/self/ns/mnt").st_ino:
             self._kept[node] = _Space(pid, layers)
 
     def forget_used(self) -> None:
-        """A run is over.  Those without a write serve the next one: they cost as much as a start."""
+        """Close the namespaces that were written to during the run; the others are reused to save time."""
         for node in [node for node, space in self._kept.items() if not space.is_new()]:
             del self._kept[node]
 
     def forget(self) -> None:
-        """Nobody needs any."""
+        """Close all namespaces."""
         self._kept.clear()
 
     def overlays(self) -> list[Overlay]:

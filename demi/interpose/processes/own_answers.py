@@ -1,18 +1,17 @@
-"""Calls that a program answers itself, without a stop: those that find nothing, short reads and writes.
+"""Let a process answer its most frequent system calls itself, without a ptrace stop.
 
-Programs ask again and again, an epoll before each wait and a stream after each message, and a stop for it
-costs more than what they do then.  What such a call gives until the thread stops is known when it goes on,
-since nobody else runs.  So it is left in the page that programs share with demi, where machine code in the
-program looks it up (`own_answers.S`).  So is a short message at the connection that it is busy with; and
-what it writes to a connection that takes it, or sets as an option, waits in the page.  All that happens first
-at its next stop.  Calls for the file that it is busy with go to the kernel.
+Programs poll constantly, and a stop costs more than the work in between. While a thread runs nothing
+else does, so the results of such calls are known when it resumes. demi leaves them in the shared page,
+where injected machine code (`own_answers.S`) looks them up. The page also holds a short incoming
+message, and buffers the thread's writes and socket options, which take effect at its next stop. Calls
+on the file that it is working with go straight to the kernel.
 
-The `syscall` instruction has two bytes, and so has a short jump.  It leads to bytes between
-two functions, which nobody runs, and from there to the code; all other instructions stay as they were, and
-so does whoever stands at them.
+A `syscall` instruction and a short jump both take two bytes. The instruction is replaced with a jump to
+unused padding between two functions, and from there to the injected code; all other instructions stay
+in place.
 
-The functions in `calls` define what these calls give, and answer them wherever somebody looks on, or a step
-is interrupted.  With `DEMI_MACHINE_CODE=0` they answer all.  Not here: the page (`clock.py`).
+The ordinary handlers in `syscalls` define the results of these calls. They still answer them under a
+debugger, in an interrupted step, and with `DEMI_MACHINE_CODE=0`.
 """
 
 from __future__ import annotations
@@ -82,7 +81,7 @@ _MAP = (
 _OFTEN = 16  # such calls of a process at one place: a short one is not worth the change
 _REACH = 126  # bytes that a short jump goes over, less its own
 _CANCELLED = b"\x0f\x05\xc3"
-"""So end the functions in which musl, and glibc from 2.41 on, look for threads that are to be cancelled."""
+"""The code that ends the cancellable system call functions of musl and of glibc 2.41 and later."""
 _JUMP = 7  # bytes of one to an address of four
 _TRAPS = re.compile(rb"\xcc{%d,}" % _JUMP)  # Go and LLVM fill with them
 _NOTHING = re.compile(
@@ -102,7 +101,7 @@ _SETS = NUMBERS["setsockopt"]
 _PREPARES = frozenset({_SETS, NUMBERS["getsockname"]})
 _OPENS = frozenset({NUMBERS["open"], NUMBERS["openat"]})
 ON_FILES = frozenset(NUMBERS[name] for name in ("read", "write", "close", "lseek"))
-"""Calls that it may make itself, where only the number of a file would stop it (`calls/numbers.py`)."""
+"""The file calls that a process may pass to the kernel itself, without a stop."""
 _GETPID, _WAIT = NUMBERS["getpid"], NUMBERS["wait4"]
 _CALL = struct.Struct("<112xI4xQQ")  # of the registers: the first argument, the call, the address
 _KNOWN = struct.Struct("<Q4I")  # what the page has from its second word on
@@ -116,9 +115,11 @@ NONE_YET = -1  # the source in a step in which nothing has come or gone
 
 
 class SyscallBuffer:
-    """What the thread that runs may answer itself.
+    """The part of the shared page from which the running thread answers its own system calls.
 
-    given: so many calls; 0: none.  source: the descriptor at which something came or went last in this step.
+    Attributes:
+        given: How many calls it was allowed to answer; 0 for none.
+        source: The descriptor on which data last arrived or left in this step.
     """
 
     def __init__(self, clock: ProcessClock) -> None:
@@ -127,7 +128,9 @@ class SyscallBuffer:
         self.given, self.source = 0, NONE_YET
 
     def goes_on(self, node: ProcessNode, thread: Thread, result: int, left: int) -> None:
-        """A thread is about to go on behind a call that gave `result`.  left: calls of its turn."""
+        """Fill the page for a thread that resumes after a call returned `result`; it may make
+        `left` calls.
+        """
         process = thread.process
         fd, call, site = _CALL.unpack_from(thread.machine.regs)
         source = file = 0
@@ -164,9 +167,9 @@ class SyscallBuffer:
             )  # fmt: skip
 
     def _tell_of(self, node: ProcessNode, process: Process, fd: int) -> int:
-        """Put into the page what may be read at a descriptor, and written there and behind it.
+        """Put into the page what a descriptor has to read and which descriptors may be written.
 
-        Returns it if a read would find nothing, and change nothing; else 0.
+        Returns the descriptor if a read on it would find nothing and change nothing, else 0.
         """
         writable = _writable(process, fd) if fd in process.written else 0
         known, drained = process.files.get(fd), 0
@@ -185,7 +188,7 @@ class SyscallBuffer:
         return drained
 
     def answered(self, thread: Thread) -> int:
-        """How many calls it has answered, now that it has stopped.  Its reads and writes happen now."""
+        """Apply the reads and writes that a stopped thread answered itself, and return their number."""
         words = self._words
         found: int = self.given - words[_LEFT]
         self.given = words[_LEFT] = words[_WRITABLE] = words[_FILE] = 0
@@ -199,13 +202,13 @@ class SyscallBuffer:
         return found
 
     def may_write(self, process: Process | None) -> None:
-        """Time passes (`rounds.py`): a process may write where it did first in other steps; None: nobody."""
+        """Allow a process to write where it wrote first in earlier steps; with None, allow no writes."""
         self._words[_WRITABLE] = (
             _writable(process, NONE_YET) if process and NONE_YET in process.written else 0
         )
 
     def write(self, thread: Thread) -> None:
-        """Send what waits in the page, each at its time, and set the options."""
+        """Send the writes buffered in the page, each at its own virtual time, and apply buffered options."""
         page, words = self._page, self._words
         at, end, now = _WRITTEN, _WRITTEN + words[_USED], words[0]
         words[_USED] = 0
@@ -222,13 +225,13 @@ class SyscallBuffer:
         words[0] = now
 
     def forget(self) -> None:
-        """A run begins; the last one may have been cut off while a thread ran."""
+        """Clear the page for a new run; the last one may have been cut off while a thread was running."""
         self.given, self._unread = 0, None
         self._page[8:_UNREAD] = bytes(_UNREAD - 8)
 
 
 def _notes_write(process: Process, fd: int, source: int) -> bool:
-    """It has written to a descriptor.  Is that a connection to another node?  Then it may do so again."""
+    """Remember that a process wrote to `fd` after `source`; return whether `fd` leads to another node."""
     opened = process.files.get(fd)
     if opened is None or not isinstance(opened.thing, NodeSocket) or not opened.thing.joined:
         return False
@@ -244,7 +247,7 @@ def _notes_write(process: Process, fd: int, source: int) -> bool:
 
 
 def _writable(process: Process, source: int) -> int:
-    """A bit for each connection that it wrote to behind this descriptor, and that takes more."""
+    """Return a bit mask of the connections written after `source` that still have room."""
     found = 0
     for fd, opened in process.written[source].items():
         if _takes(opened.thing) and process.files.get(fd) is opened:
@@ -253,12 +256,12 @@ def _writable(process: Process, source: int) -> int:
 
 
 def _takes(end: NodeSocket) -> bool:
-    """Is a connection whole, and has room for all that fits in the page?"""
+    """Return whether a connection is open and has room for everything that fits in the page."""
     return end.state in OPEN and not (end.error or end.shut) and end.room >= _WRITTEN
 
 
 def quiet_epoll(process: Process) -> int:
-    """The descriptor of the epoll that it asked last, if it still is one, and has nothing to tell; else 0."""
+    """Return the epoll descriptor that a process last polled if it has no events to report, else 0."""
     if process.polled is None:
         return 0
     fd, opened = process.polled
@@ -266,12 +269,12 @@ def quiet_epoll(process: Process) -> int:
 
 
 def _is_polled(opened: OpenFileDescription | None) -> bool:
-    """Is it a connection at which no call waits?"""
+    """Return whether an open file is a non-blocking connection."""
     return opened is not None and not opened.waits and isinstance(opened.thing, NodeSocket)
 
 
 def could_answer(node: ProcessNode, thread: Thread) -> None:
-    """A thread is at a call that it could have answered itself: if that is so often, it will."""
+    """Count a call that a thread could have answered itself, and patch its call site once it is frequent."""
     process = thread.process
     site = thread.machine.regs[RIP] - SYSCALL_SIZE
     if site in process.sites or process.startup is not None:
@@ -282,7 +285,7 @@ def could_answer(node: ProcessNode, thread: Thread) -> None:
 
 
 def _lead_there(thread: Thread, site: int) -> None:
-    """Change the instruction there, if there is room for it."""
+    """Replace the `syscall` instruction at `site` with a jump to the injected code, if there is room."""
     process = thread.process
     if process.read(site, 3) == _CANCELLED and thread.machine.regs[NR] != _GETPID:
         return
@@ -300,7 +303,7 @@ def _lead_there(thread: Thread, site: int) -> None:
 
 
 def _free(process: Process, site: int) -> Iterator[int]:
-    """Addresses near an instruction where nobody runs what is there."""
+    """Yield addresses of unused padding within a short jump of an instruction."""
     parts = mapped(process.pid, " r-x")
     here = next((one for one in parts if one.first <= site < one.last), None)
     if here is None or not here.inode or "w" in here.rights:
@@ -318,9 +321,9 @@ def _free(process: Process, site: int) -> Iterator[int]:
 
 
 def _function_ends(process: Process, start: int, first: int, last: int) -> Iterator[int]:
-    """Where functions end between two addresses.  start: of the program or library that has them.
+    """Yield the end addresses of functions between `first` and `last` in the ELF image at `start`.
 
-    It has a sorted table of all functions, for exceptions.  Source: Linux Standard Base, ".eh_frame_hdr".
+    They are read from the sorted unwind table (Linux Standard Base, ".eh_frame_hdr").
     """
     headers, count = process.word(start + 32), process.word(start + 56) & 0xFFFF
     table, moved = 0, start

@@ -98,9 +98,11 @@ class PythonInterpreter:
             return []
 
     def _pointer(self, address: int) -> int:
+        """Read a pointer from the process's memory."""
         return int.from_bytes(self._process.read(address, 8), "little")
 
     def _layout(self) -> Layout | None:
+        """Return the field offsets for this Python version, or None for a free-threaded build."""
         if self._minor in _FIXED_LAYOUTS:
             return _FIXED_LAYOUTS[self._minor]
         if self._pointer(self._runtime + _IS_FREE_THREADED):
@@ -114,6 +116,7 @@ class PythonInterpreter:
         return Layout(frame=(self._pointer(self._runtime + positions.frame[0]),), **offsets)
 
     def _innermost_frame(self, layout: Layout, thread_id: int) -> int:
+        """Return the address of a thread's innermost Python frame, or 0."""
         state = self._pointer(self._pointer(self._runtime + layout.interpreters) + layout.threads)
         for _ in range(THREADS_MAX):
             if not state:
@@ -128,6 +131,7 @@ class PythonInterpreter:
         return 0
 
     def _frames(self, layout: Layout, thread_id: int) -> Iterator[CodePoint]:
+        """Yield the file, line and function of each Python frame of a thread, innermost first."""
         frame = self._innermost_frame(layout, thread_id)
         for _ in range(FRAMES_MAX):
             if not frame:
@@ -143,6 +147,7 @@ class PythonInterpreter:
             frame = self._pointer(frame + layout.previous)
 
     def _string(self, layout: Layout, address: int) -> str:
+        """Read the Python `str` object at `address`."""
         length, state = self._size(address), self._process.word(address + _STRING_STATE)
         width, is_ascii = state >> 2 & 7, state & 0x40
         # Other strings have a longer header, with the fields of their UTF-8 form.
@@ -151,12 +156,14 @@ class PythonInterpreter:
         return self._process.read(address + header, length * width).decode(encoding, "replace")
 
     def _size(self, address: int) -> int:
+        """Read the length of a string or bytes object; raise ValueError if it is implausibly large."""
         size = self._pointer(address + _SIZE)
         if size > OBJECT_BYTES_MAX:
             raise ValueError("not a string of a code object")
         return size
 
     def _line(self, layout: Layout, frame: int, code: int) -> int:
+        """Return the source line that a frame is executing."""
         first_line = self._process.word(code + layout.first_line)
         table_at = self._pointer(code + layout.line_table)
         table = self._process.read(table_at + _BYTES_DATA, self._size(table_at))

@@ -1,14 +1,11 @@
-"""Chance that programs get from the processor (`rdrand`, `rdseed`), replaced by that of their node.
+"""Replace the CPU's random numbers (`rdrand`, `rdseed`) with a node's seeded stream.
 
-No system call and no fault tells of these instructions, but one changed byte makes them one
-that the processor refuses, and then the kernel tells.  So they are changed when code is mapped, in the memory
-of the process alone.
+These instructions cause no trap, but changing one byte makes them illegal instructions, which the
+kernel reports. They are patched in the process's own memory when code is mapped.
 
-Instructions have no fixed length, so the same bytes also stand within others, as in the distance of a call.
-What follows tells them apart: there may be no chance yet, which the carry flag says, and who asks for chance
-looks at that flag at once.  A program that does not look keeps the chance of the processor.
-
-Not here: chance of the kernel (`calls/__init__.py`).
+x86 instructions vary in length, so the same bytes also occur inside other instructions. A real use is
+recognized by what follows it: the instruction reports failure in the carry flag, which callers check
+immediately. A program that does not check it keeps the CPU's randomness.
 """
 
 from __future__ import annotations
@@ -35,17 +32,17 @@ _DISTANCES = 0xE8, 0xE9  # what stands before the distance of a call or jump, wh
 _REFUSED = b"\x0b"  # for the second byte
 _PREFIXES = range(0x40, 0x50)
 _NUMBERED = 10, 11, 12, 5, 19, 4, 13, 14, 9, 8, 7, 6, 3, 2, 1, 0
-"""Where the registers stand in `struct user_regs_struct`, as instructions number them."""
+"""The position in `struct user_regs_struct` of each register, by its number in instructions."""
 _CARRY, _OTHERS = 1, 0x8D4  # flags
 _PARTS = 1 << 24  # bytes that are looked through at once
 
 
 _known: dict[tuple[int, int, int], tuple[int, ...]] = {}
-"""Device, inode and date of a file -> offsets of such instructions: its path is another in each process."""
+"""The offsets of these instructions in each file, by (device, inode, modification time)."""
 
 
 def _places(path: str) -> tuple[int, ...]:
-    """Offsets of such instructions in a file."""
+    """Return the offsets of the `rdrand` and `rdseed` instructions in a file, using the cache."""
     about = os.stat(path)
     key = about.st_dev, about.st_ino, about.st_mtime_ns
     if key not in _known:
@@ -54,6 +51,7 @@ def _places(path: str) -> tuple[int, ...]:
 
 
 def _search(path: str) -> tuple[int, ...]:
+    """Scan a file for the offsets of `rdrand` and `rdseed` instructions."""
     found = []
     with open(path, "rb") as file:
         before, start = b"", 0
@@ -70,7 +68,7 @@ def _search(path: str) -> tuple[int, ...]:
 
 
 def _is_meant(text: bytes, at: int) -> bool:
-    """Are these bytes such an instruction?"""
+    """Return whether the bytes at `at` are really a `rdrand` or `rdseed` instruction."""
     end = at + 3
     if text[end - 1 : end] < bytes([_REGISTERS_MIN]) or not _IS_USED.match(text, end, end + _NEAR):
         return False
@@ -83,7 +81,7 @@ def _is_meant(text: bytes, at: int) -> bool:
 
 
 def hide(process: Process, path: str, address: int, offset: int, size: int) -> None:
-    """Change them in a part of a file that was mapped.  path: of the file as this process finds it."""
+    """Patch the random instructions and mark known spin loops in a newly mapped part of the file `path`."""
     try:
         places = _places(path)
     except OSError:
@@ -97,7 +95,7 @@ def hide(process: Process, path: str, address: int, offset: int, size: int) -> N
 
 
 def hide_all(process: Process) -> None:
-    """Change them in a program that was just loaded."""
+    """Patch the random instructions in all code of a program that was just loaded."""
     process.changed_code, process.loops = set(), {}
     for one in mapped(process.pid):
         if "x" in one.rights and one.inode:
@@ -106,7 +104,7 @@ def hide_all(process: Process) -> None:
 
 
 def answer(thread: Thread, chance: int) -> bool:
-    """Was it such an instruction that the processor refused?  Then it has this chance, of 64 bits."""
+    """Emulate a patched random instruction with the 64 bits of `chance`; return False if it is not one."""
     process, regs = thread.process, thread.machine.regs
     start = at = regs[RIP]
     code = process.read(at, 8)

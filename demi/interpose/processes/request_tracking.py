@@ -1,12 +1,9 @@
-"""For which request a node works in a step, as far as its system calls tell.
+"""Infer from system calls which request a node is working on during a step.
 
-A thread that waits in a read for a request works for that one until it reads the next; and
-what an event loop does when something arrives, it does for the request for which it had asked.  What it does
-because time has passed may be for any request that it has not answered, and so may what arrives on a
-connection that two requests use at once.
-
-What a node shows is what it prints, so only those who print are asked for.  Not here: which message is a
-request (`interpose/framing`), what follows from it (`demi/authoring/call_properties.py`).
+A thread that blocks in a read for a request works on that request until it reads the next. What an
+event loop does when data arrives belongs to the request for which it asked. Work caused by a timeout,
+or by data on a connection that two requests share, may belong to any open request. Only threads that
+print are tracked, since a node's observed state is its output.
 """
 
 from __future__ import annotations
@@ -20,9 +17,10 @@ UNKNOWN = ""
 
 
 class Work:
-    """Of one node.  An id of a call is `UNKNOWN` where it can be any.
+    """Tracks which request each thread of one node is working on; `UNKNOWN` means it could be any.
 
-    other: the number of a process that has read a request, where another one had the last at that port; or 0.
+    Attributes:
+        other: The id of a worker process that read a request at a port after a different one did, or 0.
     """
 
     __slots__ = (
@@ -48,7 +46,7 @@ class Work:
         self.begin()
 
     def begin(self, packet: WirePacket | None = None, end: NodeSocket | None = None) -> None:
-        """A step begins.  packet: the message that arrives; end: where."""
+        """Start a step, in which `packet` arrives at the socket `end`, if given."""
         self._printed: set[str] = set()
         self._cause = UNKNOWN
         if packet is not None and packet.kind == REQUEST:
@@ -57,18 +55,19 @@ class Work:
             self._cause = self._asked.get(end, UNKNOWN)
 
     def waits_no_more(self) -> None:
-        """Time has passed, and somebody waited for it."""
+        """Note that a timeout has fired, so the work that follows has an unknown cause."""
         self._cause = UNKNOWN
 
     def _for(self, thread: Thread) -> str:
+        """Return the id of the request that a thread is working on."""
         return self._readers.get(thread) or self._cause
 
     def prints(self, thread: Thread) -> None:
-        """A thread changes what the node shows."""
+        """Note that a thread has printed something."""
         self._printed.add(self._for(thread))
 
     def sends(self, thread: Thread, end: NodeSocket) -> None:
-        """A thread makes a connection, or writes to it."""
+        """Note that a thread has opened a connection or written to it."""
         call = self._for(thread)
         if end in self._waiting and self._asked[end] != call:
             self._shared.add(end)
@@ -76,7 +75,7 @@ class Work:
         self._waiting.add(end)
 
     def reads(self, thread: Thread, end: NodeSocket, waits: bool) -> None:
-        """A thread got something from a connection.  waits: it does nothing else until something is there."""
+        """Note that a thread has read from a connection; `waits` says whether the read was a blocking one."""
         self._waiting.discard(end)
         if not (end.joined and end.framing.answers):
             return
@@ -87,5 +86,5 @@ class Work:
             self._workers[port] = self.other = process.number
 
     def calls(self) -> list[tuple[str, int]] | None:
-        """See `CallTree.working`."""
+        """Return the requests for which the node printed in this step, or None if that is unknown."""
         return None if UNKNOWN in self._printed else [(call, 0) for call in sorted(self._printed)]

@@ -1,11 +1,11 @@
-"""Rounds in which only time passes at a node, in machine code: threads wake, look, and wait again.
+"""Run idle rounds, in which a node's threads only wake, poll and wait again, in machine code.
 
-Most events of servers that nobody asks are such rounds, and each thread in them makes a few calls whose
-answers need nothing but the clock.  So the answers are given by a loop without Python (`rounds.c`), up to the
-first call or stop that needs more; the step goes on from there.
+Most events of an idle server are such rounds, and the answers to their calls depend only on the clock.
+A loop in machine code (`rounds.c`) answers them up to the first call or stop that needs Python, and the
+step continues from there.
 
-The functions in `calls` define what those calls give, and the loop of `supervisor.py` whose turn it is.  They
-do all of it where somebody looks on, and with `DEMI_MACHINE_CODE=0`.
+The handlers in `syscalls` and the loop in `supervisor.py` define the behaviour. They still do all the
+work under a debugger and with `DEMI_MACHINE_CODE=0`.
 """
 
 from __future__ import annotations
@@ -77,10 +77,13 @@ _FOUND, _NODE_FOUND = struct.Struct("<9q"), struct.Struct("<8q")
 
 
 class Rounds(NamedTuple):
-    """How far the loop came.
+    """How far the machine-code loop got.
 
-    many: rounds that are over.  naps: short sleeps that may still end before the next timeout.  rings: what
-    comes next is something else that waits for a time.  rests: all threads wait again.
+    Attributes:
+        many: The number of completed rounds.
+        naps: How many short sleeps may still end before the next timeout.
+        rings: Whether the next thing due is an alarm that the loop does not handle.
+        rests: Whether all threads are waiting again.
     """
 
     many: int
@@ -90,9 +93,12 @@ class Rounds(NamedTuple):
 
 
 class Going(NamedTuple):
-    """Who goes on in a round that is not over.
+    """The thread that was running when the loop stopped in the middle of a round.
 
-    status: of its stop.  calls: of its turn; settled: of the round.
+    Attributes:
+        status: The wait status of its stop.
+        calls: The calls made in its turn.
+        settled: The calls made in the round.
     """
 
     thread: Thread
@@ -102,9 +108,11 @@ class Going(NamedTuple):
 
 
 class Loop:
-    """The loop, and the table that it shares with Python.
+    """The machine-code loop for idle rounds, and the table that it shares with Python.
 
-    traps: calls that it answered the last time.  going: who goes on, where a round is not over.
+    Attributes:
+        traps: The number of calls that it answered in its last run.
+        going: The thread to continue with, if it stopped in the middle of a round.
     """
 
     def __init__(self, clock: ProcessClock, answers: SyscallBuffer) -> None:
@@ -116,10 +124,7 @@ class Loop:
         self.going: Going | None = None
 
     def run(self, node: ProcessNode, until: int, naps: int) -> Rounds | None:
-        """Let time pass at a node that is at rest, while it comes to rest again before `until`.
-
-        None: Python has to do it.
-        """
+        """Run idle rounds of a node up to the time `until`; return None if Python has to do it instead."""
         if node.rounds < 0:
             node.rounds += 1
             return None
@@ -168,7 +173,7 @@ class Loop:
         return Rounds(many, naps, ended == _RINGS, not ended)
 
     def _learn(self, node: ProcessNode, threads: list[Thread]) -> None:
-        """Each thread is as the loop in Python would have left it."""
+        """Update each thread from the shared table to the state that the Python loop would have left."""
         found, at = [], _NODE.size + 8 * _GIVEN
         for thread in threads:
             found.append((_FOUND.unpack_from(self._table, at), thread))
@@ -196,7 +201,7 @@ class Loop:
 
 
 def _is_quiet(node: ProcessNode) -> bool:
-    """Does it wait for time alone, and nobody looks on?"""
+    """Return whether a node is waiting only for time to pass, and is not being observed."""
     return not (
         node.queue or node.stops or node.spinning or node.locking or node.watches
         or node.debugger is not None or node.has_callers()
@@ -204,7 +209,7 @@ def _is_quiet(node: ProcessNode) -> bool:
 
 
 def _is_known(thread: Thread) -> bool:
-    """Does a thread wait in a way that the loop knows?"""
+    """Return whether a thread waits in a way that the machine-code loop can handle."""
     process = thread.process
     return thread.name in _NAMES and not (
         thread.result is not None or thread.signaled or thread.mask_at or thread.machine.at_calls
@@ -213,7 +218,7 @@ def _is_known(thread: Thread) -> bool:
 
 
 def _is_over(thread: Thread) -> None:
-    """The call in which it waited has had its answer."""
+    """Clear the wait state of a thread whose call the machine-code loop has answered."""
     thread.forget()
     if thread.futex is not None:
         thread.futex.remove(thread)
@@ -224,7 +229,7 @@ def _is_over(thread: Thread) -> None:
 
 
 def _waits(node: ProcessNode, thread: Thread, name: str, address: int, wakes: int) -> None:
-    """It is in another call and waits."""
+    """Record that a thread now waits in the sleep, epoll or futex call `name`."""
     process = thread.process
     thread.name, thread.waits = name, True
     if name == "epoll":

@@ -1,12 +1,10 @@
-"""Signals: who takes one that was sent, and what becomes of a call that waits.
+"""Deliver signals to intercepted threads, and interrupt their blocked calls.
 
-The kernel keeps what was sent and what a program does about it, so it is asked; only a
-thread that waits has to be told, as it waits here and not in the kernel.  Whether its call is made again is
-then the kernel's decision, too: it gets the result that it gives to itself.
+The kernel keeps the pending signals and the handlers, so demi reads them from there. Only a blocked
+thread needs help, because it waits in demi and not in the kernel. It is given the kernel's own restart
+code, so the kernel decides whether the call is repeated.
 
 Source: signal(7), "Interruption of system calls and library functions by signal handlers".
-
-Not here: calls that send signals and wait for them (`calls/signals.py`).
 """
 
 from __future__ import annotations
@@ -33,22 +31,22 @@ from demi.interpose.processes.ptrace import (
 from demi.machine.tcp import IN
 
 INTERRUPTED = 1 << 41
-"""As the result of a call: a signal ends it."""
+"""The result of a call that a signal has interrupted."""
 BY_KERNEL = 0, 128, 0  # a sender: number, code, user
 _HARMLESS = {
     signal.SIGCHLD, signal.SIGURG, signal.SIGWINCH, signal.SIGCONT,
     signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
 }  # fmt: skip
-"""They end no program.  Nothing is stopped here by a signal."""
+"""The signals that never terminate a program; stop signals have no effect here."""
 _MADE_AGAIN = """
     read readv write writev recvfrom recvmsg recvmmsg sendto sendmsg sendmmsg accept accept4 connect wait4
     waitid flock fcntl futex
 """
 _AGAIN = _MADE_AGAIN.split()
-"""Made again after a handler with `SA_RESTART`; a futex only without a timeout."""
+"""The calls that restart after a handler with `SA_RESTART`; a futex does so only without a timeout."""
 _NEVER_AGAIN = "epoll_pwait", "epoll_pwait2"  # not even where no handler runs
 _SLEEPS = {"nanosleep": RSI, "clock_nanosleep": R10}
-"""Where they are told to put what is left of the time."""
+"""For each sleep call, the register with the address for the remaining time."""
 _ERESTARTSYS, _ERESTARTNOHAND = -512, -514
 _EXITED, _KILLED = 1, 2
 _FOR_RESTORED_CHILD = -3
@@ -56,17 +54,17 @@ _FOR_RESTORED_CHILD = -3
 
 
 def bit(number: int) -> int:
-    """A signal in a set of signals."""
+    """Return the bit of a signal in a signal set."""
     return 1 << number - 1
 
 
 def is_fatal(masks: Masks, number: int) -> bool:
-    """Does it end a program that does nothing about it?"""
+    """Return whether a signal would terminate a thread that has these masks."""
     return number not in _HARMLESS and not (masks.caught | masks.ignored) & bit(number)
 
 
 def in_force(thread: Thread) -> Masks:
-    """The masks of a thread, with those signals blocked that its call blocks while it waits."""
+    """Return a thread's signal masks, adjusted for the mask that its blocked call applies."""
     masks = thread.masks()
     if thread.waits and thread.mask_at:
         return masks._replace(blocked=thread.process.signals_at(thread.mask_at))
@@ -80,9 +78,9 @@ def send(
     sender: tuple[int, int, int],
     only: Thread | None = None,
 ) -> bool:
-    """Send a signal to a process, or to one thread of it.  Does it end the process at once?
+    """Send a signal to a process or to its thread `only`; return whether it kills the process at once.
 
-    sender: the number of that process, how it was sent (`si_code`), its user.
+    `sender` is (virtual process id, `si_code`, user id).
     """
     taker = _taker(process, number, only)
     thread = taker or only
@@ -91,7 +89,7 @@ def send(
 
 
 def _taker(process: Process, number: int, only: Thread | None = None) -> Thread | None:
-    """The thread that will handle it; None while all block it."""
+    """Return the thread that will handle a signal, or None if all of them block it."""
     for thread in [only] if only is not None else process.threads.values():
         if not thread.gone and not in_force(thread).blocked & bit(number):
             return thread
@@ -99,7 +97,7 @@ def _taker(process: Process, number: int, only: Thread | None = None) -> Thread 
 
 
 def arrived(node: ProcessNode, process: Process, number: int, taker: Thread | None) -> bool:
-    """The kernel has a signal for a process: tell whoever waits.  Does it end the process at once?"""
+    """Wake whoever waits for a newly pending signal; return whether it kills the process at once."""
     for opened in process.files.values():
         if isinstance(opened.thing, Signals) and opened.thing.mask & bit(number):
             node.tell(opened.thing)
@@ -126,7 +124,7 @@ def arrived(node: ProcessNode, process: Process, number: int, taker: Thread | No
 
 
 def child_ended(node: ProcessNode, parent: Process, child: Process) -> None:
-    """The kernel has told a process that a child of it is over, which it may wait for before it hears."""
+    """Record a child's exit for its parent, and wake the thread that will handle SIGCHLD."""
     parent.mourned[child.pid] = child.number, child.ended or 0
     arrived(node, parent, signal.SIGCHLD, _taker(parent, signal.SIGCHLD))
 
@@ -145,19 +143,19 @@ def notify_of_restored_child(parent: Process, child: Process) -> bool:
 
 
 def interrupts(thread: Thread) -> bool:
-    """Is there a signal for a thread that is about to wait?  One that it ignores counts, and is then gone."""
+    """Return whether a signal, even an ignored one, interrupts a thread that is about to block."""
     return thread.signaled or (thread.mask_at != 0 and is_there(thread))
 
 
 def is_there(thread: Thread) -> bool:
-    """Has it a signal to take?  Another thread may have taken the one that ended its wait."""
+    """Return whether a thread has a pending signal that it does not block."""
     masks = thread.masks()
     blocked = thread.process.signals_at(thread.mask_at) if thread.mask_at else masks.blocked
     return bool(masks.pending & ~blocked)
 
 
 def end_call(node: ProcessNode, thread: Thread) -> int:
-    """A signal ends the call of a thread: the kernel runs its handler.  Its next stop."""
+    """Interrupt a thread's blocked call so that its signal handler runs; return its next stop."""
     machine, regs = thread.machine, thread.machine.regs
     node.gives_up(thread)
     if thread.moved:  # it gives what it has done
@@ -182,7 +180,7 @@ def end_call(node: ProcessNode, thread: Thread) -> int:
 
 
 def rename_sender(thread: Thread) -> None:
-    """A handler is told of its sender, or of the child that ended, by the number that programs know."""
+    """Rewrite the siginfo of a signal being delivered so that it shows virtual process ids."""
     info = ctypes.create_string_buffer(INFO)
     place = ctypes.addressof(info)
     libc().ptrace(GETSIGINFO, thread.machine.tid, None, place)
@@ -193,7 +191,7 @@ def rename_sender(thread: Thread) -> None:
 
 
 def as_known(process: Process, info: bytes) -> bytes:
-    """A `siginfo` that a process takes from the kernel, as programs of a node would see it."""
+    """Translate a `siginfo` from the kernel to the virtual process ids that programs see."""
     number, error, code, pid, user, value = CARRIED.unpack_from(info)
     if code == QUEUED:  # see `Process.signal`
         return CARRIED.pack(number, error, value, pid, user, 0).ljust(INFO, b"\0")
@@ -206,12 +204,16 @@ def as_known(process: Process, info: bytes) -> bytes:
 
 
 def how_ended(status: int) -> tuple[int, int]:
-    """(how a child ended, its exit code or the signal), as `siginfo` has it."""
+    """Convert an exit status to the (`si_code`, exit code or signal) of a SIGCHLD."""
     return (_EXITED, status >> 8) if status > 0xFF or not status else (_KILLED, status & 0x7F)
 
 
 class Signals(Pollable):
-    """A signalfd.  mask: what it tells of, to whoever reads it.  It is asked for what has come."""
+    """A simulated signalfd, which reads its readiness from the kernel.
+
+    Attributes:
+        mask: The signals that it reports.
+    """
 
     __slots__ = ("_process", "mask")
 
@@ -221,7 +223,7 @@ class Signals(Pollable):
 
     @property
     def bits(self) -> int:
-        """IN while there is a signal."""
+        """IN while one of its signals is pending, else 0."""
         if self._process.ended is not None:
             return 0
         leader = next(iter(self._process.threads.values()))
@@ -229,4 +231,4 @@ class Signals(Pollable):
 
     @bits.setter
     def bits(self, value: int) -> None:
-        """It follows from the kernel."""
+        """Ignore the assignment, because the bits are read from the kernel."""

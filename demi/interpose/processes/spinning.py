@@ -1,19 +1,16 @@
-"""Threads that wait without a system call, in a loop that reads memory until another thread has changed it.
+"""Preempt threads that spin on memory without making system calls.
 
-Such a loop is in the same state each time it comes to one of its places, so a thread may be
-stopped at that place, however often it went round before.  It is found instruction by instruction: where the
-stack is smallest, so that no function that takes a lock is under way, and there the lowest address.
+A spin loop is in the same state each time it passes a given point, so a thread can be stopped there
+deterministically. The point is found by single-stepping: it is where the stack is shallowest, so that
+no locking function is in progress, and there the lowest address.
 
-The first time, the loop uses up seconds of processor time until it is noticed.  From then on, in this run
-and in those that follow, a breakpoint stands there, and others go on at once.  So the places are kept in a
-file, with the code that is there, since a program may have been built anew.  A loop that counts its rounds
-would see another number the first time.
+The first time, the loop burns seconds of CPU time before it is noticed. After that a breakpoint is set
+there and other threads run at once. The points are saved in a file for later runs, with their code in
+case the program is rebuilt. A loop that counts its iterations sees a different count the first time.
 
-A function that waits is also called when there is nothing to wait for, so a thread is stopped there only once
-it comes with the same registers again and again.  The loop of an interpreter is that of all its programs, and
-is known by its computed jump: no breakpoint stands there, and its threads only take turns.
-
-Not here: threads that nobody else can help (`stops.py`).
+A waiting function may also be called when there is nothing to wait for, so a thread is stopped only
+after it arrives repeatedly with the same registers. An interpreter's main loop is recognized by its
+computed jumps and gets no breakpoint; its threads only take turns.
 """
 
 from __future__ import annotations
@@ -47,15 +44,13 @@ def _name(path: str) -> tuple[str, int]:
 
 
 def _kept() -> str:
+    """Return the path of the file in which known spin loops are saved."""
     return os.path.join(tempfile.gettempdir(), f"demi-{os.getuid()}", "loops.txt")
 
 
 @cache
 def _places() -> _Places:
-    """Name and size of a file -> offsets where its loops are stopped, and the code there, in hexadecimal.
-
-    Each run may have a copy of the file.
-    """
+    """Return the known spin loops: for each (file name, size), the code in hexadecimal by offset."""
     found: _Places = {}
     with suppress(OSError, ValueError), open(_kept(), encoding="utf-8") as file:
         for line in file:
@@ -65,18 +60,19 @@ def _places() -> _Places:
 
 
 def loops_known() -> int:
-    """How many there are: a program that began before the last one was found has no breakpoint there."""
+    """Return the number of known spin loops; a process started earlier lacks the newer breakpoints."""
     return sum(map(len, _places().values()))
 
 
 def _code(path: str, place: int) -> str:
+    """Return the first bytes at an offset of a file, in hexadecimal."""
     with open(path, "rb") as file:
         file.seek(place)
         return file.read(_CODE).hex()
 
 
 def _keep(path: str, place: int) -> None:
-    """A loop is stopped there, in the file that is mapped."""
+    """Remember and save that a spin loop is stopped at this offset of a mapped file."""
     name, code = _name(path), _code(path, place)
     _places().setdefault(name, {})[place] = code
     with suppress(OSError), open(_kept(), "a", encoding="utf-8") as file:
@@ -84,7 +80,7 @@ def _keep(path: str, place: int) -> None:
 
 
 def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
-    """A thread only runs, and others could go on: they do.  Its next stop where it makes a call after all."""
+    """Preempt a spinning thread so that others can run; return its next stop if it makes a call after all."""
     machine, process = thread.machine, thread.process
     seen: list[tuple[int, int]] = []
     place = 0, 0
@@ -117,15 +113,14 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
 
 
 def _comes_round(thread: Thread) -> bool:
-    """Were its registers the same the last times?"""
+    """Return whether a thread had identical registers at its last few visits of a loop."""
     last = thread.rounds[-_SAME:]
     return len(last) == _SAME and all(one == last[0] for one in last)
 
 
 def _interprets(process: Process, seen: Sequence[tuple[int, int]]) -> bool:
-    """Does a function make one computed jump after another?  Those to other libraries have a fixed place.
-
-    A `switch` makes one, and its function ends before it comes there again.
+    """Return whether the traced instructions are an interpreter's loop: repeated computed jumps in
+    one call.
     """
     jumps = set()
     for at in {at for _, at in seen}:
@@ -144,7 +139,7 @@ def _interprets(process: Process, seen: Sequence[tuple[int, int]]) -> bool:
 
 
 def mark_loops(process: Process, path: str, address: int, offset: int, size: int) -> None:
-    """A part of a file was mapped: breakpoints where its loops are known."""
+    """Set breakpoints at the known spin loops in a newly mapped part of a file."""
     known = _places()
     for place, code in sorted(known.get(_name(path), {}).items()) if known else ():
         if offset <= place < offset + size and code == _code(path, place):
@@ -152,17 +147,18 @@ def mark_loops(process: Process, path: str, address: int, offset: int, size: int
 
 
 def _mark(process: Process, at: int) -> None:
+    """Set a breakpoint at an address, saving the original byte."""
     process.loops[at] = process.read(at, 1)
     process.write(at, _TRAP)
 
 
 def is_at_loop(thread: Thread) -> bool:
-    """Has it come to one of these breakpoints?"""
+    """Return whether a thread has stopped at the breakpoint of a spin loop."""
     return thread.machine.regs[RIP] - 1 in thread.process.loops
 
 
 def at_loop(node: ProcessNode, thread: Thread) -> int | None:
-    """A thread came to a breakpoint: its next stop, or None where others go on and it waits for them."""
+    """Handle a spin loop's breakpoint; return the thread's next stop, or None if it is preempted."""
     machine, process = thread.machine, thread.process
     at = machine.regs[RIP] = machine.regs[RIP] - 1
     machine.put()
@@ -181,7 +177,7 @@ def at_loop(node: ProcessNode, thread: Thread) -> int | None:
 
 
 def go_on(thread: Thread) -> int:
-    """A thread that is no call goes on, past the breakpoint that it may be at; its next stop."""
+    """Resume a thread, stepping over a spin loop's breakpoint if it is at one; return its next stop."""
     machine, process = thread.machine, thread.process
     at = machine.regs[RIP]
     if at not in process.loops:

@@ -1,9 +1,7 @@
-"""Faults that are aimed inside a request: `[demi.interrupt("db", turns=7), demi.crash("db")]`.
+"""Aim a fault at the middle of a request: `[demi.interrupt("db", turns=7), demi.crash("db")]`.
 
-What was drawn together with an interruption comes after it has stopped a thread, in the middle of the next
-request; what was given alone happens as soon as a strategy wants it.
-
-Not here: stopping the thread (`supervisor.py`).
+A fault in the same group as an interruption is enabled only after that has preempted a thread. A fault
+on its own happens whenever the strategy chooses.
 """
 
 from __future__ import annotations
@@ -16,7 +14,10 @@ from demi.interpose.network.ports import Ports
 
 
 class AimedFaults(ConnectionFaults):
-    """The faults of processes.  aimed: interruptions that wait for the next request of their node."""
+    """The faults of processes.
+
+    `aimed` holds the interruptions that are waiting for their node's next request.
+    """
 
     __slots__ = ("_aimed",)
 

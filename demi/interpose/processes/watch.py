@@ -1,10 +1,8 @@
-"""Threads that only run, of programs that block the signal which would say so (SIGXCPU), such as MongoDB.
+"""Detect spinning threads in programs that block SIGXCPU, such as MongoDB.
 
-The kernel counts how often a thread has waited, and one that is stopped for a call has.  So a thread that has
-used seconds of processor time since the last count made no call, and is stopped by a signal that nobody
-blocks.
-
-Not here: what follows then (`stops.py`, `spinning.py`).
+The kernel counts a thread's voluntary context switches, and every ptrace stop is one. A thread that has
+used seconds of CPU time without one has made no call, and is stopped with SIGSTOP. `stops.py` and
+`spinning.py` take over from there.
 """
 
 from __future__ import annotations
@@ -27,7 +25,11 @@ _STATUS = re.compile(
 
 
 class _Watch(threading.Thread):
-    """Looks at processes with several threads.  stopped: threads that it has stopped, each taken out once."""
+    """A background thread that checks multithreaded processes for spinning threads once a second.
+
+    Attributes:
+        stopped: The threads that it has stopped, until `was_stopped` collects them.
+    """
 
     def __init__(self) -> None:
         super().__init__(name="demi-watch", daemon=True)
@@ -59,9 +61,9 @@ class _Watch(threading.Thread):
 
 
 def _only_runs(pid: int, tid: int) -> tuple[int, int] | None:
-    """How often a thread has waited, and its processor time in nanoseconds.
+    """Return a running thread's (voluntary context switches, CPU nanoseconds) if it blocks SIGXCPU.
 
-    None for one that does not run, hears the signal, is gone, or is not ours.
+    Returns None for any other thread, including one that is gone or not traced by this process.
     """
     with suppress(OSError):
         with open(f"/proc/{pid}/task/{tid}/status", "rb") as file:
@@ -78,7 +80,7 @@ _watch = _Watch()
 
 
 def watch(pid: int) -> None:
-    """Look at the threads of a process from now on."""
+    """Start checking the threads of a process for spinning."""
     global _watch  # noqa: PLW0603 - a fork of this process has no threads
     if not _watch.is_alive():
         _watch = _Watch()
@@ -87,7 +89,7 @@ def watch(pid: int) -> None:
 
 
 def was_stopped(tid: int) -> bool:
-    """Was it stopped since it only runs?  True once."""
+    """Return whether the watcher stopped this thread for spinning, and clear that mark."""
     found = tid in _watch.stopped
     _watch.stopped.discard(tid)
     return found

@@ -51,7 +51,7 @@ LONG = 8  # events; the ends of shorter trees are chunks
 
 
 def cut_tails(problem: Problem, run: ShorterRun) -> Asking:
-    """Each tree, from the last to the first: all of it, then, of a long one, halving tails."""
+    """Remove each causal tree of events, from last to first, or else ever shorter tails of it."""
     if len(run.plan) > LENGTH_MAX:
         return run
     number, sizes = len(trees(run)), list[int]()  # those left to try of the tree with that number
@@ -73,7 +73,7 @@ def cut_tails(problem: Problem, run: ShorterRun) -> Asking:
 def _tails(
     run: ShorterRun, number: int, sizes: Sequence[int]
 ) -> Iterator[tuple[tuple[int, int, int], Candidate]]:
-    """The plans without an end of that tree, then of those before it."""
+    """Yield the plans without a tail of tree `number`, then without (tails of) the earlier trees."""
     found = trees(run)
     left = [(number, size, len(found[number]) + 1) for size in sizes]
     for at in reversed(range(min(number, len(found)))):
@@ -84,16 +84,18 @@ def _tails(
 
 
 def _less(run: ShorterRun, positions: Iterable[int]) -> Candidate:
+    """Return the run's plan without the events at these positions."""
     gone = frozenset(positions)
     return tuple([want for at, want in enumerate(run.plan) if at not in gone])
 
 
 def _halves(size: int) -> list[int]:
+    """Return `size`, half of it, a quarter, and so on down to 1."""
     return [size >> times for times in range(size.bit_length())]
 
 
 def trees(run: ShorterRun) -> list[list[int]]:
-    """The positions of the internal events of each tree, by its beginning."""
+    """Group the positions of a run's internal events into causal trees, ordered by their roots."""
     found: dict[int, list[int]] = {}
     beginning: list[int] = []
     for at, want in enumerate(run.plan):
@@ -115,7 +117,7 @@ EXCHANGED_MAX = 40  # events; a longer run has more places than are worth their 
 
 
 def exchange_nodes(problem: Problem, run: ShorterRun) -> Asking:
-    """Each pair of nodes that do the same, from each event on at which something starts, the last first."""
+    """Try swapping two similar nodes in the rest of the run, and keep it if more events can then go."""
     tried = 0
     while len(run.plan) <= EXCHANGED_MAX:
         first = yield Plans(itertools.islice(_exchanged(run), tried, None))
@@ -130,7 +132,7 @@ def exchange_nodes(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _exchanged(run: ShorterRun) -> Iterator[tuple[int, Candidate]]:
-    """The number of the plan, and the plan."""
+    """Yield numbered plans in which two similar nodes swap roles from some event on, latest first."""
     plan, does = run.plan, defaultdict[int, set[str]](set)
     for want in plan:
         if not isinstance(want.choice, External):
@@ -148,7 +150,7 @@ def _exchanged(run: ShorterRun) -> Iterator[tuple[int, Candidate]]:
 
 
 def _at_the_other(want: RequestedEvent, pair: tuple[int, int]) -> RequestedEvent:
-    """The same event where these two nodes have changed places; inputs stay where they are."""
+    """Return the event with the two nodes of `pair` swapped; externals are left unchanged."""
     if isinstance(want.choice, External):
         return want
     kind, node, sender, number = want.choice
@@ -160,7 +162,7 @@ def _at_the_other(want: RequestedEvent, pair: tuple[int, int]) -> RequestedEvent
 
 
 def remove_clocks(problem: Problem, run: ShorterRun) -> Asking:
-    """Ranges of clock values, in halving sizes, until a round removes none."""
+    """Remove the events of whole ranges of logical clock values, such as Raft terms."""
     for _ in range(ROUNDS_MAX):
         before = run.size
         run = yield from _halving(problem, run)
@@ -175,6 +177,7 @@ def remove_clocks(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _halving(problem: Problem, run: ShorterRun) -> Asking:
+    """Make one round of removing clock value ranges, halving the range size each time."""
     size = max(1, len(values_of(problem, run)) // 2)
     while True:
         end = len(values_of(problem, run))
@@ -193,6 +196,7 @@ def _halving(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _ranges(values: list[int]) -> Iterator[tuple[int, int]]:
+    """Yield each proper (low, high) range of the values, longest first."""
     for length in range(len(values) - 1, 0, -1):
         for first in range(len(values) - length + 1):
             yield values[first], values[first + length - 1]
@@ -201,7 +205,7 @@ def _ranges(values: list[int]) -> Iterator[tuple[int, int]]:
 def _without_ranges(
     problem: Problem, run: ShorterRun, ranges: Iterable[tuple[int, int]]
 ) -> Iterator[tuple[int, Candidate]]:
-    """The lowest value and the plan without each range, first with its externals gone too."""
+    """Yield (low, the plan without that clock range) for each range, first without its externals too."""
     clocks = clocks_of(problem, run)
     for low, high in ranges:
         plans: list[Candidate] = []
@@ -220,12 +224,12 @@ def _without_ranges(
 
 
 def values_of(problem: Problem, run: ShorterRun) -> list[int]:
-    """The clock values of a run, ascending."""
+    """Return the distinct logical clock values of a run in ascending order."""
     return sorted({clock for clock in clocks_of(problem, run) if clock is not None})
 
 
 def clocks_of(problem: Problem, run: ShorterRun) -> Clocks:
-    """The clock value of each event of a run; None for events that belong to none."""
+    """Return the logical clock value of each event of a run, or None for an event without one."""
     read = problem.subject.target.clock
     if read is None:
         return [None] * len(run.plan)
@@ -252,14 +256,14 @@ FEW = 8  # parts
 
 
 def leave_out(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """The same violation in a system of as few parts as possible; the run in it, matched by content."""
+    """Reproduce the violation in a system with as few parts as possible, matching messages by content."""
     return remove_system_parts(problem, run, (exact,))
 
 
 def leave_out_loosely(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """The same where members or counts are part of contents: by content, then by type, the newest first.
+    """Remove system parts like `leave_out`, but the first time also match messages by type.
 
-    By type only the first time: it takes what is superfluous for the run to go on in other contents.
+    This helps when message contents mention the members or their number.
     """
     ways: tuple[Way, ...] = (exact,) if problem.known.loosely else (exact, newest)
     problem.known.loosely = True
@@ -267,13 +271,16 @@ def leave_out_loosely(problem: Problem, run: ShorterRun) -> ShorterRun:
 
 
 def remove_system_parts(problem: Problem, run: ShorterRun, ways: Sequence[Way]) -> ShorterRun:
-    """Each system is tried in these ways of matching, in turn."""
+    """Remove as many parts of the system as possible, trying each of the given ways of matching."""
     subject = problem.subject
     parts = subject.target.parts(subject.config)
     if parts is None or problem.known.whole is run:  # done, and nothing changed since
         return run
 
     def fails(kept: Sequence[str]) -> bool:
+        """Return whether the best run still fails in a system of only the `kept` parts, and adopt
+        it if so.
+        """
         left = frozenset(kept)
         gone = [name for name in parts.names if name not in left]
         smaller = without(subject, parts, gone)
@@ -285,7 +292,7 @@ def remove_system_parts(problem: Problem, run: ShorterRun, ways: Sequence[Way]) 
 
 
 def without(subject: Subject, parts: Parts, gone: Sequence[str]) -> Subject | None:
-    """The system less these parts; None where that is none."""
+    """Return the subject without the parts in `gone`, or None if that is not a valid system."""
     try:
         config = parts.without(gone)
         smaller = copy.copy(subject)
@@ -298,9 +305,9 @@ def without(subject: Subject, parts: Parts, gone: Sequence[str]) -> Subject | No
 
 
 def adopted(problem: Problem, smaller: Subject, ways: Sequence[Way] = (exact,)) -> bool:
-    """Try the best run in another subject; stay there if it fails as the original did.
+    """Replay the best run in another subject, and switch to that subject if it still fails the same way.
 
-    A way of matching by which the run would be one that was already made is not tried.
+    Ways of matching that would repeat an earlier replay are skipped.
     """
     before, names = problem.subject, problem.subject.world.names
     plan = carried(problem.best.plan, names, smaller.world.names)
@@ -328,7 +335,7 @@ def adopted(problem: Problem, smaller: Subject, ways: Sequence[Way] = (exact,)) 
 
 
 def carried(plan: Candidate, names: Sequence[str], to: Sequence[str]) -> Candidate:
-    """A plan in terms of other node numbers; what names a node that is gone is left out."""
+    """Translate a plan to another list of node names, dropping the events of nodes that are gone."""
     index = {name: i for i, name in enumerate(to)}
     where = [index.get(name, -1) for name in names]
     kept: list[RequestedEvent] = []
@@ -346,7 +353,7 @@ def carried(plan: Candidate, names: Sequence[str], to: Sequence[str]) -> Candida
 
 
 def ask_sooner(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """The run judged from the start on, if it fails in the same way then."""
+    """Switch to a configuration whose invariants are checked from the start, if the run still fails."""
     subject = problem.subject
     config = subject.target.sooner(subject.config)
     if config is None:

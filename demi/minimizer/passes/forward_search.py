@@ -1,23 +1,17 @@
-"""What is near the reduced run: a shorter one, or the proof that there is none; and the nearest that passes.
+"""Search exhaustively for a shorter failing run, and find the nearest runs that pass.
 
-*Forward search*: after deletion few events are left, so "is there any shorter run made of such events?" can
-be asked exhaustively: depth first from a checkpoint, every state once, never deeper than one event less
-than the best.  A world that cannot go back is run again from the beginning, which costs steps.
+Forward search: few events remain after deletion, so all shorter runs made of such events can be tried
+depth first, visiting each state once. A world without checkpoints is rerun from the start. The runs
+begin with the first `anchor` events of the best run and continue with events of the same classes (kind,
+link, type), none more often than in the best run. Each input is used at most once, in the original
+order (`ordered`) or in the original order at each node, and an atomic group happens entirely or not at
+all. The anchor moves from the end to the start and results are cached per state, so any budget yields
+the strongest statement it can. A state consists of the world's digest, the events used and the
+invariants' memories.
 
-The space: runs that begin with the first `anchor` events of the best and go on with events of the classes
-(kind, link, type) that the best holds, none more often than there.  Inputs are some of its inputs, each at
-most once, in their order (`ordered`) or in their order at each node; those of one atomic group happen all or
-not at all.  The anchor moves from the end to the beginning, and what is known of a state (no violation
-within so many events) is kept, so any budget gives the strongest statement it can.
-
-States are told apart by the world's digest, the events used and the memories of the invariants.
-
-*Reversed races*: the nearest run that passes differs from the failing one by one reversed race, so all such
-runs are made, from the closest pair of events on: two events of a node, where the second does not need the
-first, are swapped with everything that depends on the first, and the rest is replayed leniently.
-
-Not here: other events, longer runs, pairs that the network model orders (one fifo channel), more than one
-reversal; several processes, since what follows one of the first events holds nearly all states of the whole.
+Reversed races: the nearest passing run differs from the failing one by one reversed race. For each pair
+of events at a node where the second does not depend on the first, closest pairs first, the first is
+moved behind the second with everything that depends on it, and the rest is replayed leniently.
 """
 
 from __future__ import annotations
@@ -51,13 +45,13 @@ COUNT = (1 << COUNT_BITS) - 1
 
 
 class Spent(Exception):
-    """No steps left."""
+    """The search has used up its budget of steps."""
 
 
 class Inputs:
-    """Which inputs of a run may come next, as sets of bits: those that may still happen.
+    """Decides which inputs of a run may come next, given the remaining ones as a bit set.
 
-    An input that is passed over is left out, with its atomic group.
+    An input that is skipped over is dropped, together with its atomic group.
     """
 
     def __init__(self, inputs: Sequence[External], ordered: bool) -> None:
@@ -73,7 +67,7 @@ class Inputs:
         self._known: dict[int, list[tuple[int, int]]] = {}
 
     def next(self, left: int) -> list[tuple[int, int]]:
-        """(an input, what is left then) for each that may come now."""
+        """Return (index, remaining inputs afterwards) for each input that may come next."""
         found = self._known.get(left)
         if found is None:
             found = self._known[left] = [
@@ -84,7 +78,7 @@ class Inputs:
         return found
 
     def _after(self, at: int, left: int) -> int | None:
-        """None where a group would lose a part only."""
+        """Return the inputs remaining after input `at`, or None if that would split an atomic group."""
         passed, then = left & self._before[at], left & ~(1 << at)
         for i in range(at):
             if passed >> i & 1:
@@ -95,16 +89,20 @@ class Inputs:
         return then
 
     def whole(self, left: int) -> bool:
-        """Has each group happened as a whole, or not at all?"""
+        """Return whether each atomic group has either happened entirely or not started."""
         return all(left & group in (0, group) for group in self._groups)
 
 
 @dataclass(slots=True)
 class ForwardSearch:
-    """One best run.  mover: takes the steps.  found: a shorter failing path behind the anchor.
+    """An exhaustive search for a failing run that is shorter than `run`.
 
-    seen: state, events left, inputs left -> events within which nothing fails from there.
-    unjudged: the target could not run some path, so nothing is proven.
+    Attributes:
+        mover: Executes the steps.
+        seen: For each (state, events left, inputs left), the depth up to which nothing fails from
+            there.
+        found: A shorter failing path after the anchor, if one was found.
+        unjudged: Whether the target could not run some path, in which case nothing is proven.
     """
 
     problem: Problem
@@ -129,9 +127,9 @@ class ForwardSearch:
         self._choices = [want.choice for want in self.run.plan]
 
     def from_anchor(self, anchor: int) -> bool:
-        """Exhaust what begins with the first `anchor` events; False when a shorter run was found.
+        """Search all runs that begin with the first `anchor` events; return False if a shorter one fails.
 
-        Raises Spent, and BudgetSpent of the problem.
+        Raises Spent or BudgetSpent when a budget runs out.
         """
         plan = self.run.plan
         self._bound = len(plan) - 1 - anchor
@@ -151,7 +149,7 @@ class ForwardSearch:
         return self.found is None
 
     def _explore(self, state: GraphState, left: int, inputs: int) -> None:
-        """Exhaust what follows the path, which leads to this state."""
+        """Search depth first from `state`, which the current path leads to."""
         graph, path = self.graph, self.graph.path
         remaining = self._bound - len(path)
         for move, left_then, inputs_then in self._moves(state, left, inputs):
@@ -177,11 +175,11 @@ class ForwardSearch:
         self.seen[key] = max(remaining, self.seen.get(key, 0))
 
     def _known(self, state: GraphState, left: int, inputs: int, remaining: int) -> bool:
-        """Does nothing fail within so many events from there?"""
+        """Return whether it is already known that nothing fails within `remaining` events of a state."""
         return remaining <= 0 or self.seen.get((state, left, inputs), 0) >= remaining
 
     def _moves(self, state: GraphState, left: int, inputs: int) -> list[tuple[Move, int, int]]:
-        """What may happen next, with the events and inputs that are left then."""
+        """Return the possible next moves, each with the events and inputs that remain after it."""
         moves: list[tuple[Move, int, int]] = []
         for move, number in self.graph.moves(state):
             shift = COUNT_BITS * number
@@ -192,9 +190,11 @@ class ForwardSearch:
         return moves
 
     def _wanted(self, broken: Violation) -> bool:
+        """Return whether a violation is the one being minimized."""
         return broken.fingerprint == self.problem.fingerprint
 
     def _spend(self) -> None:
+        """Charge one step, and any re-executed ones, to the budget; raise Spent if it is exhausted."""
         again, self.graph.again = self.graph.again, 0
         before, self.steps = self.steps, self.steps + 1 + again
         self.steps_left -= 1 + again
@@ -205,11 +205,10 @@ class ForwardSearch:
 
 
 def search(problem: Problem, run: ShorterRun, steps: int, ordered: bool = True) -> ShorterRun:
-    """The shortest run found within so many steps of the world; `problem.bound` says what is proven.
+    """Return the shortest failing run found within `steps` steps; `problem.bound` records what is proven.
 
-    ordered: inputs come in the order they have; else only those at one node do.
-
-    Raises BudgetSpent, with the problem's best set.
+    With `ordered`, inputs keep their overall order; otherwise only their order at each node. Raises
+    BudgetSpent after updating the problem's best run.
     """
     if not run.plan:
         return run  # no run is shorter, and invariants may not be ready for a node that has crashed
@@ -223,6 +222,7 @@ def search(problem: Problem, run: ShorterRun, steps: int, ordered: bool = True) 
 def _searched(
     problem: Problem, run: ShorterRun, mover: Steps, steps: int, ordered: bool
 ) -> ShorterRun:
+    """Run the forward search with ever earlier anchors, restarting whenever it finds a shorter run."""
     engine = ForwardSearch(problem, run, _graph(problem, run), mover, steps, ordered)
     anchor = max(0, len(run.plan) - SHORTEST_ENDING)
     problem.bound = None
@@ -253,7 +253,7 @@ def _searched(
 
 
 def _graph(problem: Problem, run: ShorterRun) -> StateGraph:
-    """The states that are known already, if they are of the same system and events."""
+    """Return the cached state graph if it is for the same system and event classes, else a new one."""
     found: StateGraph | None = problem.known.graph
     choices = [(want.choice, want.label) for want in run.plan]
     classes = dict.fromkeys([(*c[:3], label) for c, label in choices if isinstance(c, tuple)])
@@ -264,7 +264,7 @@ def _graph(problem: Problem, run: ShorterRun) -> StateGraph:
 
 
 def _better(problem: Problem, run: ShorterRun, engine: ForwardSearch) -> ShorterRun:
-    """What the search found, or `run`."""
+    """Return the shorter run that the search found, or else `run`."""
     if engine.found is None:
         return run
     better = rerun(problem, engine.graph.choices(engine.found))
@@ -272,7 +272,7 @@ def _better(problem: Problem, run: ShorterRun, engine: ForwardSearch) -> Shorter
 
 
 def rerun(problem: Problem, choices: list[Taken]) -> ShorterRun | None:
-    """These choices once more, as a Run; the best, if it is smaller."""
+    """Execute a schedule and return its run if it shows the violation; a smaller one becomes the best."""
     planner = CandidateRecorder(problem.subject.world)
     outcome = execute(problem.subject, Scripted(choices), problem.seed, observer=planner)
     found = outcome.violation
@@ -290,10 +290,10 @@ RACES_MAX = 120  # reversals tried: one replay each
 
 
 def races(problem: Problem, run: ShorterRun) -> tuple[DecidingRace, ...]:
-    """The reversals after which the violation is gone, the one that loses fewest events first.
+    """Return the races whose reversal avoids the violation, those that lose the fewest events first.
 
-    Neighbours of a node first, then events with one between them, and so on until some are found.
-    Raises BudgetSpent.
+    Adjacent events of a node are tried first, then ever more distant ones until some are found. Raises
+    BudgetSpent.
     """
     homes = homes_of(problem.subject.world.names, run.plan)
     tried, distance = 0, 1
@@ -307,13 +307,14 @@ def races(problem: Problem, run: ShorterRun) -> tuple[DecidingRace, ...]:
 
 
 def _nearness(race: DecidingRace) -> tuple[bool, int, int]:
+    """Return the sort key of a race: passing runs first, then the fewest absent events, then the latest."""
     return race.result == ANOTHER, race.absent, -race.second
 
 
 def _at_distance(
     problem: Problem, run: ShorterRun, homes: Sequence[str], distance: int, most: int
 ) -> tuple[list[DecidingRace], int]:
-    """(races among events of a node that are so far apart in its order, replays)."""
+    """Reverse pairs of events `distance` apart at each node; return (deciding races, replays made)."""
     strict = problem.subject.world.capabilities.network == "fifo"
     at_node: dict[str, list[int]] = {}
     found: list[DecidingRace] = []
@@ -342,10 +343,7 @@ def _at_distance(
 
 
 def _both_happen(run: ShorterRun, first: int, second: int, absent: set[int]) -> bool:
-    """Did the events themselves happen, and not others that look alike?
-
-    Such another one takes the place of a message only where something that led to it is absent.
-    """
+    """Return whether two events and all their causes happened, so that no lookalike was matched."""
     for event in (first, second):
         at = event
         while at >= 0:
@@ -356,6 +354,7 @@ def _both_happen(run: ShorterRun, first: int, second: int, absent: set[int]) -> 
 
 
 def _one_channel(plan: Candidate, first: int, second: int) -> bool:
+    """Return whether two events are deliveries on the same channel."""
     a, b = plan[first].choice, plan[second].choice
     if isinstance(a, External) or isinstance(b, External):
         return False
@@ -363,9 +362,9 @@ def _one_channel(plan: Candidate, first: int, second: int) -> bool:
 
 
 def reversed_at(run: ShorterRun, homes: Sequence[str], first: int, second: int) -> Candidate | None:
-    """The plan with `first` and all that hangs on it behind `second`; None when that needs it.
+    """Return the plan with `first` and its dependents moved behind `second`, or None if `second` is one.
 
-    On it hangs what it caused, and what then happens at other nodes.
+    Its dependents are the events that it caused and the later events at the other nodes they reach.
     """
     hanging, nodes = [first], set[str]()
     before = []

@@ -1,21 +1,21 @@
-"""Fewer inputs, later inputs, and simpler arguments of those that are left.
+"""Remove inputs, postpone them, and simplify their arguments.
 
-Internal events of a removed input disappear by themselves in a lenient replay (STS,
-SIGCOMM 2014, section 4), so only inputs need to be chosen.
+The internal events of a removed input disappear by themselves in a lenient replay (STS, SIGCOMM 2014,
+section 4), so only the inputs need to be chosen.
 
-*Fewer*: atoms are atomic groups: a crash leaves together with its restart, a cut with its heal.  Groups
-leave by ddmin (Zeller and Hildebrandt, TSE 2002) or in halving chunks matched in the way that pays best.
-*Later*: what remains is postponed to the latest place where the run still fails, which frees what only kept
-an early answer alive.
+Removing: inputs are removed in atomic groups, such as a crash with its restart, by ddmin (Zeller and
+Hildebrandt, TSE 2002) or in halving chunks.
 
-*Simpler arguments*: a smaller value need not be a simpler input: an empty name or a time of 0 may be what no
-client ever sends, and breaks something else.  So not the value gets smaller but the numbers that it was
-drawn from, and the target makes the arguments anew (Hypothesis: MacIver and Donaldson, ECOOP 2020).  Lengths
-of lists get smaller, then their elements leave, then single numbers go towards 0, and equal ones of several
-inputs together: a bug may need one key twice.  What depends on the number of the choice in its program gets
-the number that it has without those that left.  Kept when as many events happen and the same breaks.  What
-was written by hand, or recorded by an older demi, has no draws and stays as it is, unless the target itself
-proposes simpler inputs (`Target.simpler`), each simpler by a measure that cannot fall for ever."""
+Postponing: each remaining input moves to the latest place where the run still fails, which frees events
+that were only needed because it came early.
+
+Simplifying: a smaller value may be one that no client would ever send. As in Hypothesis (MacIver and
+Donaldson, ECOOP 2020), the random draws behind the arguments are therefore shrunk, and the target
+generates the arguments again. Lists are shortened first, then single draws move towards 0, then equal
+draws of several inputs together. A change is kept if the same violation occurs with as many events.
+Inputs without recorded draws stay as they are, unless the target proposes simpler ones
+(`Target.simpler`).
+"""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Positions = tuple[int, ...]
 
 
 def atoms(run: ShorterRun) -> list[Positions]:
-    """Positions of externals in the plan, one tuple per atomic group, in order of first occurrence."""
+    """Return the positions of a run's externals, one tuple per atomic group, in order of occurrence."""
     groups: dict[str, list[int]] = {}
     for at, want in enumerate(run.plan):
         external = want.external
@@ -44,9 +44,10 @@ def atoms(run: ShorterRun) -> list[Positions]:
 
 
 def external_ddmin(problem: Problem, run: ShorterRun) -> Asking:
-    """Remove externals by ddmin; the smallest failing run met."""
+    """Remove atomic groups of externals with ddmin, and return the smallest failing run."""
 
     def plan_of(kept: Sequence[Positions]) -> Candidate:
+        """Return the plan with all internal events and only the `kept` groups of externals."""
         wanted = {at for group in kept for at in group}
         return tuple([w for at, w in enumerate(run.plan) if w.external is None or at in wanted])
 
@@ -54,7 +55,7 @@ def external_ddmin(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def remove_externals(problem: Problem, run: ShorterRun) -> Asking:
-    """Until no single group can go."""
+    """Remove groups of externals in halving chunks, until no single group can be removed."""
     size = max(1, len(atoms(run)))
     while True:
         before = run.size
@@ -65,7 +66,7 @@ def remove_externals(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _sweep(run: ShorterRun, size: int) -> Asking:
-    """Each chunk of `size` groups, from the end; single groups are matched in the best two ways."""
+    """Try removing each chunk of `size` groups of externals, starting from the end."""
     end = len(atoms(run))
     while end > 0:
         first = yield Plans(_fewer(run, end, size), 2 if size == 1 else 1)
@@ -77,7 +78,7 @@ def _sweep(run: ShorterRun, size: int) -> Asking:
 
 
 def _fewer(run: ShorterRun, end: int, size: int) -> Iterator[tuple[int, Candidate]]:
-    """The number of the first group that is gone, and the plan without it and those behind it."""
+    """Yield (index of the first removed group, plan) for each chunk of `size` groups before `end`."""
     groups = atoms(run)
     for stop in range(end, 0, -size):
         start = max(0, stop - size)
@@ -90,13 +91,14 @@ ROUNDS_MAX = 4  # an input may go on when another has made way
 
 
 def postpone(problem: Problem, run: ShorterRun) -> Asking:
-    """Each external, the last first, until none moves."""
+    """Move each external as late as possible, starting with the last, until none moves."""
     if len(run.plan) > LENGTH_MAX:
         return run
     return (yield from in_rounds(problem, run, _each, ROUNDS_MAX))
 
 
 def _each(problem: Problem, run: ShorterRun) -> Asking:
+    """Make one round of postponing each external, starting with the last."""
     left = sum(1 for want in run.plan if want.external is not None)
     while left > 0:
         first = yield Plans(_later(problem, run, left))
@@ -107,9 +109,9 @@ def _each(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _later(problem: Problem, run: ShorterRun, left: int) -> Iterator[tuple[int, Candidate]]:
-    """Each of the first `left` externals, the last first, at each later place, the latest first.
+    """Yield the plans in which one of the first `left` externals happens later, latest place first.
 
-    These are the places before an event of its node, and before another node first hears of it.
+    The places are before an event of its own node, and before another node first hears from that node.
     """
     plan = run.plan
     names = problem.subject.world.names
@@ -134,7 +136,7 @@ def _later(problem: Problem, run: ShorterRun, left: int) -> Iterator[tuple[int, 
 
 
 def _ordered(run: ShorterRun, homes: list[str], at: int, to: int) -> bool:
-    """Two externals that keep their order: of one group, or at one node; a fault of a link is at none."""
+    """Return whether two externals must keep their order: they are in one group or at the same node."""
     first, second = run.plan[at].external, run.plan[to].external
     if first is None or second is None or TIME_PASSES in (first.label, second.label):
         return False
@@ -147,7 +149,7 @@ NODES_MAX = 100  # numbers tried for a draw that chose among the nodes of a larg
 
 
 def shrink_values(problem: Problem, run: ShorterRun) -> Asking:
-    """Until no choice can be drawn simpler.  The run has the same events."""
+    """Simplify the arguments of generated inputs by shrinking their random draws; the events stay."""
     if len(run.plan) > EVENTS_MAX:
         return run
     subject = problem.subject
@@ -168,7 +170,7 @@ def shrink_values(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _lowered_together(run: ShorterRun, generator: Generator) -> Iterator[tuple[None, Candidate]]:
-    """The plans in which a number that several inputs have drawn at the same place is 0 in all."""
+    """Yield the plans in which a value that several inputs drew at the same position is 0 in all."""
     equal = defaultdict[tuple[int, int], list[int]](list)
     for number in sorted(_numbers(run.plan)):
         for at, value in enumerate(_Redrawing(run, generator, number).drawn.draws):
@@ -184,30 +186,36 @@ def _lowered_together(run: ShorterRun, generator: Generator) -> Iterator[tuple[N
 
 
 def _as_long(asked: Candidate, found: ShorterRun) -> bool:
+    """Return whether a run has exactly as many events as were requested."""
     return len(found.plan) == len(asked)
 
 
 def _behind(external: External | None) -> Drawn | None:
+    """Return the random draws from which an external was generated, if any."""
     return external.drawn if external is not None else None
 
 
 def _numbers(plan: Candidate) -> set[int]:
+    """Return the numbers of the generated choices that a plan's inputs come from."""
     return {drawn.number for want in plan if (drawn := _behind(want.external)) is not None}
 
 
 @dataclass(frozen=True, slots=True)
 class Generator:
-    """What makes inputs from numbers: the choices of a target, and the names of its nodes."""
+    """Regenerates inputs from random draws, using a target's choices and its node names."""
 
     choices: Sequence[Choice]
     names: Sequence[str]
 
     def make(self, drawn: Drawn) -> list[External]:
-        """The events with arguments that these draws give; none where they cannot be drawn."""
+        """Return the externals with arguments that these draws generate; empty if the draws are invalid."""
         choice = next((one for one in self.choices if one.name == drawn.choice), None)
         left = iter(drawn.draws)
 
         def below(bound: int) -> int:
+            """Return the next recorded draw, or 0 if none is left; raise ValueError unless it is
+            below `bound`.
+            """
             number = next(left, 0)
             if number >= bound:
                 raise ValueError(f"{number} cannot be drawn below {bound}")
@@ -223,18 +231,21 @@ class Generator:
 
 
 def _same_event(drawn: External, mine: External) -> bool:
-    """Are these one event but for their arguments?  A fault that follows messages may come to any link."""
+    """Return whether two externals are the same event apart from their arguments.
+
+    A fault that may apply to any link matches regardless of its nodes.
+    """
     if drawn.among:
         return (drawn.kind, drawn.label) == (mine.kind, mine.label)
     return drawn.stem == mine.stem
 
 
 Redrawn = Questioning[bool]
-"""Whether it could be done."""
+"""A generator of candidate plans that returns whether it succeeded."""
 
 
 class _Redrawing:
-    """The inputs of one choice of a run.  drawn: what they come from now."""
+    """Shrinks the random draws behind the inputs that one generated choice contributes to a run."""
 
     def __init__(self, run: ShorterRun, generator: Generator, number: int) -> None:
         self._generator = generator
@@ -247,12 +258,13 @@ class _Redrawing:
 
     @property
     def drawn(self) -> Drawn:
+        """The draws that the inputs are currently generated from."""
         drawn = _behind(self.run.plan[self._at[0]].external)
         assert drawn is not None  # so they were chosen
         return drawn
 
     def shrink(self, number: int) -> Redrawn:
-        """Until nothing about it can be simpler.  number: the lowest that it may have in the program."""
+        """Shrink all draws of this choice as far as possible; `number` is its lowest possible number."""
         if not self._known():
             return False
         if number < self.drawn.number:
@@ -265,7 +277,7 @@ class _Redrawing:
         return True
 
     def _known(self) -> bool:
-        """Does the generator make these very inputs?  A draw among nodes is adapted to a smaller system."""
+        """Return whether the generator reproduces these inputs, lowering a node draw for a smaller system."""
         drawn = self.drawn
         if self.plan(drawn) == self.run.plan:
             return True
@@ -279,7 +291,7 @@ class _Redrawing:
         return False
 
     def _lower(self, at: int) -> Redrawn:
-        """One number as low as it can be: 0, or by halving."""
+        """Lower one draw to 0, or else as far as a binary search can."""
         low, high = 0, self.drawn.draws[at]
         if high == 0 or (yield from self._take(_with(self.drawn, at, 0))):
             return True
@@ -292,7 +304,7 @@ class _Redrawing:
         return True
 
     def _drop(self, at: int) -> Redrawn:
-        """Where a number is the length of a list, leave out single elements."""
+        """If the draw at `at` is the length of a list, try removing single elements of that list."""
         start = at + 1
         while start < len(self.drawn.draws) and self.drawn.draws[at] > 0:
             drawn = self.drawn
@@ -308,7 +320,7 @@ class _Redrawing:
         return True
 
     def _take(self, drawn: Drawn) -> Redrawn:
-        """Go on with other draws, if they are fewer or smaller and the run fails with them."""
+        """Adopt other draws if the run still fails with them, and return whether it did."""
         plan = self.plan(drawn)
         if plan is None:
             return False
@@ -321,7 +333,9 @@ class _Redrawing:
         return first is not None
 
     def plan(self, drawn: Drawn) -> Candidate | None:
-        """The run's plan with what other draws give; None unless that is the same inputs."""
+        """Return the plan with the arguments that other draws generate, or None if the inputs would
+        differ.
+        """
         plan, length = list(self.run.plan), len(self.drawn.draws)
         inputs = [(at, one) for at in self._at if (one := plan[at].external) is not None]
         left = sorted(inputs, key=lambda pair: pair[1].nth)
@@ -337,6 +351,7 @@ class _Redrawing:
 
 
 def _with(drawn: Drawn, at: int, number: int) -> Drawn:
+    """Return the draws with the one at position `at` replaced by `number`."""
     draws = (*drawn.draws[:at], number, *drawn.draws[at + 1 :])
     return replace(drawn, draws=draws)
 
@@ -345,7 +360,7 @@ PROPOSALS_MAX = 200
 
 
 def simplify(problem: Problem, run: ShorterRun) -> Asking:
-    """Take simpler inputs until none of those proposed fails."""
+    """Adopt the simpler inputs that the target proposes, until none of its proposals fails."""
     propose = problem.subject.target.simpler
     if propose is None:
         return run
@@ -362,7 +377,7 @@ def simplify(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def with_inputs(plan: Candidate, inputs: Sequence[External]) -> Candidate:
-    """The plan with these inputs in place of those of the same id; others of its inputs are left out."""
+    """Return the plan with each input replaced by the one with the same id; unmatched ones are dropped."""
     known = {external.id: external for external in inputs}
     return tuple(
         [

@@ -36,10 +36,10 @@ SHORTEST = 8  # events kept at least, on long runs
 
 
 def drop_beginnings(problem: Problem, run: ShorterRun) -> Asking:
-    """Until nothing can be dropped; a success goes on with what is left.
+    """Drop the internal events at the start of a run, keeping as short an ending as still fails.
 
-    What failed then answers for the same share of what is left, and for less.  Not of a short run in which
-    time passes: its inputs would stay, and their messages, undelivered, would stop the time.
+    Sizes that did not fail are not retried after a success. A short run with `time passes` inputs is
+    left alone, because its undelivered messages would stop the clock.
     """
     if len(run.plan) <= TIMED_MAX and any(map(_passes, run.plan)):
         return run
@@ -55,7 +55,7 @@ def drop_beginnings(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _sizes(count: int) -> list[int]:
-    """How many internal events to keep, ascending."""
+    """Return the numbers of trailing internal events to try keeping, in ascending order."""
     if count <= DENSE:
         return []
     sizes, kept = [], float(SHORTEST)
@@ -66,6 +66,7 @@ def _sizes(count: int) -> list[int]:
 
 
 def starts(run: ShorterRun, at: int) -> bool:
+    """Return whether the event at `at` is the root of a causal tree: a timer, or one without a cause."""
     return run.plan[at].is_timer or run.causes[at] < 0
 
 
@@ -93,7 +94,7 @@ def remove_stretches(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _without_stretches(run: ShorterRun, size: int, end: int) -> Iterator[tuple[int, Candidate]]:
-    """Where the stretch begins, and the plan without it and its atomic groups; stretches overlap."""
+    """Yield (start, plan) without each overlapping stretch of `size` events and its atomic groups."""
     plan = run.plan
     for stop in range(min(end, len(plan) - 1), 0, -max(2, size // 3)):
         start = max(0, stop - size)
@@ -106,7 +107,7 @@ def _without_stretches(run: ShorterRun, size: int, end: int) -> Iterator[tuple[i
 
 
 def remove_chunks(problem: Problem, run: ShorterRun, largest: float = 0.5) -> Asking:
-    """Sweep with halving chunk sizes, starting with `largest` of the internal events."""
+    """Remove chunks of internal events of halving size, starting with the fraction `largest`."""
     size = max(1, int(_internal_count(run) * largest))
     while True:
         run = yield from sweep(problem, run, size)
@@ -116,9 +117,9 @@ def remove_chunks(problem: Problem, run: ShorterRun, largest: float = 0.5) -> As
 
 
 def sweep(problem: Problem, run: ShorterRun, size: int) -> Asking:
-    """One pass from the end: each chunk of `size` internal events is removed if the run still fails.
+    """Try removing each chunk of `size` internal events, starting from the end.
 
-    Big chunks are matched in the way that pays best, single events in the best two.
+    Chunks use the most successful way of matching, and single events the best two.
     """
     end = _internal_count(run)
     while end > 0:
@@ -134,7 +135,7 @@ def sweep(problem: Problem, run: ShorterRun, size: int) -> Asking:
 
 
 def without(plan: Candidate, start: int, end: int) -> Candidate:
-    """The plan without its internal events number start..end-1 (externals do not count)."""
+    """Return the plan without its internal events number `start` to `end - 1`, not counting externals."""
     kept = []
     number = 0
     for want in plan:
@@ -156,9 +157,10 @@ PRECISION = 50  # the shortest time is found to a fiftieth of it
 
 
 class Clocks:
-    """An Observer that keeps the time of the node of each event, before and after it.
+    """An observer that records the node's virtual time before and after each event.
 
-    next_due: when the first timer was due that could have fired then.
+    Attributes:
+        next_due: For each event, the deadline of the earliest timer that was enabled then.
     """
 
     def __init__(self, world: World) -> None:
@@ -184,7 +186,7 @@ class Clocks:
 
 
 def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
-    """Each row of timers as one event: all at once, or else the last first."""
+    """Replace runs of consecutive timers with single `time passes` inputs, all at once or one by one."""
     world = problem.subject.world
     if not supports(problem.subject.world, SupportsTimeAdvance):
         return run
@@ -206,7 +208,7 @@ def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def timer_rows(run: ShorterRun) -> list[tuple[int, int]]:
-    """(first, behind the last) of each long row of timers, and of what was folded beside others."""
+    """Return the (start, end) positions of each long sequence of timers and `time passes` inputs."""
     found, start = [], 0
     for at in range(len(run.plan) + 1):
         if at < len(run.plan) and (run.plan[at].is_timer or _passes(run.plan[at])):
@@ -219,13 +221,14 @@ def timer_rows(run: ShorterRun) -> list[tuple[int, int]]:
 
 
 def _passes(want: RequestedEvent) -> bool:
+    """Return whether a requested event is a `time passes` input."""
     return want.external is not None and want.label == TIME_PASSES
 
 
 def _folded(
     names: Sequence[str], plan: Candidate, rows: Sequence[tuple[int, int]], clocks: Clocks
 ) -> Candidate:
-    """The plan with one event in place of each of these rows."""
+    """Return the plan with each of these sequences of timers replaced by one `time passes` input."""
     for start, end in reversed(rows):
         choice = plan[start].choice
         node = choice.nodes[0] if isinstance(choice, External) else names[choice[1]]
@@ -242,12 +245,16 @@ def _folded(
 
 
 def _passing(node: str, nth: int, seconds: float) -> RequestedEvent:
+    """Create the input that lets `seconds` pass at a node."""
     external = External(Kind.INJECT, (node,), TIME_PASSES, {"seconds": seconds}, nth)
     return RequestedEvent(external.id, external, external.label)
 
 
 def remove_with_more_time(problem: Problem, run: ShorterRun) -> Asking:
-    """Each input, the last first, with twice the time: its messages took some that a timeout needs."""
+    """Try removing each input while doubling the time that passes.
+
+    The input's messages may only have used up time that a timeout needs.
+    """
     while any(map(_passes, run.plan)) and len(run.plan) <= SHORT_RUN_EVENTS:
         longer = run.plan
         for at in (at for at, want in enumerate(run.plan) if _passes(want)):
@@ -261,7 +268,7 @@ def remove_with_more_time(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def shorten_time(problem: Problem, run: ShorterRun) -> Asking:
-    """Each time that passes as short as it can be, the last first."""
+    """Shorten each `time passes` input as far as the run still fails, starting with the last."""
     at = len(run.plan)
     while at > 0:
         at -= 1
@@ -283,7 +290,7 @@ def shorten_time(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _until_the_last(problem: Problem, run: ShorterRun, at: int) -> float:
-    """How long the time that passes there takes to its last timer."""
+    """Return the seconds from the start of the `time passes` input at `at` to the last timer it fires."""
     clocks = Clocks(problem.subject.world)
     choices = [want.choice for want in run.plan]
     execute(problem.subject, Scripted(choices), problem.seed, observer=clocks)
@@ -291,13 +298,14 @@ def _until_the_last(problem: Problem, run: ShorterRun, at: int) -> float:
 
 
 def _seconds(run: ShorterRun, at: int) -> float:
+    """Return the duration of the `time passes` input at position `at`."""
     external = run.plan[at].external
     assert external is not None  # it is time that passes
     return float(external.args["seconds"])
 
 
 def _lasting(plan: Candidate, at: int, seconds: float) -> Candidate:
-    """The plan where so much time passes there."""
+    """Return the plan with the `time passes` input at `at` set to `seconds`."""
     external = plan[at].external
     assert external is not None  # it is time that passes
     shorter = _passing(external.nodes[0], external.nth, seconds)

@@ -15,18 +15,18 @@ ROUNDS_MAX = 6
 
 
 def reorder(problem: Problem, run: ShorterRun) -> Asking:
-    """The run with fewest context switches found; never with another set of events."""
+    """Reorder a run's events to minimize the switches between nodes, keeping the same events."""
     if len(run.plan) > EVENTS_MAX:
         return run
     return (yield from in_rounds(problem, run, _round, ROUNDS_MAX))
 
 
 def _round(problem: Problem, run: ShorterRun) -> Asking:
-    """Every event once: pulled back to behind the last event of its node, and pushed forward."""
+    """Try once to move each event next to the previous or the following event of its node."""
     names = problem.subject.world.names
 
     def fits(plan: Candidate, found: ShorterRun) -> bool:
-        """Did it happen as it was asked for?  The mask might have matched other messages."""
+        """Return whether the replay executed exactly the requested nodes and labels, in order."""
         if len(found.plan) != len(plan) or homes_of(names, found.plan) != homes_of(names, plan):
             return False
         return all(a.label == b.label for a, b in zip(found.plan, plan, strict=True))
@@ -41,7 +41,7 @@ def _round(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _moved(problem: Problem, run: ShorterRun, start: int) -> Iterator[tuple[int, Candidate]]:
-    """The plans with one event from there on beside another of its node: the nearest before and behind."""
+    """Yield plans with fewer node switches, each moving one event next to another of its node."""
     names = problem.subject.world.names
     homes, plan = homes_of(names, run.plan), run.plan
     before = _switches(homes)
@@ -59,25 +59,26 @@ def _moved(problem: Problem, run: ShorterRun, start: int) -> Iterator[tuple[int,
 
 
 def _against_causes(run: ShorterRun, at: int, to: int) -> bool:
-    """Would the event come before the one that sent or armed it, or behind one that it did?"""
+    """Return whether moving an event to `to` would put it before its cause or after one of its effects."""
     if to < at:
         return run.causes[at] >= to
     return at in run.causes[at + 1 : to + 1]
 
 
 def _outside(plan: Candidate) -> list[str]:
+    """Return the ids of a plan's externals, in order."""
     return [want.external.id for want in plan if want.external is not None]
 
 
 def _switches(homes: list[str]) -> int:
-    """How often the next event is at another node."""
+    """Count how often consecutive events happen at different nodes."""
     return sum(1 for a, b in itertools.pairwise(homes) if a != b)
 
 
 def in_rounds(
     problem: Problem, run: ShorterRun, one: Callable[[Problem, ShorterRun], Asking], rounds_max: int
 ) -> Asking:
-    """The run after rounds of `one`, until a round moves nothing; the best is it, if as small."""
+    """Repeat the pass `one` until a round changes nothing; an equally small result becomes the best."""
     for _ in range(rounds_max):
         before = run
         run = yield from one(problem, run)

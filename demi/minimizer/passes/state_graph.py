@@ -1,11 +1,9 @@
-"""The states that searches of one minimization meet, and where each event leads from there.
+"""Cache the states that a minimization's forward searches visit, and the transitions between them.
 
-Two orders of events meet again, and searches of runs that are made of the same events meet
-everywhere, so an event is taken once in a state and then remembered as an edge; the world only goes to a
-state where an event is not known.  From there it goes back to a checkpoint on the way, or begins again.
-
-A state is that of the system with what the invariants remember.  An event is named by its place in the
-channel, as its number differs from way to way.  Not here: which way a search goes (`forward_search.py`).
+Different orders often reach the same state, so each event is executed once per state and then stored as
+an edge. The world is moved only to a state with an unknown edge, by restoring a checkpoint or by
+starting again. A state includes the memories of the invariants. A message is identified by its position
+in its channel, because its sequence number depends on the path.
 """
 
 from __future__ import annotations
@@ -28,14 +26,17 @@ DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
 RESTART = 20  # steps that beginning again counts for, apart from the way
 INPUT = -1
 Move = tuple[int, int, int, int]
-"""An `Event` with the place in its channel for its number, 0 for a timer's; `(INPUT, which, 0, 0)`."""
+"""An `Event` whose number is its position in the channel (0 for a timer), or `(INPUT, index, 0, 0)`."""
 
 
 class GraphState:
-    """One state.  memory: of the invariants.  texts: digests of it.
+    """A node of the state graph.
 
-    moves: the internal events that may happen, each with the number of its class; None: not known yet.
-    edges: where events lead, to a violation included; None: the event cannot happen.
+    Attributes:
+        memory: The memories of the invariants.
+        texts: The digests of those memories.
+        moves: The enabled internal events, each with its class number; None until they are computed.
+        edges: The state or violation that each event leads to; None if the event cannot happen.
     """
 
     __slots__ = ("edges", "memory", "moves", "texts")
@@ -52,14 +53,16 @@ Edge = GraphState | Violation | None
 
 
 class Lost(Exception):
-    """The system does not repeat its own run."""
+    """The system did not repeat its own run, so the search cannot continue."""
 
 
 class StateGraph:
-    """The states of one system.  classes: of the events that count, with their numbers.
+    """The explored states of one system, and the current path through them.
 
-    path: the events since the start.  again: steps taken again, where the world had to begin again.
-    _kept: after so many events of `_run`, a checkpoint and what the invariants remember.
+    Attributes:
+        classes: The number of each class of events that the search may use.
+        path: The events since the start state.
+        again: The number of steps re-executed because the world had to start again.
     """
 
     def __init__(self, subject: Subject, seed: int, classes: Sequence[Class]) -> None:
@@ -79,9 +82,9 @@ class StateGraph:
         self._ahead: Move | None = None
 
     def start(self, steps: Steps, run: Sequence[Taken], count: int) -> GraphState:
-        """The state after the first events of a run, where a path begins.  steps: takes the events.
+        """Execute the first `count` events of a run and return that state as the start of a new path.
 
-        Raises Lost.
+        `steps` executes the events. Raises Lost if the run does not repeat.
         """
         self._steps, self._start = steps, run[:count]
         self.path.clear()
@@ -91,10 +94,10 @@ class StateGraph:
         return self._state(memory, [_text(one) for one in memory])
 
     def _first(self, run: Sequence[Taken], count: int) -> list[Any]:
-        """`_begin` for a search that asks for ever fewer events of one run.
+        """Reach the state after `count` events from cached checkpoints; return the invariants' memories.
 
-        Checkpoints stay at every so many events and at each of the last ones, so that all starts of a run
-        together take twice its events, and not their square.
+        Checkpoints are kept at intervals and at each of the last events, so all anchors of a run cost
+        about twice its length in total instead of its square.
         """
         if run is not self._run:
             self._run, self._kept = run, {}
@@ -120,7 +123,7 @@ class StateGraph:
         return list(session.memory)
 
     def _begin(self) -> list[Any]:
-        """Run the first events; returns what the invariants remember then."""
+        """Reset the world, execute the starting events, and return the invariants' memories."""
         session = self._session
         session.start()
         for choice in self._start:
@@ -132,6 +135,7 @@ class StateGraph:
         return list(session.memory)
 
     def _state(self, memory: Sequence[Any], texts: Sequence[bytes]) -> GraphState:
+        """Return the graph node for the world's current state, creating it if it is new."""
         key = (self.subject.world.digest(), *texts)
         found = self._states.get(key)
         if found is None:
@@ -139,13 +143,13 @@ class StateGraph:
         return found
 
     def input(self, external: External) -> Move:
-        """How an input is named in a path."""
+        """Return the move that stands for an input."""
         if external not in self._inputs:
             self._inputs.append(external)
         return INPUT, self._inputs.index(external), 0, 0
 
     def moves(self, state: GraphState) -> Sequence[tuple[Move, int]]:
-        """The internal events of known classes that may happen in the state at the end of the path."""
+        """Return the enabled internal events of known classes in the state at the end of the path."""
         if state.moves is None:
             self._go()
             world, classes = self.subject.world, self.classes
@@ -156,9 +160,9 @@ class StateGraph:
         return state.moves
 
     def follow(self, state: GraphState, move: Move) -> Edge:
-        """Where an event leads from the state at the end of the path; None if it cannot happen there.
+        """Return the state or violation that a move leads to from the end of the path, or None if disabled.
 
-        Raises what the system raises.
+        Exceptions of the system are passed on.
         """
         found = state.edges.get(move, UNKNOWN)
         if found is not UNKNOWN:
@@ -170,21 +174,21 @@ class StateGraph:
         return edge
 
     def enter(self, move: Move) -> None:
-        """The path goes on by this event."""
+        """Extend the path by one move."""
         if self._at == len(self.path) and self._ahead == move:
             self._at, self._ahead = self._at + 1, None
         self.path.append(move)
         self._marks.append(None)
 
     def leave(self) -> None:
-        """The path goes back by one event."""
+        """Remove the last move from the path."""
         self.path.pop()
         self._marks.pop()
         if self._at > len(self.path):
             self._at = -1
 
     def _taken(self, state: GraphState, move: Move) -> Edge:
-        """Take an event where it was not taken before."""
+        """Execute a move that has no edge yet, and return the state or violation that it leads to."""
         self._at = -1
         event = self._event(move)
         if event is None:
@@ -198,7 +202,7 @@ class StateGraph:
         return self._state(memory, [text if new is old else _text(new) for new, old, text in known])
 
     def _go(self) -> None:
-        """Bring the world to the end of the path."""
+        """Bring the world to the state at the end of the path."""
         end = len(self.path)
         if self._at == end and self._ahead is None:
             return
@@ -217,13 +221,14 @@ class StateGraph:
         self._at, self._ahead = end, None
 
     def _named(self, event: Event) -> Move:
+        """Convert an event of the world's current state to a move."""
         kind, node, peer, _ = event
         if kind == TIMER:
             return kind, node, peer, 0
         return kind, node, peer, self.subject.world.in_flight(node, peer).index(event)
 
     def _event(self, move: Move) -> Event | None:
-        """The event in the state in which the world is."""
+        """Convert a move to an event of the world's current state, or None if it is not enabled."""
         world = self.subject.world
         if move[0] == INPUT:
             event = world.offer((self._inputs[move[1]],))[0]
@@ -235,7 +240,7 @@ class StateGraph:
         return event if world.allowed(event) else None
 
     def choices(self, path: Sequence[Move]) -> list[Taken]:
-        """The start and these events, as a schedule."""
+        """Return the schedule that consists of the starting events followed by `path`."""
         self._begin()
         found = list(self._start)
         for move in path:
@@ -248,16 +253,17 @@ class StateGraph:
 
 
 def _text(memory: Any) -> bytes:
+    """Return the digest of an invariant's memory."""
     return blake2b(repr(memory).encode(), digest_size=16).digest()
 
 
 def class_of(world: World, event: Event) -> Class:
-    """Kind, node, peer or timer, type."""
+    """Return the class of an event: its kind, node, sender or timer slot, and label."""
     return event[0], event[1], event[2], world.label(event)
 
 
 def offers(world: World, enabled: Sequence[Event], known: frozenset[Class]) -> list[Event]:
-    """Internal events of known classes that may happen now, those behind a channel's head included."""
+    """Return the enabled internal events of known classes, including those a lossy channel allows."""
     links = {kind[:3] for kind in known}
     found = [e for e in enabled if e[0] == TIMER and e[:3] in links and class_of(world, e) in known]
     if not world.capabilities.lossy:  # nothing may happen that is not enabled

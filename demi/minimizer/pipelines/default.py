@@ -44,7 +44,7 @@ Whys = Sequence[RemovalResult | None]
 
 Certify = Callable[[Problem], Whys | Questioning[Whys]]
 
-"""What happens without each event of the best run, which may become smaller on the way."""
+"""A function that returns the effect of removing each event of the best run, which it may shrink."""
 
 REPEATED: Mapping[str, Pass] = {"externals": external_ddmin, "internals": remove_chunks}
 

@@ -178,7 +178,7 @@ def sets_an_alarm() -> None:
         (runs_a_loop, r"asyncio.run\(\) was called inside a host"),
         (makes_a_loop, "cannot create another event loop"),
         (reads_a_socket, "a blocking socket call"),
-        (watches_a_socket, "cannot poll descriptors other than"),
+        (watches_a_socket, "a selector in an asyncio host"),
         (maps_a_file, r"a real file escaped: mmap.mmap\(\)"),
         (changes_its_folder, r"a real file escaped: os.chdir\('/'\)"),
         (signals_itself, "signal 15 to itself, but hosts cannot"),

@@ -384,8 +384,8 @@ def test_what_a_program_does_outside_of_its_folder_is_named(
 @pytest.mark.parametrize(
     ("text", "mode", "said"),
     [
-        ("#!/usr/bin/nothing\n", 0o700, "the program that runs it is missing"),
-        ("\x7fELF", 0o700, "it is no program for this machine"),
+        ("#!/usr/bin/nothing\n", 0o700, "its interpreter or loader is missing"),
+        ("\x7fELF", 0o700, "it is not an executable for this machine"),
         ("#!/bin/sh\n", 0o600, "is not executable"),
     ],
 )
@@ -447,8 +447,8 @@ def refused(*given: Any) -> Any:
 @pytest.mark.parametrize(
     ("module", "name", "value", "said"),
     [
-        (sys, "platform", "darwin", "on Linux only"),
-        (platform, "machine", lambda: "aarch64", "on x86-64 only, and this machine is aarch64"),
+        (sys, "platform", "darwin", "only on Linux"),
+        (platform, "machine", lambda: "aarch64", "only on x86-64, but this machine is aarch64"),
         (platform, "release", lambda: "4.4.0-generic", "this kernel is 4.4.0-generic"),
         (launch, "launch", refused, "does not let a process be traced under a seccomp filter"),
     ],

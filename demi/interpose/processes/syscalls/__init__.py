@@ -1,14 +1,11 @@
-"""What the trapped calls do, one family a module; this one answers for time and for identity.
+"""The handlers of trapped system calls, one module per family.
 
-Every answer is a function of the thread and six numbers that gives a number as the kernel
-would, or None while the thread has to wait; so a family is a table, and adding a call touches one file.  A
-function that is asked again after a wait is asked from its beginning.
+A handler takes the thread and the six arguments. It returns the result as the kernel would, or None if
+the thread must wait; after a wait it is called again from the beginning. Each family has a table of
+handlers, and `supervisor.py` combines them.
 
-A clock that all nodes share and that only events move makes every timeout a choice.  Runtimes size
-themselves by cores and memory and draw from the kernel's chance, so all of that is the same on every machine
-and in every run.
-
-Not here: who is asked when (`supervisor.py`, which has the table of all calls).
+Core counts, memory sizes and randomness are the same on every machine and in every run, because
+language runtimes adapt to them.
 """
 
 from typing import TYPE_CHECKING

@@ -15,15 +15,17 @@ from demi.interpose.processes.ptrace import MOST_FILES, NAMES, NR
 
 Answer = Callable[[Thread, int, int, int, int, int, int], int | None]
 
-"""(thread, first to sixth argument) -> what the call gives, negative for an error; None: it waits."""
+"""A system call handler: takes the thread and six arguments, and returns the result, a negative
+errno, or None to wait.
+"""
 
 PASS = 1 << 40
 
-"""The kernel makes the call itself."""
+"""The handler result that lets the kernel execute the call itself."""
 
 
 def number(word: int) -> int:
-    """32 bits of an argument as a signed number."""
+    """Interpret the low 32 bits of an argument as a signed integer."""
     word &= 0xFFFFFFFF
     return word - (1 << 32) if word >> 31 else word
 
@@ -38,27 +40,30 @@ _ABSOLUTE = 1
 
 
 def node_of(thread: Thread) -> ProcessNode:
+    """Return the node that a thread runs on."""
     return thread.owner  # type: ignore[return-value]  # threads know less of their node
 
 
 def read_time(thread: Thread, at: int) -> int:
-    """A `struct timespec` as nanoseconds."""
+    """Read a `struct timespec` from a thread's memory as nanoseconds."""
     seconds, rest = _TWO.unpack(thread.process.read(at, 16))
     return int(seconds * _SECOND + rest)
 
 
 def write_time(thread: Thread, at: int, value: int) -> None:
-    """Nanoseconds as a `struct timespec`."""
+    """Write nanoseconds to a thread's memory as a `struct timespec`."""
     thread.process.write(at, _TWO.pack(*divmod(value, _SECOND)))
 
 
 def clock_gettime(thread: Thread, clock: int, at: int, *_: int) -> int:
+    """Answer `clock_gettime` with the node's virtual time."""
     node = node_of(thread)
     write_time(thread, at, node.time.look() + node.offset(number(clock)))
     return 0
 
 
 def gettimeofday(thread: Thread, at: int, *_: int) -> int:
+    """Answer `gettimeofday` with the node's virtual time."""
     node = node_of(thread)
     seconds, rest = divmod(node.time.look() + node.offset(0), _SECOND)
     if at:
@@ -67,6 +72,7 @@ def gettimeofday(thread: Thread, at: int, *_: int) -> int:
 
 
 def time(thread: Thread, at: int, *_: int) -> int:
+    """Answer `time` with the node's virtual time."""
     node = node_of(thread)
     seconds = (node.time.look() + node.offset(0)) // _SECOND
     if at:
@@ -75,17 +81,19 @@ def time(thread: Thread, at: int, *_: int) -> int:
 
 
 def clock_getres(thread: Thread, clock: int, at: int, *_: int) -> int:
+    """Answer `clock_getres` with a resolution of one nanosecond."""
     if at:
         write_time(thread, at, 1)
     return 0
 
 
 def set_time(thread: Thread, *_: int) -> int:
-    """Time passes by events, and a date changes by the input `skew`."""
+    """Refuse to set the clock; only events and the `skew` input change the time."""
     return -errno.EPERM
 
 
 def nanosleep(thread: Thread, at: int, *_: int) -> int | None:
+    """Answer `nanosleep` by waiting in virtual time."""
     if thread.expired:
         return 0
     duration = read_time(thread, at)
@@ -94,6 +102,7 @@ def nanosleep(thread: Thread, at: int, *_: int) -> int | None:
 
 
 def clock_nanosleep(thread: Thread, clock: int, flags: int, at: int, *_: int) -> int | None:
+    """Answer `clock_nanosleep` by waiting in virtual time."""
     duration = read_time(thread, at)
     if flags & _ABSOLUTE:
         node = node_of(thread)
@@ -102,6 +111,7 @@ def clock_nanosleep(thread: Thread, clock: int, flags: int, at: int, *_: int) ->
 
 
 def _sleep(thread: Thread, duration: int) -> int | None:
+    """Make a thread wait for `duration` nanoseconds; return 0 once they have passed, else None."""
     if thread.expired or (duration <= 0 and thread.deadline is None):
         return 0
     node = node_of(thread)
@@ -114,8 +124,7 @@ _YIELDS, _APART = 5000, 100_000  # in a row, at most so many nanoseconds apart
 
 
 def sched_yield(thread: Thread, *_: int) -> int | None:
-    """The others first.  A thread that does nothing else waits for what only an event brings, such as one
-    that is set aside; so it sleeps."""
+    """Answer `sched_yield` by letting other ready threads run; a thread that only yields is put to sleep."""
     node = node_of(thread)
     if thread.deadline is not None:
         thread.yielded = node.time.now
@@ -134,7 +143,7 @@ def sched_yield(thread: Thread, *_: int) -> int | None:
 
 
 def getrusage(thread: Thread, who: int, at: int, *_: int) -> int:
-    """Processor time is virtual time; the other figures never change."""
+    """Answer `getrusage` with the virtual time as CPU time, and constants for the rest."""
     seconds, rest = divmod(node_of(thread).time.now, _SECOND)
     thread.process.write(at, bytes(144))
     thread.process.write(at, _TWO.pack(seconds, rest // 1000))
@@ -143,6 +152,7 @@ def getrusage(thread: Thread, who: int, at: int, *_: int) -> int:
 
 
 def times(thread: Thread, at: int, *_: int) -> int:
+    """Answer `times` with the virtual time in clock ticks."""
     now = node_of(thread).time.now * _TICKS // _SECOND
     if at:
         thread.process.write(at, struct.pack("<4q", now, 0, 0, 0))
@@ -155,40 +165,47 @@ _MEMORY = 4 * 1024**3
 
 
 def getpid(thread: Thread, *_: int) -> int:
+    """Answer `getpid` with the virtual process id."""
     return thread.process.number
 
 
 def gettid(thread: Thread, *_: int) -> int:
+    """Answer `gettid` with the virtual thread id."""
     return thread.number
 
 
 def getppid(thread: Thread, *_: int) -> int:
+    """Answer `getppid` with the parent's virtual process id, or 1 if it has ended."""
     parent = thread.process.parent
     return parent.number if parent is not None and parent.ended is None else 1
 
 
 def _process(thread: Thread, wanted: int) -> Any:
-    """The process of a number, or the one that asks for 0; None when there is none."""
+    """Return the process with a virtual id (0 means the caller), or None if there is none."""
     if number(wanted) in (0, thread.process.number):
         return thread.process
     return next((one for one in node_of(thread).processes if one.number == number(wanted)), None)
 
 
 def getpgid(thread: Thread, who: int, *_: int) -> int:
+    """Answer `getpgid` with the virtual process group."""
     found = _process(thread, who)
     return found.group if found is not None else -errno.ESRCH
 
 
 def getpgrp(thread: Thread, *_: int) -> int:
+    """Answer `getpgrp` with the caller's virtual process group."""
     return thread.process.group
 
 
 def getsid(thread: Thread, who: int, *_: int) -> int:
+    """Answer `getsid` with the virtual session id."""
     found = _process(thread, who)
     return found.session if found is not None else -errno.ESRCH
 
 
 def setsid(thread: Thread, *_: int) -> int:
+    """Answer `setsid` by starting a new virtual session."""
     process = thread.process
     if any(one.group == process.number for one in node_of(thread).processes):
         return -errno.EPERM
@@ -197,6 +214,7 @@ def setsid(thread: Thread, *_: int) -> int:
 
 
 def setpgid(thread: Thread, who: int, group: int, *_: int) -> int:
+    """Answer `setpgid` by moving a process to another virtual process group."""
     found, own = _process(thread, who), thread.process
     if found is None or (found is not own and found.parent is not own):
         return -errno.ESRCH
@@ -213,13 +231,14 @@ def setpgid(thread: Thread, who: int, group: int, *_: int) -> int:
 
 
 def set_tid_address(thread: Thread, at: int, *_: int) -> int:
+    """Answer `set_tid_address` with the virtual thread id, and remember the address."""
     thread.clears = at
     thread.machine.perform()
     return thread.number
 
 
 def sethostname(thread: Thread, at: int, size: int, *_: int) -> int:
-    """For the programs of this node, and as root."""
+    """Answer `sethostname` for this node only; it requires root."""
     if os.stat(f"/proc/{thread.process.pid}").st_uid:
         return -errno.EPERM
     if not 0 <= number(size) <= 64:
@@ -229,6 +248,7 @@ def sethostname(thread: Thread, at: int, size: int, *_: int) -> int:
 
 
 def uname(thread: Thread, at: int, *_: int) -> int:
+    """Answer `uname` with the node's name and a fixed kernel version."""
     fields = ("Linux", node_of(thread).called, "6.1.0", "#1 SMP", "x86_64", "(none)")
     thread.process.write(at, b"".join(field.encode()[:64].ljust(65, b"\0") for field in fields))
     return 0
@@ -245,15 +265,16 @@ def sysinfo(thread: Thread, at: int, *_: int) -> int:
 
 
 def _is_there(thread: Thread, wanted: int) -> bool:
-    """Does the node have such a process or thread?"""
+    """Return whether the node has a process or thread with this virtual id; 0 means the caller."""
     known = {one.number for p in node_of(thread).processes for one in p.threads.values()}
     return number(wanted) in {0, *known}
 
 
 def of_thread(position: int) -> Answer:
-    """The answer to a call that names a process or thread by a number, which the kernel knows by another."""
+    """Return a handler that translates the virtual thread id in argument `position` and calls the kernel."""
 
     def ask(thread: Thread, *arguments: int) -> int:
+        """Replace the virtual id with the real one and execute the call."""
         wanted, given = number(arguments[position]), [*arguments]
         name = NAMES[thread.machine.regs[NR]]
         if wanted == 1:  # the first process of a machine, which is as this one, and not ours
@@ -272,9 +293,10 @@ def of_thread(position: int) -> Answer:
 
 
 def priority(of_process: int) -> Answer:
-    """The same where its first argument says what is named: a process, or its own group or user."""
+    """Return a handler for priority calls, whose first argument is `of_process` if they name a process."""
 
     def ask(thread: Thread, kind: int, who: int, *rest: int) -> int | None:
+        """Translate a process id, pass on a call about the caller's own group or user, and fail others."""
         if number(kind) == of_process:
             return of_thread(1)(thread, kind, who, *rest)
         return PASS if not who else -errno.ESRCH
@@ -283,6 +305,7 @@ def priority(of_process: int) -> Answer:
 
 
 def sched_getaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
+    """Answer `sched_getaffinity` with a single core."""
     if not _is_there(thread, who):
         return -errno.ESRCH
     if size < 8:
@@ -292,13 +315,14 @@ def sched_getaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> 
 
 
 def sched_setaffinity(thread: Thread, who: int, size: int, at: int, *_: int) -> int:
-    """There is one core, and it has to be among them."""
+    """Answer `sched_setaffinity`; the mask must include the only core."""
     if not _is_there(thread, who):
         return -errno.ESRCH
     return 0 if size and thread.process.read(at, 1)[0] & 1 else -errno.EINVAL
 
 
 def getcpu(thread: Thread, core: int, place: int, *_: int) -> int:
+    """Answer `getcpu` with core 0 and NUMA node 0."""
     for at in (core, place):
         if at:
             thread.process.put(at, 0)
@@ -320,6 +344,7 @@ def getrandom(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
 
 
 def getrlimit(thread: Thread, what: int, at: int, *_: int) -> int:
+    """Answer `getrlimit` with a fixed limit on open files; the kernel answers for other resources."""
     if what != _FILES:
         return PASS
     thread.process.write(at, struct.pack("<QQ", MOST_FILES, MOST_FILES))
@@ -327,10 +352,12 @@ def getrlimit(thread: Thread, what: int, at: int, *_: int) -> int:
 
 
 def setrlimit(thread: Thread, what: int, *_: int) -> int:
+    """Answer `setrlimit`, ignoring changes to the limit on open files."""
     return 0 if what == _FILES else PASS
 
 
 def prlimit64(thread: Thread, who: int, what: int, new: int, old: int, *_: int) -> int:
+    """Answer `prlimit64` for the calling process only, with a fixed limit on open files."""
     if _process(thread, who) is not thread.process:
         return -errno.ESRCH
     if what == _FILES:
@@ -339,7 +366,7 @@ def prlimit64(thread: Thread, who: int, what: int, new: int, old: int, *_: int) 
 
 
 def capabilities(thread: Thread, header: int, *_: int) -> int:
-    """Its own rights: the kernel knows whoever asks by another number."""
+    """Answer `capget` and `capset` for the caller, hiding its virtual id from the kernel."""
     process = thread.process
     named = process.word(header + 4)
     if named not in (0, process.number, thread.number):
@@ -362,11 +389,11 @@ _OPTIONAL = """
 
 ABSENT = _OPTIONAL.split()
 
-"""Programs do without these."""
+"""The optional system calls that fail with ENOSYS, because programs have fallbacks for them."""
 
 
 def absent(thread: Thread, *_: int) -> int:
-    """This kernel has no such call.  What the program asked for is told when it ends."""
+    """Fail a call with ENOSYS, and remember it to explain a later exit of the program."""
     node_of(thread).lacks[NAMES[thread.machine.regs[NR]]] = None
     return -errno.ENOSYS
 

@@ -1,7 +1,7 @@
-"""Descriptors: closed, copied, asked what they are; pipes, counters and timers, which are nothing else.
+"""Answer the calls that close, duplicate and inspect descriptors, and those for eventfd and timerfd.
 
-A descriptor is a number of the process and what is behind it is shared, so copies and
-forks need a count and nothing more.
+A descriptor is a per-process number for a shared open file description, so duplicates and forks need
+only a reference count.
 """
 
 from __future__ import annotations
@@ -54,6 +54,7 @@ _AT_EMPTY_PATH = 0x1000
 
 
 def close(thread: Thread, fd: int, *_: int) -> int:
+    """Answer `close` for simulated descriptors, and pass real ones to the kernel."""
     if thread.process.is_closed(number(fd)):
         return -errno.EBADF
     if number(fd) not in thread.process.files:
@@ -63,6 +64,7 @@ def close(thread: Thread, fd: int, *_: int) -> int:
 
 
 def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> int:
+    """Answer `close_range` for the simulated descriptors in the range, then pass it to the kernel."""
     process, marked = thread.process, number(flags) & _CLOSE_RANGE_LATER
     for fd in [fd for fd in process.files if first <= fd <= last & 0xFFFFFFFF]:
         if marked:
@@ -79,6 +81,7 @@ def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> i
 
 
 def _copy(thread: Thread, fd: int, least: int, flags: int) -> int:
+    """Duplicate a simulated descriptor to a number of at least `least`; pass real ones to the kernel."""
     process = thread.process
     opened = process.files.get(number(fd))
     if opened is None:
@@ -88,10 +91,12 @@ def _copy(thread: Thread, fd: int, least: int, flags: int) -> int:
 
 
 def dup(thread: Thread, fd: int, *_: int) -> int:
+    """Answer `dup`."""
     return _copy(thread, fd, 0, 0)
 
 
 def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
+    """Answer `dup3`, where either descriptor may be simulated or real."""
     process, to, fd = thread.process, number(to), number(fd)
     opened = process.files.get(fd)
     if fd == to and opened is not None:
@@ -109,10 +114,12 @@ def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
 
 
 def dup2(thread: Thread, fd: int, to: int, *_: int) -> int:
+    """Answer `dup2`."""
     return dup3(thread, fd, to)
 
 
 def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int | None:
+    """Answer `fcntl`: duplication, flags and pipe sizes of simulated descriptors, and file locks."""
     process, fd, command = thread.process, number(fd), number(command)
     opened = process.files.get(fd)
     if command in (_DUPFD, _DUPFD_CLOEXEC):
@@ -141,7 +148,7 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
 
 
 def _size(thing: object, wanted: int) -> int:
-    """How much a pipe takes: pages, by a power of two.  wanted: to be changed to this, if not 0."""
+    """Return a pipe's capacity in bytes, after setting it to at least `wanted` if that is not 0."""
     if not isinstance(thing, PipeEnd):
         return -errno.EBADF
     if wanted:
@@ -153,7 +160,7 @@ def _size(thing: object, wanted: int) -> int:
 
 
 def lseek(thread: Thread, fd: int, *_: int) -> int:
-    """The C library asks this before it writes to a descriptor (`dprintf`)."""
+    """Answer `lseek` with ESPIPE for simulated descriptors; the C library probes them before writing."""
     opened = thread.process.files.get(number(fd))
     if opened is None:
         return PASS
@@ -161,6 +168,7 @@ def lseek(thread: Thread, fd: int, *_: int) -> int:
 
 
 def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None:
+    """Answer `ioctl` for simulated descriptors: FIONREAD, FIONBIO, and network interface queries."""
     process, fd, command = thread.process, number(fd), command & 0xFFFFFFFF
     opened = process.files.get(fd)
     if opened is None:
@@ -183,17 +191,19 @@ def ioctl(thread: Thread, fd: int, command: int, at: int, *_: int) -> int | None
 
 
 def stat(thread: Thread, path: int, at: int, *_: int) -> int:
+    """Answer `stat` and `lstat` without values that depend on the host."""
     return answer_status(thread, at, STAT, path_register=RDI)
 
 
 def statx(thread: Thread, fd: int, path: int, flags: int, mask: int, at: int, *_: int) -> int:
+    """Answer `statx` for real files without values that depend on the host."""
     if number(fd) in thread.process.files:
         return -errno.ENOSYS  # programs ask `fstat` instead
     return answer_status(thread, at, STATX, fd, RSI)
 
 
 def statfs(thread: Thread, what: int, at: int, *_: int) -> int:
-    """Every disk has one size, and half of it is free, unless it is full."""
+    """Answer `statfs` with a fixed disk size, half of it free unless the disk is simulated as full."""
     result = thread.machine.perform()
     if not result:
         free = 0 if node_of(thread).disk_fails == errno.ENOSPC else _BLOCKS // 2
@@ -203,6 +213,7 @@ def statfs(thread: Thread, what: int, at: int, *_: int) -> int:
 
 
 def fstat(thread: Thread, fd: int, at: int, *_: int) -> int:
+    """Answer `fstat` for simulated descriptors and real files."""
     opened = thread.process.files.get(number(fd))
     if thread.process.is_closed(number(fd)):
         return -errno.EBADF
@@ -220,22 +231,26 @@ def fstat(thread: Thread, fd: int, at: int, *_: int) -> int:
 
 
 def newfstatat(thread: Thread, fd: int, path: int, at: int, flags: int, *_: int) -> int:
+    """Answer `newfstatat`, as `fstat` or as `stat` depending on its flags."""
     if flags & _AT_EMPTY_PATH:
         return fstat(thread, fd, at)
     return answer_status(thread, at, STAT, fd, RSI)
 
 
 def eventfd2(thread: Thread, value: int, flags: int = 0, *_: int) -> int:
+    """Answer `eventfd2` with a simulated event counter."""
     counter = EventCounter(node_of(thread), value & 0xFFFFFFFF, bool(flags & _SEMAPHORE))
     opened = OpenFileDescription(counter, 2 | flags & NON_BLOCKING)
     return give(thread, opened, flags)
 
 
 def eventfd(thread: Thread, value: int, *_: int) -> int:
+    """Answer `eventfd` with a simulated event counter."""
     return eventfd2(thread, value)
 
 
 def timerfd_create(thread: Thread, clock: int, flags: int, *_: int) -> int:
+    """Answer `timerfd_create` with a timer that runs on virtual time."""
     opened = OpenFileDescription(
         ProcessTimer(node_of(thread), number(clock) == 0), 2 | flags & NON_BLOCKING
     )
@@ -243,6 +258,7 @@ def timerfd_create(thread: Thread, clock: int, flags: int, *_: int) -> int:
 
 
 def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_: int) -> int:
+    """Answer `timerfd_settime` by arming or disarming a simulated timer."""
     opened = thread.process.files.get(number(fd))
     if opened is None or not isinstance(opened.thing, ProcessTimer):
         return -errno.EINVAL
@@ -260,6 +276,7 @@ def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_:
 
 
 def timerfd_gettime(thread: Thread, fd: int, at: int, *_: int) -> int:
+    """Answer `timerfd_gettime` with a simulated timer's interval and remaining time."""
     opened = thread.process.files.get(number(fd))
     if opened is None or not isinstance(opened.thing, ProcessTimer):
         return -errno.EINVAL

@@ -79,6 +79,7 @@ def _arguments(thread: Thread) -> list[int]:
 
 
 def _position(pid: int, fd: int) -> int:
+    """Return the file position of a process's descriptor."""
     with open(f"/proc/{pid}/fdinfo/{fd}", "rb") as file:
         return int(file.readline().split()[1])
 
@@ -103,6 +104,7 @@ def _type(entry: os.DirEntry[bytes]) -> int:
 
 
 def _record(folder: str, name: bytes, kind: int, next_position: int) -> bytes:
+    """Encode one directory entry as a `struct linux_dirent64`."""
     length = (_HEADER.size + len(name) + 8) & ~7  # with the final zero byte, rounded up to 8
     inode = inode_of_path(os.path.join(folder, os.fsdecode(name)))
     return (_HEADER.pack(inode, next_position, length, kind) + name).ljust(length, b"\0")

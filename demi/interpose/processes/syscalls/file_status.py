@@ -98,6 +98,7 @@ def answer_status(
 
 
 def _nanoseconds(status: bytearray, offset: int) -> int:
+    """Read the timestamp at an offset of a `stat` structure as nanoseconds."""
     seconds, nanoseconds = _TIME.unpack_from(status, offset)
     return int(seconds * _SECOND + nanoseconds)
 

@@ -1,6 +1,6 @@
-"""Descriptors of processes (pidfd): told when one ends, and a signal goes to that one and no later one.
+"""Answer the calls for process descriptors (pidfd), which report an exit and receive signals.
 
-An open folder `/proc/NUMBER` is such a descriptor, too.  Source: pidfd_open(2), pidfd_send_signal(2).
+An open `/proc/NUMBER` folder also counts as one. Sources: pidfd_open(2), pidfd_send_signal(2).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _BY_USER = 0
 
 
 class ProcessHandle(Pollable):
-    """Something can be read once its process is over."""
+    """A simulated pidfd, which becomes readable when its process ends."""
 
     __slots__ = ("process",)
 
@@ -40,18 +40,19 @@ class ProcessHandle(Pollable):
 
 
 def give_handle(thread: Thread, process: Process, flags: int = 0, least: int = 0) -> int:
-    """A new descriptor of a process, which other programs do not inherit."""
+    """Return a new close-on-exec pidfd for a process."""
     opened = OpenFileDescription(ProcessHandle(process), 2 | flags & NON_BLOCKING)
     return give(thread, opened, CLOSE_BY_EXEC, least)
 
 
 def _all(thread: Thread) -> list[Process]:
-    """Those of the node, with those that ended and were not waited for."""
+    """Return all processes of the thread's node, including zombies."""
     running = node_of(thread).processes
     return [*running, *(child for one in running for child in one.children)]
 
 
 def pidfd_open(thread: Thread, wanted: int, flags: int, *_: int) -> int:
+    """Answer `pidfd_open` for a virtual process id."""
     wanted = number(wanted)
     if flags & ~NON_BLOCKING or wanted <= 0:
         return -errno.EINVAL
@@ -60,7 +61,7 @@ def pidfd_open(thread: Thread, wanted: int, flags: int, *_: int) -> int:
 
 
 def process_behind(thread: Thread, fd: int) -> Process | None:
-    """The process that a descriptor stands for."""
+    """Return the process that a pidfd or an open `/proc/NUMBER` folder refers to, or None."""
     opened = thread.process.files.get(number(fd))
     if opened is not None:
         return opened.thing.process if isinstance(opened.thing, ProcessHandle) else None
@@ -74,6 +75,7 @@ def process_behind(thread: Thread, fd: int) -> Process | None:
 def pidfd_send_signal(
     thread: Thread, fd: int, sent: int, info: int, flags: int, *_: int
 ) -> int | None:
+    """Answer `pidfd_send_signal`."""
     process, sent = process_behind(thread, fd), number(sent)
     if process is None:
         return -errno.EBADF

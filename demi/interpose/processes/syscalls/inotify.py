@@ -1,9 +1,7 @@
-"""Changes of files that programs are told of (`inotify`).
+"""Answer the `inotify` calls.
 
-The files of a node are real, so the kernel knows what happens to them; this process asks it, and
-whoever waits for a change is told when the node is at rest.
-
-Source: inotify(7).
+A node's files are real, so demi creates a real inotify instance on the program's behalf and wakes the
+waiting threads once the node is idle. Source: inotify(7).
 """
 
 from __future__ import annotations
@@ -29,7 +27,11 @@ _NOTICE = struct.Struct("<iIII")  # watch, what happened, cookie, size of the na
 
 
 class FileWatch(Pollable):
-    """An inotify instance.  told: bytes that its waiters have been told of."""
+    """An inotify instance of a program, backed by a real one.
+
+    Attributes:
+        told: The number of pending bytes that its waiters have already been woken for.
+    """
 
     __slots__ = ("__weakref__", "_cookies", "descriptor", "told")
 
@@ -45,21 +47,23 @@ class FileWatch(Pollable):
 
     @property
     def size(self) -> int:
-        """Bytes that can be read."""
+        """The number of bytes that can be read."""
         found = fcntl.ioctl(self.descriptor, _FIONREAD, bytes(4))
         return int.from_bytes(found, "little")
 
     @property
     def bits(self) -> int:
-        """What poll(2) says."""
+        """IN if events are pending, else 0."""
         return IN if self.size else 0
 
     @bits.setter
     def bits(self, value: int) -> None:
-        """It follows from the kernel."""
+        """Ignore the assignment, because the bits are read from the kernel."""
 
     def recv(self, size: int, peek: bool = False) -> bytes | int:
-        """What happened, in whole notices.  peek: is for others."""
+        """Read whole inotify events, with deterministic cookies, or return a negative errno;
+        ignores `peek`.
+        """
         try:
             data = bytearray(os.read(self.descriptor, size))
         except OSError as error:
@@ -79,7 +83,7 @@ class FileWatch(Pollable):
 
 
 def look(node: ProcessNode) -> bool:
-    """Has something happened that nobody was told of yet?"""
+    """Wake the waiters of inotify instances with new events; return whether any thread became ready."""
     found = False
     for watch in node.watches:
         if watch.watch and (size := watch.size) > watch.told:
@@ -89,6 +93,7 @@ def look(node: ProcessNode) -> bool:
 
 
 def inotify_init1(thread: Thread, flags: int, *_: int) -> int:
+    """Answer `inotify_init1`."""
     try:
         watch = FileWatch(node_of(thread))
     except OSError as error:
@@ -98,10 +103,12 @@ def inotify_init1(thread: Thread, flags: int, *_: int) -> int:
 
 
 def inotify_init(thread: Thread, *_: int) -> int:
+    """Answer `inotify_init`."""
     return inotify_init1(thread, 0)
 
 
 def _watch(thread: Thread, fd: int) -> FileWatch | int:
+    """Return the inotify instance behind a descriptor, or a negative errno."""
     opened = thread.process.files.get(number(fd))
     if opened is None:
         return -errno.EBADF
@@ -109,7 +116,7 @@ def _watch(thread: Thread, fd: int) -> FileWatch | int:
 
 
 def inotify_add_watch(thread: Thread, fd: int, path: int, events: int, *_: int) -> int:
-    """The kernel is asked for the file that the process finds."""
+    """Answer `inotify_add_watch`, resolving the path as the process sees it."""
     watch = _watch(thread, fd)
     if isinstance(watch, int):
         return watch
@@ -127,6 +134,7 @@ def inotify_add_watch(thread: Thread, fd: int, path: int, events: int, *_: int) 
 
 
 def inotify_rm_watch(thread: Thread, fd: int, number_of: int, *_: int) -> int:
+    """Answer `inotify_rm_watch`."""
     watch = _watch(thread, fd)
     if isinstance(watch, int):
         return watch

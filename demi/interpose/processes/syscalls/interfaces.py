@@ -1,9 +1,7 @@
-"""What a node tells of its network: two interfaces with their addresses and routes.
+"""Answer queries about a node's two network interfaces and their addresses and routes.
 
-The kernel answers a question about interfaces at once, so a netlink socket is a mailbox that
-nobody but its owner's questions fill; `ioctl` reads the same table.
-
-Source: netlink(7), rtnetlink(7), netdevice(7).
+A netlink socket is just a queue of replies to its owner's requests, and `ioctl` reads the same table.
+Sources: netlink(7), rtnetlink(7), netdevice(7).
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ _MACHINE, _NEIGHBOURS, _ANYWHERE = 254, 253, 0  # scopes
 
 
 class Interface(NamedTuple):
-    """One of them.  kind: its hardware, as ARP numbers it."""
+    """A simulated network interface; `kind` is its ARP hardware type."""
 
     number: int
     name: str
@@ -44,6 +42,7 @@ class Interface(NamedTuple):
 
     @property
     def address(self) -> bytes:
+        """The interface's IPv4 address as four bytes."""
         return self.network.ip.packed
 
     @property
@@ -52,7 +51,7 @@ class Interface(NamedTuple):
 
 
 def interfaces(host: NodeHost) -> tuple[Interface, Interface]:
-    """Those of a node, up and running."""
+    """Return a node's interfaces, `lo` and `eth0`."""
     own = ipaddress.IPv4Interface(f"{host.address}/{_PREFIX}")
     return (
         Interface(1, "lo", 772, 0x10049, 65536, bytes(6), ipaddress.IPv4Interface("127.0.0.1/8")),
@@ -61,6 +60,7 @@ def interfaces(host: NodeHost) -> tuple[Interface, Interface]:
 
 
 def _attributes(*found: tuple[int, bytes]) -> bytes:
+    """Encode (type, data) pairs as netlink attributes."""
     return b"".join(
         struct.pack("<HH", 4 + len(data), kind) + data + bytes(-len(data) % 4)
         for kind, data in found
@@ -68,10 +68,12 @@ def _attributes(*found: tuple[int, bytes]) -> bytes:
 
 
 def _word(value: int) -> bytes:
+    """Encode an unsigned 32-bit integer."""
     return struct.pack("<I", value)
 
 
 def _links(host: NodeHost) -> list[bytes]:
+    """Return the netlink messages that describe a node's interfaces (RTM_GETLINK)."""
     return [
         struct.pack("<BxHiII", 0, one.kind, one.number, one.flags, 0)
         + _attributes(
@@ -84,6 +86,7 @@ def _links(host: NodeHost) -> list[bytes]:
 
 
 def _addresses(host: NodeHost) -> list[bytes]:
+    """Return the netlink messages that describe a node's addresses (RTM_GETADDR)."""
     found = []
     for one in interfaces(host):
         scope = _MACHINE if one.is_loopback else _ANYWHERE
@@ -99,7 +102,7 @@ def _addresses(host: NodeHost) -> list[bytes]:
 
 
 def _routes(host: NodeHost) -> list[bytes]:
-    """Everywhere by the last address of its network, and to that network."""
+    """Return the netlink messages for a node's default route and its local network (RTM_GETROUTE)."""
     one = interfaces(host)[1]
     near = one.network.network
     device = (4, _word(one.number))
@@ -122,7 +125,7 @@ _TOLD: Mapping[int, Callable[[NodeHost], list[bytes]]] = {
 
 
 class Netlink(Pollable):
-    """A socket that is asked about interfaces.  It is told of no changes, as there are none."""
+    """A simulated netlink socket that answers queries about interfaces; these never change."""
 
     __slots__ = ("inbox", "local")
 
@@ -135,7 +138,7 @@ class Netlink(Pollable):
         self.bits = IN | OUT if self.inbox else OUT
 
     def ask(self, process: Process, data: bytes) -> int:
-        """Questions of a program: the answers are there.  How much was taken."""
+        """Queue the replies to the netlink requests in `data`, and return the number of bytes taken."""
         if not self.local[1]:
             self.local = ("", process.number)
         at = 0
@@ -147,6 +150,7 @@ class Netlink(Pollable):
         return len(data)
 
     def _answer(self, kind: int, flags: int, sequence: int, question: bytes) -> None:
+        """Queue the reply to one netlink request, or an error if it is not supported."""
         tell = _TOLD.get(kind)
         if tell is None:
             refusal = struct.pack("<i", -errno.EOPNOTSUPP) + question[: _MESSAGE.size]
@@ -171,6 +175,7 @@ _LIST, _NAME = 0x8912, 0x8910
 
 
 def _socket_address(address: bytes) -> bytes:
+    """Encode an IPv4 address as a `struct sockaddr_in`."""
     return struct.pack("<Hxx", _INET) + address + bytes(8)
 
 
@@ -184,11 +189,11 @@ _ASKED: Mapping[int, Callable[[Interface], bytes]] = {
     0x8933: lambda one: _word(one.number),
     0x8942: lambda one: _word(1000),
 }
-"""Command of `ioctl` -> what it tells of an interface."""
+"""For each `ioctl` command, a function that encodes the requested property of an interface."""
 
 
 def control(process: Process, command: int, at: int) -> int | None:
-    """The answer to an `ioctl` about interfaces; None for any other."""
+    """Answer an `ioctl` about network interfaces, or return None for any other command."""
     known: Any = interfaces(process.host)
     if command == _LIST:
         room, to = struct.unpack("<i4xQ", process.read(at, 16))

@@ -1,9 +1,7 @@
-"""Locks of files that a call waits for or asks about (`flock`, `fcntl`).
+"""Answer the file lock calls that block or query (`flock`, `fcntl`).
 
-The kernel has the locks, so it is asked without waiting, again and again when the node is at
-rest; only then can nobody of the node give one back.
-
-Source: flock(2), fcntl(2), "Advisory record locking".
+The kernel holds the locks. A blocking request is made without waiting and retried whenever the node
+becomes idle. Sources: flock(2); fcntl(2), "Advisory record locking".
 """
 
 from __future__ import annotations
@@ -16,23 +14,24 @@ from demi.interpose.processes.syscalls.basic import Answer, node_of
 
 _NO_WAIT = 4  # for `flock`
 WAITING = {7: 6, 38: 37}
-"""Commands of `fcntl` that wait for a lock -> those that do not."""
+"""The non-blocking equivalent of each blocking `fcntl` lock command."""
 ASKING = 5, 36
-"""Commands of `fcntl` that ask who has a lock."""
+"""The `fcntl` commands that ask who holds a lock."""
 _OWNER_AT = 24  # in a `struct flock`
 
 
 def flock(thread: Thread, fd: int, operation: int, *_: int) -> int | None:
+    """Answer a blocking `flock`."""
     return _lock(thread, "flock", fd, operation | _NO_WAIT)
 
 
 def lock_part(thread: Thread, fd: int, command: int, at: int) -> int | None:
-    """`fcntl` for a part of a file."""
+    """Answer a blocking `fcntl` request for a record lock."""
     return _lock(thread, "fcntl", fd, WAITING[command], at)
 
 
 def who_has(thread: Thread, fd: int, command: int, at: int) -> int:
-    """`fcntl` names the process that has a part of a file, by the number that programs know."""
+    """Answer `fcntl(F_GETLK)`, reporting the lock's owner by its virtual process id."""
     result = thread.machine.make("fcntl", fd, command, at)
     if not result:
         owner = thread.process.word(at + _OWNER_AT)
@@ -43,6 +42,7 @@ def who_has(thread: Thread, fd: int, command: int, at: int) -> int:
 
 
 def _lock(thread: Thread, name: str, *arguments: int) -> int | None:
+    """Try a lock call without blocking; if the lock is taken, make the thread wait and return None."""
     result = thread.machine.make(name, *arguments)
     if result not in (-errno.EAGAIN, -errno.EACCES):
         return result
@@ -52,7 +52,7 @@ def _lock(thread: Thread, name: str, *arguments: int) -> int | None:
 
 
 def try_again(node: ProcessNode) -> bool:
-    """Does a thread get the lock that it waits for?  Those that came first are asked first."""
+    """Retry the blocked lock calls, oldest first, and return whether one of them succeeded."""
     for thread, (name, arguments) in [*node.locking.items()]:
         if not thread.waits or thread.name != "lock":
             del node.locking[thread]

@@ -1,9 +1,9 @@
-"""Numbers for descriptors of ours: the lowest that is free, among those of files, as POSIX says.
+"""Allocate simulated descriptors with the lowest free number, as POSIX requires.
 
-The kernel keeps such a number with a counter that nobody uses, and a filter stops the calls that name it.
-A filter can be added, but never taken away, so each is for a block of numbers; a file that has one of them
-stops as well, and is left to the kernel.  A process that has hundreds gets those from `FIRST_FD` on, which
-the kernel does not know.
+The number is reserved in the kernel with an unused eventfd, and a seccomp filter traps the calls that
+use it. Filters can never be removed, so each covers a block of numbers; a real file in that block also
+traps and is passed to the kernel. A process with hundreds of descriptors gets numbers from `FIRST_FD`
+on, which the kernel does not know.
 """
 
 from __future__ import annotations
@@ -23,12 +23,15 @@ _LOW = FIRST_FD // 2  # so many of ours leave room for files
 
 
 def of_files(thread: Thread, fd: int) -> bool:
-    """Is it a number that the kernel gives to files?"""
+    """Return whether a descriptor number is in the range that the kernel also uses for real files."""
     return 0 < fd < FIRST_FD or (not fd and not node_of(thread).network.rules.high)
 
 
 def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int = 0) -> int:
-    """A new descriptor, for a thread that is stopped at a call.  flags: with `CLOSE_BY_EXEC` or without."""
+    """Allocate a descriptor of at least `least` for an open file in a stopped thread's process.
+
+    `flags` may contain `CLOSE_BY_EXEC`.
+    """
     process, flags, fd = thread.process, flags & CLOSE_BY_EXEC, -1
     if least < FIRST_FD and len(process.files) < _LOW and not node_of(thread).network.rules.high:
         fd = thread.machine.make("eventfd2", 0, flags)
@@ -46,7 +49,7 @@ def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int
 
 
 def take(thread: Thread, fd: int, flags: int) -> int:
-    """Let the kernel give this number to no file; negative for an error."""
+    """Reserve a descriptor number in the kernel and trap it; return a negative errno on failure."""
     result = thread.machine.make("dup3", 0, fd, flags)  # one call, where there is a standard input
     if result < 0:
         result = thread.machine.make("eventfd2", 0, flags & CLOSE_BY_EXEC)
@@ -56,14 +59,14 @@ def take(thread: Thread, fd: int, flags: int) -> int:
 
 
 def _moved(thread: Thread, call: str, fd: int, *arguments: int) -> int:
-    """What a call gives that copies a descriptor, which is closed then."""
+    """Duplicate a descriptor with the given call, close the original, and return the call's result."""
     result = thread.machine.make(call, fd, *arguments)
     thread.machine.make("close", fd)
     return result
 
 
 def _trap(thread: Thread, fd: int) -> int:
-    """Stop the process whenever it uses a number; negative for an error."""
+    """Install a seccomp filter that traps calls on this descriptor; return a negative errno on failure."""
     machine, process = thread.machine, thread.process
     size = 1 if node_of(thread).network.rules.high else _BLOCK
     first = fd - fd % size

@@ -1,10 +1,7 @@
-"""What comes with the bytes of a Unix socket: descriptors (`SCM_RIGHTS`) and who sent them.
+"""Pass descriptors and credentials over Unix sockets (`SCM_RIGHTS`, `SCM_CREDENTIALS`).
 
-What a process sends is the open description, so on its way it is only held by somebody else.
-
-A file is held by this process meanwhile, and opened anew by whoever receives it, at the same position.
-
-Source: unix(7), "SCM_RIGHTS" and "SCM_CREDENTIALS"; cmsg(3).
+A simulated descriptor travels as a reference to its open file description. A real file is held open by
+demi in transit, and the receiver reopens it at the same position. Sources: unix(7), cmsg(3).
 """
 
 from __future__ import annotations
@@ -30,7 +27,7 @@ _HERE = -100
 
 
 class PassedFile:
-    """A file on its way.  descriptor: of this process."""
+    """A real file in transit over a Unix socket, held open by a descriptor of this process."""
 
     def __init__(self, pid: int, descriptor: int) -> None:
         process = int(libc().syscall(NUMBERS["pidfd_open"], pid, 0))  # some Pythons lack it in `os`
@@ -41,7 +38,7 @@ class PassedFile:
         finalize(self, os.close, self.descriptor)
 
     def open_by(self, thread: Thread, close_by_exec: bool) -> int:
-        """A descriptor of the thread's process, or an error."""
+        """Open the file in the receiving thread's process; return the descriptor or a negative errno."""
         machine = thread.machine
         flags = fcntl.fcntl(self.descriptor, fcntl.F_GETFL) & ~(os.O_CREAT | os.O_NOFOLLOW)
         with thread.holding(f"/proc/{os.getpid()}/fd/{self.descriptor}\0".encode()) as at:
@@ -55,7 +52,13 @@ class PassedFile:
 
 
 class Parcel:
-    """Descriptors on their way.  process: whose they were; owner: what is told of it, if it is."""
+    """The ancillary data of a Unix socket message.
+
+    Attributes:
+        process: The sending process.
+        sent: The descriptors being passed.
+        owner: The sender's credentials, if they are passed.
+    """
 
     def __init__(
         self, process: Process, sent: list[OpenFileDescription | PassedFile], owner: bytes = b""
@@ -63,19 +66,19 @@ class Parcel:
         self.process, self.sent, self.owner = process, sent, owner
 
     def keep(self) -> list[OpenFileDescription | PassedFile]:
-        """Somebody else has them, too."""
+        """Take another reference to each passed descriptor and return them."""
         for one in self.sent:
             if isinstance(one, OpenFileDescription):
                 one.links += 1
         return [*self.sent]
 
     def drop(self) -> None:
-        """Nobody takes them."""
+        """Release the passed descriptors, because nobody will receive them."""
         drop(self.process, self.sent)
 
 
 def sent_with(process: Process, at: int, size: int) -> list[OpenFileDescription | PassedFile]:
-    """The descriptors in the control messages of a call.  Raises OSError for one that is not open."""
+    """Return the open files named in a call's control messages; raise OSError for a closed descriptor."""
     data, found = process.read(at, size), []
     while len(data) >= _HEADER.size:
         length, *what = _HEADER.unpack_from(data)
@@ -88,14 +91,14 @@ def sent_with(process: Process, at: int, size: int) -> list[OpenFileDescription 
 
 
 def drop(process: Process, sent: Iterable[OpenFileDescription | PassedFile]) -> None:
-    """Nobody takes them."""
+    """Release passed descriptors that nobody will receive."""
     for one in sent:
         if isinstance(one, OpenFileDescription):
             process.release(one)
 
 
 def receive(thread: Thread, at: int, room: int, flags: int, credentials: bytes) -> tuple[int, int]:
-    """The process gets what came with its bytes.  (size of the control messages, flags)."""
+    """Write the received descriptors and credentials as control messages; return (their size, flags)."""
     came, thread.came = thread.came, []
     process, numbers, used, cut = thread.process, [], 0, 0
     room = room if at else 0

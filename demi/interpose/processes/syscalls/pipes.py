@@ -1,9 +1,7 @@
-"""Pipes of processes, with names (`mkfifo`) or without.
+"""Answer the calls for anonymous and named pipes.
 
-The kernel keeps the names, and what is behind one is a pipe of ours, so only `open` is special:
-it waits until somebody has opened the other side.
-
-Source: pipe(7), fifo(7).
+The kernel keeps the name of a FIFO, but the pipe behind it is simulated. Only `open` is special: it
+waits until the other end has been opened. Sources: pipe(7), fifo(7).
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ _FIFOS = "fifos"  # what stays on the disk of a node: the files of named pipes
 
 
 class NodePipe(PipeEnd):
-    """An end that processes wait for."""
+    """An end of a simulated pipe that wakes the threads waiting for it."""
 
     __slots__ = ("host", "watch")
 
@@ -37,12 +35,12 @@ class NodePipe(PipeEnd):
 
 
 def new_pipe(node: ProcessNode) -> Pipe:
-    """One that nobody has opened yet."""
+    """Create an empty pipe with the capacity that the node's machine version gives it."""
     return Pipe(ENDLESS) if node.network.rules.silent else Pipe()
 
 
 class ProcessInput:
-    """What a program reads as its standard input comes from outside, and from nobody once this is closed."""
+    """The pipe through which demi writes to a program's standard input."""
 
     def __init__(self, node: ProcessNode) -> None:
         self._pipe = new_pipe(node)
@@ -52,16 +50,17 @@ class ProcessInput:
         self._writer = NodePipe(node, self._pipe, reads=False, writes=True)
 
     def out(self, data: bytes) -> None:
-        """Write to it; a program that has closed it is told nothing."""
+        """Write to the program's standard input, unless the program has closed it."""
         if self._pipe.has(writes=False):
             self._pipe.put(data)
 
     def close(self) -> None:
-        """There is no more."""
+        """Close the pipe, so that the program reads end of file."""
         self._writer.close()
 
 
 def pipe2(thread: Thread, at: int, flags: int = 0, *_: int) -> int:
+    """Answer `pipe2` with a simulated pipe."""
     node, process = node_of(thread), thread.process
     if flags & _PACKETS:
         node.lacks["a pipe of packets"] = None
@@ -76,28 +75,29 @@ def pipe2(thread: Thread, at: int, flags: int = 0, *_: int) -> int:
 
 
 def pipe(thread: Thread, at: int, *_: int) -> int:
+    """Answer `pipe` with a simulated pipe."""
     return pipe2(thread, at)
 
 
 def keep_fifo(node: ProcessNode, name: str) -> None:
-    """A named pipe has this file from now on, also after a crash."""
+    """Record that a file is a named pipe; this survives a crash of the node."""
     node.durable.setdefault(_FIFOS, set()).add(name)
 
 
 def has_fifos(node: ProcessNode) -> bool:
-    """Has any file of a node been a named pipe?"""
+    """Return whether a node has ever created a named pipe."""
     return _FIFOS in node.durable
 
 
 def fifo(node: ProcessNode, name: str | None) -> Pipe | None:
-    """What is behind a file; None where that is no named pipe."""
+    """Return the pipe behind a file, or None if the file is not a named pipe."""
     if name not in node.durable[_FIFOS]:
         return None
     return node.named_pipes.setdefault(name, new_pipe(node))  # type: ignore[no-any-return]
 
 
 def open_fifo(thread: Thread, pipe: Pipe, flags: int) -> int | None:
-    """A descriptor, once somebody has opened the other side."""
+    """Open a named pipe and return a descriptor, or None to wait until the other end is opened."""
     node, access = node_of(thread), flags & _ACCESS
     reads, writes = access != os.O_WRONLY, access != os.O_RDONLY
     coming = node.opening.pop(thread, None)

@@ -1,9 +1,7 @@
-"""What programs read of processes in `/proc`: those of their node, by the numbers that they know.
+"""Show programs only their own node's processes in `/proc`, under their virtual ids.
 
-The kernel has other numbers, and its figures differ from run to run, so the two files with figures are
-written here.  The rest of a process is what the kernel says.
-
-Not here: files that tell of the machine (`program.py`).
+The kernel's ids and figures differ between runs, so `stat` and `status` are generated here. All other
+files of a process come from the kernel.
 """
 
 from __future__ import annotations
@@ -24,11 +22,11 @@ _FIGURES = (
 )
 _UNUSED = " 0" * 28
 _FIRST = 1
-"""The number of the first process of a machine, which belongs to no node."""
+"""The id of the init process, which belongs to no node."""
 
 
 def list_processes(node: ProcessNode) -> str:
-    """A folder that lists the processes of the node, and not those of this machine."""
+    """Create and return a folder that stands in for `/proc` and lists only the node's processes."""
     place = node.room("proc")
     shutil.rmtree(place, ignore_errors=True)
     for name in (*[str(one.number) for one in node.processes], "self", "meminfo", "stat", "uptime"):
@@ -37,7 +35,7 @@ def list_processes(node: ProcessNode) -> str:
 
 
 def translate(node: ProcessNode, own: Process, path: str) -> str:
-    """A path in `/proc` as the kernel has it; that of the process itself begins with `/proc/self`."""
+    """Translate a `/proc` path with a virtual process id to the real or generated file."""
     found = _NAMED.match(path)
     if found is None:
         return path
@@ -61,11 +59,13 @@ def translate(node: ProcessNode, own: Process, path: str) -> str:
 
 
 def _above(process: Process) -> int:
+    """Return the virtual id of a process's parent, or 1 if that has ended."""
     parent = process.parent
     return parent.number if parent is not None and parent.ended is None else _FIRST
 
 
 def _status(process: Process, doing: str) -> str:
+    """Return the text of `/proc/PID/status` for a process in the state `doing`."""
     told = Path(f"/proc/{process.pid}/status").read_text("utf-8", "replace").splitlines()
     alike = "".join(f"{line}\n" for line in told if line.partition(":")[0] in _ALIKE)
     return (
@@ -75,6 +75,7 @@ def _status(process: Process, doing: str) -> str:
 
 
 def _state(process: Process, doing: str) -> str:
+    """Return the text of `/proc/PID/stat` for a process in the state `doing`."""
     return (
         f"{process.number} ({process.name()}) {doing} {_above(process)} {process.group} {process.session}"
         f" 0 -1 0 0 0 0 0 0 0 0 0 20 0 {len(process.threads)} 0 100 104857600 2560{_UNUSED}\n"

@@ -1,7 +1,7 @@
-"""Waiting for descriptors (`poll`, `select`, `epoll`), and timers that send signals (`alarm`, `setitimer`).
+"""Answer `poll`, `select` and `epoll`, and the signal timers `alarm` and `setitimer`.
 
-A timer of that kind is an alarm of the node whose ringing is a signal; a descriptor is ready
-when the thing behind it says so.
+A descriptor is ready when the poll bits of its object say so. A signal timer is an alarm of the node
+that sends a signal.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ALWAYS = 8 | 16  # errors and hang-ups are told without being asked for
 
 
 class Interest:
-    """One thing that an epoll was told to watch.  events: 0 while it is switched off."""
+    """One descriptor registered with an epoll instance; `events` is 0 while it is disabled."""
 
     __slots__ = ("data", "epoll", "events", "fd", "thing")
 
@@ -42,12 +42,12 @@ class Interest:
         self.epoll, self.fd, self.thing, self.events, self.data = epoll, fd, thing, events, data
 
     def forsaken(self, thing: Any) -> None:
-        """The thing is closed, and watched no longer."""
+        """Remove the registration, because the watched object has been closed."""
         if self.epoll.interests.get(self.fd) is self:
             self.epoll.drop(self.fd)
 
     def woken(self, about: int = 0) -> None:
-        """The thing has changed.  about: only this part of it, if not 0."""
+        """Mark the registration as possibly ready; a non-zero `about` names the bits that changed."""
         epoll = self.epoll
         if about and not self.events & about:
             return
@@ -57,9 +57,12 @@ class Interest:
 
 
 class Epoll(Pollable):
-    """An epoll: what it watches by descriptor, and what has changed since it was asked.
+    """A simulated epoll instance.
 
-    told: what it told of last.
+    Attributes:
+        interests: Its registrations, by descriptor.
+        changes: The registrations that may be ready.
+        told: The registration that it reported last.
     """
 
     __slots__ = ("changes", "interests", "told")
@@ -75,7 +78,7 @@ class Epoll(Pollable):
         self.bits = IN if self.changes else 0
 
     def drop(self, descriptor: int) -> bool:
-        """Watch a descriptor no longer."""
+        """Unregister a descriptor, and return whether it was registered."""
         interest = self.interests.pop(descriptor, None)
         if interest is None:
             return False
@@ -85,7 +88,7 @@ class Epoll(Pollable):
         return True
 
     def take(self, most: int) -> list[bytes]:
-        """An `epoll_event` for each that is ready, in the order in which they became so."""
+        """Return up to `most` encoded `epoll_event` structures, in the order they became ready."""
         found: list[bytes] = []
         for interest in [*self.changes]:
             bits = now(interest.thing) & interest.events
@@ -110,13 +113,13 @@ class Epoll(Pollable):
 
 
 def now(thing: Any) -> int:
-    """What `poll` tells of a thing."""
+    """Return the poll events of an object, including POLLRDNORM and POLLWRNORM."""
     bits: int = thing.bits
     return bits | (RDNORM if bits & IN else 0) | (WRNORM if bits & OUT else 0)
 
 
 def _timeout(thread: Thread, duration: int | None, name: str) -> int | None:
-    """Wait: for ever, or for nanoseconds from the first time that it is asked."""
+    """Make a thread wait in the call `name`, for `duration` nanoseconds or with None forever."""
     thread.name = name
     if duration is not None:
         node = node_of(thread)
@@ -125,16 +128,18 @@ def _timeout(thread: Thread, duration: int | None, name: str) -> int | None:
 
 
 def _is_over(thread: Thread, duration: int | None) -> bool:
-    """Is the time of `poll` or `select` up?  A signal that its mask lets in comes before a timeout of 0."""
+    """Return whether a `poll` or `select` has timed out; a pending signal beats a timeout of 0."""
     return thread.expired or (duration == 0 and not (thread.mask_at and interrupts(thread)))
 
 
 def epoll_create(thread: Thread, flags: int, *_: int) -> int:
+    """Answer `epoll_create` with a simulated epoll instance."""
     opened = OpenFileDescription(Epoll(node_of(thread)))
     return give(thread, opened, flags)
 
 
 def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: int) -> int:
+    """Answer `epoll_ctl` by adding, changing or removing a registration."""
     process = thread.process
     opened, watched = process.files.get(number(epoll)), process.files.get(number(fd))
     if opened is None or not isinstance(opened.thing, Epoll):
@@ -174,23 +179,27 @@ def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, at: int, *_: 
 def epoll_pwait(
     thread: Thread, epoll: int, at: int, most: int, timeout: int, mask_at: int, *_: int
 ) -> int | None:
+    """Answer `epoll_pwait`."""
     thread.mask_at = mask_at
     timeout &= 0xFFFFFFFF
     return _epoll(thread, epoll, at, most, None if timeout >> 31 else timeout * _MILLI)
 
 
 def epoll_wait(thread: Thread, epoll: int, at: int, most: int, timeout: int, *_: int) -> int | None:
+    """Answer `epoll_wait`."""
     return epoll_pwait(thread, epoll, at, most, timeout, 0)
 
 
 def epoll_pwait2(
     thread: Thread, epoll: int, at: int, most: int, timeout: int, mask_at: int, *_: int
 ) -> int | None:
+    """Answer `epoll_pwait2`."""
     thread.mask_at = mask_at
     return _epoll(thread, epoll, at, most, read_time(thread, timeout) if timeout else None)
 
 
 def _epoll(thread: Thread, epoll: int, at: int, most: int, duration: int | None) -> int | None:
+    """Write an epoll instance's ready events and return their number, or wait up to `duration`."""
     opened = thread.process.files.get(epoll & 0xFFFFFFFF)
     thing = opened.thing if opened is not None else None
     if not isinstance(thing, Epoll):
@@ -205,15 +214,18 @@ def _epoll(thread: Thread, epoll: int, at: int, most: int, duration: int | None)
 
 
 def poll(thread: Thread, at: int, count: int, timeout: int, *_: int) -> int | None:
+    """Answer `poll`."""
     return _poll(thread, at, count, None if number(timeout) < 0 else timeout * _MILLI)
 
 
 def ppoll(thread: Thread, at: int, count: int, timeout: int, mask_at: int, *_: int) -> int | None:
+    """Answer `ppoll`."""
     thread.mask_at = mask_at
     return _poll(thread, at, count, read_time(thread, timeout) if timeout else None)
 
 
 def _poll(thread: Thread, at: int, count: int, duration: int | None) -> int | None:
+    """Fill in an array of `pollfd` and return the number of ready ones, or wait up to `duration`."""
     asked = [*_POLL.iter_unpack(thread.process.read(at, 8 * count))]
     answers, ready = [], 0
     for fd, events, _ in asked:
@@ -228,7 +240,7 @@ def _poll(thread: Thread, at: int, count: int, duration: int | None) -> int | No
 
 
 def ready_for(thread: Thread, fd: int) -> int:
-    """The bits of a descriptor; a file can always be read and written."""
+    """Return the poll events of a descriptor; a real file is always readable and writable."""
     opened = thread.process.files.get(fd)
     if opened is not None:
         return now(opened.thing)
@@ -236,7 +248,7 @@ def ready_for(thread: Thread, fd: int) -> int:
 
 
 def things(thread: Thread, descriptors: list[int]) -> list[Any]:
-    """What descriptors of ours stand for, each once."""
+    """Return the distinct objects behind those descriptors that are simulated."""
     files = thread.process.files
     return [*dict.fromkeys(files[fd].thing for fd in descriptors if fd in files)]
 
@@ -244,6 +256,7 @@ def things(thread: Thread, descriptors: list[int]) -> list[Any]:
 def select(
     thread: Thread, count: int, reads: int, writes: int, others: int, at: int, *_: int
 ) -> Any:
+    """Answer `select`."""
     duration = None
     if at:
         seconds, micro = struct.unpack("<qq", thread.process.read(at, 16))
@@ -254,13 +267,14 @@ def select(
 def pselect(
     thread: Thread, count: int, reads: int, writes: int, others: int, at: int, signals: int
 ) -> Any:
-    """signals: an address of that of a set, and its size."""
+    """Answer `pselect6`; `signals` points to the address and size of a signal mask."""
     if signals:
         thread.mask_at = int.from_bytes(thread.process.read(signals, 8), "little")
     return _select(thread, count, (reads, writes, others), read_time(thread, at) if at else None)
 
 
 def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | None) -> int | None:
+    """Update the three descriptor sets and return the number of ready ones, or wait up to `duration`."""
     process, size = thread.process, (number(count) + 63) // 64 * 8
     asked = [int.from_bytes(process.read(at, size), "little") if at else 0 for at in sets]
     named = [fd for fd in range(number(count)) if any(one >> fd & 1 for one in asked)]
@@ -287,7 +301,12 @@ _SIGNALS = (signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF)
 
 
 class IntervalTimer:
-    """A timer of a process.  at: nanoseconds, or None; every: 0 for once."""
+    """A process's `setitimer` timer, which sends a signal.
+
+    Attributes:
+        at: When it expires, in virtual nanoseconds; None if it is off.
+        every: Its interval, or 0 for a one-shot timer.
+    """
 
     __slots__ = ("_node", "_process", "_sent", "at", "every")
 
@@ -297,7 +316,7 @@ class IntervalTimer:
         self.every = 0
 
     def ring(self, now: int) -> None:
-        """Send the signal."""
+        """Send the timer's signal, and rearm it if it is periodic."""
         self.at = now + self.every if self.every else None
         if self._process.ended is None:
             if send(self._node, self._process, self._sent, BY_KERNEL):
@@ -307,7 +326,7 @@ class IntervalTimer:
 
 
 def _set(thread: Thread, which: int, first: int, every: int) -> tuple[int, int]:
-    """Set one of the three; what was left of it, and its interval."""
+    """Set one of a process's interval timers, and return its previous (remaining time, interval)."""
     node, bells = node_of(thread), thread.process.bells
     bell = bells.get(which)
     if bell is None:
@@ -320,10 +339,12 @@ def _set(thread: Thread, which: int, first: int, every: int) -> tuple[int, int]:
 
 
 def alarm(thread: Thread, seconds: int, *_: int) -> int:
+    """Answer `alarm` in virtual time."""
     return -(-_set(thread, 0, (seconds & 0xFFFFFFFF) * SECOND, 0)[0] // SECOND)
 
 
 def setitimer(thread: Thread, which: int, new: int, old: int, *_: int) -> int:
+    """Answer `setitimer` in virtual time; timers of CPU time are not supported."""
     if which != 0:  # profilers do without
         if which not in (1, 2):
             return -errno.EINVAL
@@ -339,6 +360,7 @@ def setitimer(thread: Thread, which: int, new: int, old: int, *_: int) -> int:
 
 
 def getitimer(thread: Thread, which: int, at: int, *_: int) -> int:
+    """Answer `getitimer`."""
     bell = thread.process.bells.get(which)
     if which not in (0, 1, 2):
         return -errno.EINVAL

@@ -1,7 +1,7 @@
-"""What a node does not have: some kinds of sockets, options that would change what a program is told.
+"""Refuse the socket types and options that are not simulated.
 
-Each gives the error of a kernel without it, and the run names it with the place in the program.  Options that
-only tune a connection are accepted and do nothing.
+Each gets the error of a kernel that lacks it, and the run reports it with its place in the program.
+Options that only tune a connection are accepted and ignored.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from demi.machine.options import absent
 
 _UNIX, _INET, _INET6 = 1, 2, 10
 _PLAIN = {(1, 0), (1, 6), (1, 262), (2, 0), (2, 17)}
-"""(kind, protocol): TCP and UDP; multipath TCP is plain TCP where the other side has none of it."""
+"""The supported (type, protocol) pairs: TCP and UDP. Multipath TCP falls back to plain TCP."""
 _PROTOCOLS = {1: "ICMP", 33: "DCCP", 58: "ICMPv6", 132: "SCTP", 136: "UDP-Lite"}
 _FAMILIES = {
     16: "netlink",
@@ -36,13 +36,13 @@ HARMLESS = frozenset(
 
 
 def refuse(thread: Thread, what: str, code: int) -> int:
-    """An error, which the run names with the place in the program."""
+    """Record an unsupported feature with the program's stack, and return `-code`."""
     node_of(thread).refused.setdefault(what, stack_of(thread))
     return -code
 
 
 def refuse_socket(thread: Thread, family: int, kind: int, protocol: int) -> int:
-    """The error for a socket that no node has; 0 for one that it has."""
+    """Return the negative errno for an unsupported kind of socket, or 0 if it is supported."""
     if family == _UNIX:
         return 0 if kind in (1, 2, 5) else -errno.ESOCKTNOSUPPORT
     if family not in (_INET, _INET6):
@@ -58,6 +58,6 @@ def refuse_socket(thread: Thread, family: int, kind: int, protocol: int) -> int:
 
 
 def refuse_option(thread: Thread, level: int, option: int, on: bool) -> int:
-    """The error for an option that no node has; 0 for one that it has, or that is switched off."""
+    """Return the negative errno for enabling an unsupported socket option, or else 0."""
     name = absent(level, option, on)
     return 0 if not name else refuse(thread, f"the socket option {name}", errno.ENOPROTOOPT)

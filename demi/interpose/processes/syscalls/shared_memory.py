@@ -1,12 +1,10 @@
-"""Shared memory of System V: `shmget`, `shmat`, `shmdt`, `shmctl`.
+"""Answer the System V shared memory calls `shmget`, `shmat`, `shmdt` and `shmctl`.
 
-A segment is a file that processes map, so what a fork, an `exec` and an end do to it is
-known to the kernel, and who has it is read from the maps of the processes.
+A segment is a file that processes map, so the kernel handles fork, exec and exit, and its users are
+read from the processes' memory maps. Real segments would outlive the run, be shared by all nodes and
+have host-dependent ids. `semget` and `msgget` are not supported.
 
-The kernel's own segments would outlive a run, be the same for all nodes, and have numbers of this machine.
-Here they go with the node.  `semget` and `msgget` are not answered.
-
-Source: shmget(2), shmop(2), shmctl(2).
+Sources: shmget(2), shmop(2), shmctl(2).
 """
 
 from __future__ import annotations
@@ -29,6 +27,7 @@ _SECOND = 10**9
 
 
 def shmget(thread: Thread, key: int, size: int, flags: int, *_: int) -> int:
+    """Answer `shmget` by finding or creating a file-backed segment."""
     node, key = node_of(thread), number(key)
     found = next((one for one in node.segments.values() if key and one.key == key), None)
     if found is not None:
@@ -54,10 +53,12 @@ def shmget(thread: Thread, key: int, size: int, flags: int, *_: int) -> int:
 
 
 def _date(node: ProcessNode) -> int:
+    """Return a node's wall-clock time in whole seconds."""
     return (node.time.now + node.offset(0)) // _SECOND
 
 
 def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
+    """Answer `shmat` by mapping the segment's file into the process."""
     node, machine, process = node_of(thread), thread.machine, thread.process
     segment = node.segments.get(number(which))
     if segment is None:
@@ -78,14 +79,14 @@ def shmat(thread: Thread, which: int, at: int, flags: int, *_: int) -> int:
 
 
 def _users(node: ProcessNode, segment: Segment) -> int:
-    """How often it is mapped."""
+    """Return how many mappings of a segment exist in a node's processes."""
     return sum(
         one.inode == segment.inode for process in node.processes for one in mapped(process.pid)
     )
 
 
 def _forget_unused(node: ProcessNode) -> None:
-    """A removed segment goes with the last process that has it."""
+    """Delete the removed segments that no process has mapped any more."""
     for segment in [one for one in node.segments.values() if one.removed]:
         if not _users(node, segment):
             del node.segments[segment.number]
@@ -93,6 +94,7 @@ def _forget_unused(node: ProcessNode) -> None:
 
 
 def shmdt(thread: Thread, at: int, *_: int) -> int:
+    """Answer `shmdt` by unmapping the segment at an address."""
     node = node_of(thread)
     segments = {one.inode: one for one in node.segments.values()}
     for one in mapped(thread.process.pid):
@@ -106,6 +108,7 @@ def shmdt(thread: Thread, at: int, *_: int) -> int:
 
 
 def shmctl(thread: Thread, which: int, command: int, at: int, *_: int) -> int:
+    """Answer `shmctl` for IPC_RMID, IPC_SET and IPC_STAT."""
     node, process = node_of(thread), thread.process
     _forget_unused(node)
     segment = node.segments.get(number(which))

@@ -1,9 +1,7 @@
-"""Signals: sent, waited for, and read from a descriptor.
+"""Answer the calls that send signals, wait for them, and read them from a descriptor.
 
-A signal that is there is taken by the kernel at once, so it is asked to only when it has
-one, and never waits.
-
-Not here: who takes a signal, and what it interrupts (`processes/signals.py`).
+The kernel is asked to dequeue a signal only when one is pending, so it never blocks.
+`processes/signals.py` decides which thread takes a signal and what it interrupts.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ MOST = 64  # signals
 
 
 def _named(thread: Thread, wanted: int) -> list[Process]:
-    """The processes that `kill` means."""
+    """Return the processes that the `pid` argument of `kill` refers to."""
     processes, own = node_of(thread).processes, thread.process
     if wanted > 0:
         return [one for one in processes if one.number == wanted]
@@ -45,6 +43,7 @@ def _named(thread: Thread, wanted: int) -> list[Process]:
 
 
 def kill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
+    """Answer `kill` for the virtual process ids of this node."""
     wanted, sent = number(wanted), number(sent)
     if not 0 <= sent <= MOST:
         return -errno.EINVAL
@@ -62,7 +61,7 @@ def kill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
 def send_to(
     thread: Thread, process: Process, sent: int, code: int, only: Thread | None = None
 ) -> None:
-    """A thread sends a signal, to a process or to one thread of it.  code: how, as `siginfo` has it."""
+    """Send a signal from a thread to a process, or to its thread `only`; `code` is the `si_code`."""
     node, own = node_of(thread), thread.process
     user = os.stat(f"/proc/{own.pid}").st_uid
     if sent == signal.SIGKILL or send(node, process, sent, (own.number, code, user), only):
@@ -70,6 +69,7 @@ def send_to(
 
 
 def tgkill(thread: Thread, group: int, wanted: int, sent: int, *_: int) -> int | None:
+    """Answer `tgkill` for the virtual thread ids of this node."""
     sent = number(sent)
     if not 0 <= sent <= MOST:
         return -errno.EINVAL
@@ -83,22 +83,24 @@ def tgkill(thread: Thread, group: int, wanted: int, sent: int, *_: int) -> int |
 
 
 def tkill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
+    """Answer `tkill`."""
     return tgkill(thread, 0, wanted, sent)
 
 
 def pause(thread: Thread, *_: int) -> int | None:
+    """Answer `pause` by waiting until a signal arrives."""
     thread.name = "signal"
     return None
 
 
 def rt_sigsuspend(thread: Thread, mask_at: int, *_: int) -> int | None:
-    """It waits with other signals blocked."""
+    """Answer `rt_sigsuspend` by waiting with a temporary signal mask."""
     thread.mask_at, thread.name = mask_at, "signal"
     return None
 
 
 def _take(thread: Thread, wanted: int) -> bytes:
-    """The `siginfo` of one of these signals, which is there; empty when it is not."""
+    """Dequeue a pending signal from the set `wanted` and return its `siginfo`; empty if there is none."""
     with thread.holding(struct.pack(f"<Q{24 + INFO}x", wanted)) as at:  # no time, and room for it
         if thread.machine.make("rt_sigtimedwait", at, at + 32, at + 8, 8) <= 0:
             return b""
@@ -108,6 +110,7 @@ def _take(thread: Thread, wanted: int) -> bytes:
 def rt_sigtimedwait(
     thread: Thread, wanted_at: int, info_at: int, timeout: int, *_: int
 ) -> int | None:
+    """Answer `rt_sigtimedwait`, with its timeout in virtual time."""
     process, node = thread.process, node_of(thread)
     wanted = process.signals_at(wanted_at)
     if thread.masks().pending & wanted and (info := _take(thread, wanted)):
@@ -124,6 +127,7 @@ def rt_sigtimedwait(
 
 
 def signalfd4(thread: Thread, fd: int, mask_at: int, size: int, flags: int = 0, *_: int) -> int:
+    """Answer `signalfd4` by creating a simulated signalfd or changing its mask."""
     process, mask = thread.process, thread.process.signals_at(mask_at)
     mask &= ~(bit(signal.SIGKILL) | bit(signal.SIGSTOP))
     if number(fd) < 0:
@@ -140,11 +144,12 @@ def signalfd4(thread: Thread, fd: int, mask_at: int, size: int, flags: int = 0, 
 
 
 def signalfd(thread: Thread, fd: int, mask_at: int, size: int, *_: int) -> int:
+    """Answer `signalfd`."""
     return signalfd4(thread, fd, mask_at, size)
 
 
 def read_signal(thread: Thread, thing: Signals) -> bytes:
-    """A `struct signalfd_siginfo`; empty while there is none."""
+    """Dequeue a signal for a signalfd and return its `struct signalfd_siginfo`; empty if there is none."""
     if not thread.masks().pending & thing.mask or not (info := _take(thread, thing.mask)):
         return b""
     sent, error, code, _, sender, user, status = struct.unpack_from("<7i", info)

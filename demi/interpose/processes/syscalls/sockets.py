@@ -1,9 +1,7 @@
-"""Sockets: made, bound, connected, accepted, asked for their options; and their addresses as bytes.
+"""Answer the calls that create, bind, connect and configure sockets, and convert their addresses.
 
-What a connection is between two nodes is a matter of the network that all ways of
-intercepting share; a socket only keeps what its program said of it.
-
-Not here: reading and writing (`transfer.py`).
+Connections between nodes belong to the network that all runtimes share; a `Socket` here keeps only what
+its program has set. `transfer.py` handles reading and writing.
 """
 
 from __future__ import annotations
@@ -34,12 +32,13 @@ _SHORT = dict((_EVERYWHERE, _HERE))  # what those of IPv6 are among nodes that h
 
 
 def read_address(process: Process, at: int, size: int) -> tuple[int, Any]:
-    """(family, (text, port)); of a Unix socket the port is its path."""
+    """Read a `sockaddr` from a process as (family, (host, port)); a Unix socket's port is its path."""
     return _unpacked(process.read(at, number(size)))
 
 
 @lru_cache(_KNOWN)
 def _unpacked(data: bytes) -> tuple[int, Any]:
+    """Decode a `sockaddr` into (family, (host, port))."""
     family = int.from_bytes(data[:2], "little")
     if family == UNIX:
         path = data[2:]
@@ -58,7 +57,7 @@ def _unpacked(data: bytes) -> tuple[int, Any]:
 
 
 def packed(family: int, name: Any) -> bytes:
-    """The inverse."""
+    """Encode a (host, port) address of a family as a `sockaddr`."""
     host, port = name
     if family == UNIX:
         return struct.pack("<H", UNIX) + (
@@ -73,6 +72,7 @@ def packed(family: int, name: Any) -> bytes:
 
 @lru_cache(_KNOWN)
 def _around_port(family: int, host: str) -> tuple[bytes, bytes]:
+    """Return the bytes of an IPv4 or IPv6 `sockaddr` before and after its port."""
     if family in (INET6, MAPPED):
         host = _EVERYWHERE[0] if host in ("", *_EVERYWHERE) else host
         host = _HERE[0] if host == _HERE[1] and family == INET6 else host
@@ -86,7 +86,7 @@ def _around_port(family: int, host: str) -> tuple[bytes, bytes]:
 
 
 def write_address(process: Process, at: int, size_at: int, family: int, name: Any) -> None:
-    """Put an address where a call wants it, if it wants one, and its size.  name: None for nobody's."""
+    """Write an address and its size to a call's output arguments, if given; None writes an empty one."""
     if at and size_at:
         data = packed(family, name) if name is not None else b""
         process.write(at, data[: process.word(size_at)])
@@ -115,12 +115,14 @@ _BUFFER = 212_992  # bytes, as Linux says
 
 
 class Socket(OpenFileDescription):
-    """An open socket.  family, kind: as it was made; form: the family in which its program writes addresses.
+    """An open socket of a process.
 
-    options: what the program set.
-
-    patience: nanoseconds that a call waits for something to read (SO_RCVTIMEO), or for room to write
-    (SO_SNDTIMEO); 0: for ever.
+    Attributes:
+        family: Its address family.
+        kind: Its socket type.
+        form: The family in which its program writes addresses, which may be IPv4-mapped IPv6.
+        options: The options that the program has set.
+        patience: Its receive and send timeouts in nanoseconds (SO_RCVTIMEO, SO_SNDTIMEO); 0 means none.
     """
 
     __slots__ = ("family", "form", "kind", "options", "patience")
@@ -132,30 +134,31 @@ class Socket(OpenFileDescription):
         self.options: dict[tuple[int, int], bytes] = {}
 
     def writes(self, family: int) -> None:
-        """Its program has named an address of this family, or none."""
+        """Note the family of an address that the program passed, so that replies use the same form."""
         if family and self.family == INET6:
             self.form = MAPPED if family == INET else family
 
 
 def found(thread: Thread, fd: int) -> Socket | None:
-    """The socket behind a descriptor."""
+    """Return the socket behind a descriptor, or None."""
     opened = thread.process.files.get(number(fd))
     return opened if isinstance(opened, Socket) else None
 
 
 def no_socket(thread: Thread, fd: int) -> int:
-    """The error for a descriptor that is no socket, or is not open."""
+    """Return -ENOTSOCK for an open descriptor that is not a socket, or -EBADF for a closed one."""
     process, fd = thread.process, number(fd)
     there = fd in process.files or os.path.lexists(f"/proc/{process.pid}/fd/{fd}")
     return -errno.ENOTSOCK if there else -errno.EBADF
 
 
 def network(thread: Thread) -> Any:
-    """The connections between the nodes."""
+    """Return the network that the thread's node is connected to."""
     return node_of(thread).network
 
 
 def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> int:
+    """Answer `socket` with a simulated TCP, UDP, Unix or netlink socket."""
     plain = kind & _KIND
     if family == NETLINK and not protocol:  # others tell of more than interfaces
         netlink = Socket(Netlink(node_of(thread)), kind, family, _DATAGRAM)
@@ -175,6 +178,7 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
 
 
 def socketpair(thread: Thread, family: int, kind: int, protocol: int, at: int, *_: int) -> int:
+    """Answer `socketpair` with two connected simulated Unix sockets."""
     process, node, plain = thread.process, node_of(thread), kind & _KIND
     if family != UNIX:
         return -errno.EOPNOTSUPP if family in (INET, INET6) else -errno.EAFNOSUPPORT
@@ -191,6 +195,7 @@ def socketpair(thread: Thread, family: int, kind: int, protocol: int, at: int, *
 
 
 def bind(thread: Thread, fd: int, at: int, size: int, *_: int) -> int:
+    """Answer `bind`."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -207,11 +212,12 @@ def bind(thread: Thread, fd: int, at: int, size: int, *_: int) -> int:
 
 
 def _seen_by_others(thread: Thread) -> None:
-    """Whether somebody listens decides what others get."""
+    """Mark the step as affecting all nodes, because it changes whether their connections succeed."""
     network(thread).net.step.wide = True
 
 
 def listen(thread: Thread, fd: int, *_: int) -> int:
+    """Answer `listen`."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -225,7 +231,7 @@ def listen(thread: Thread, fd: int, *_: int) -> int:
 
 
 def accept(thread: Thread, fd: int, at: int, size_at: int, flags: int = 0, *_: int) -> int | None:
-    """A connection that waits, or a wait for one."""
+    """Answer `accept4` with a waiting connection, or make the thread wait for one."""
     opened = found(thread, fd)
     if opened is None or not isinstance(opened.thing, NodeUnix | TcpSocket):
         return no_socket(thread, fd) if opened is None else -errno.EOPNOTSUPP
@@ -246,10 +252,12 @@ def accept(thread: Thread, fd: int, at: int, size_at: int, flags: int = 0, *_: i
 
 
 def accept_plain(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int | None:
+    """Answer `accept`."""
     return accept(thread, fd, at, size_at)
 
 
 def connect(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
+    """Answer `connect` for TCP, UDP and Unix sockets."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -264,7 +272,7 @@ def connect(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
 
 
 def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | None:
-    """Begin to connect a stream, or see what came of it."""
+    """Start a TCP connection or check its outcome; return None if the thread must wait."""
     if end.state != SYN_SENT:
         node_of(thread).work.sends(thread, end)
     code: int = end.connect(address)
@@ -280,6 +288,7 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
 
 
 def getsockname(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
+    """Answer `getsockname`."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -290,6 +299,7 @@ def getsockname(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
 
 
 def getpeername(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
+    """Answer `getpeername`."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -302,6 +312,7 @@ def getpeername(thread: Thread, fd: int, at: int, size_at: int, *_: int) -> int:
 
 
 def shutdown(thread: Thread, fd: int, how: int, *_: int) -> int:
+    """Answer `shutdown`."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -333,6 +344,7 @@ def _check_option(opened: Socket, level: int, option: int, value: bytes) -> int:
 def setsockopt(
     thread: Thread, fd: int, level: int, option: int, at: int, size: int, *_: int
 ) -> int:
+    """Answer `setsockopt`: store the option, apply it if it has an effect, or refuse it."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
@@ -368,6 +380,7 @@ def setsockopt(
 def getsockopt(
     thread: Thread, fd: int, level: int, option: int, at: int, size_at: int, *_: int
 ) -> int:
+    """Answer `getsockopt` from the stored options and the socket's state."""
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)

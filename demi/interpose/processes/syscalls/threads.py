@@ -1,10 +1,8 @@
-"""Threads and processes: made, ended, waited for; and futexes, on which threads wait.
+"""Answer the calls that create, end and wait for threads and processes, and `futex`.
 
-The kernel makes them and keeps them at their birth, and what programs know of them is a
-number of ours, which is the same in every run.
-
-A futex is a word in memory that is compared while no thread of the node runs, so a plain queue by address is
-exact.  The kernel clears a word when a thread ends (`pthread_join` waits for it): see `stops.py`.
+The kernel creates them stopped, and programs see only virtual ids that are the same in every run. A
+futex word is compared while no other thread of the node runs, so a plain queue per address is exact.
+`stops.py` handles the word that the kernel clears when a thread exits.
 """
 
 from __future__ import annotations
@@ -41,6 +39,7 @@ _EACH, _ONE, _GROUP, _BY_HANDLE = 0, 1, 2, 3  # what `waitid` may wait for
 def clone(
     thread: Thread, flags: int, stack: int, parent_at: int, child_at: int, *_: int
 ) -> int | None:
+    """Answer `clone`."""
     regs = thread.machine.regs
     regs[RDI] = flags & ~_HANDLE
     made = _make(thread, flags, parent_at, child_at, parent_at)
@@ -49,6 +48,7 @@ def clone(
 
 
 def clone3(thread: Thread, at: int, size: int, *_: int) -> int | None:
+    """Answer `clone3`."""
     process = thread.process
     flags, handle, child_at, parent_at = struct.unpack("<4Q", process.read(at, 32))
     process.put(at, flags & ~_HANDLE, 8)
@@ -58,11 +58,12 @@ def clone3(thread: Thread, at: int, size: int, *_: int) -> int | None:
 
 
 def fork(thread: Thread, *_: int) -> int | None:
+    """Answer `fork` and `vfork`."""
     return _make(thread, 0, 0, 0, 0)
 
 
 def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: int) -> int | None:
-    """Let the kernel make it.  Both see its number, and it stays at its birth until its turn."""
+    """Let the kernel create a thread or process, give it a virtual id, and keep it stopped until its turn."""
     machine, parent, node = thread.machine, thread.process, node_of(thread)
     status = machine.go_on(changed=True, to_exit=True)
     event = status >> 16
@@ -107,7 +108,7 @@ def _make(thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: 
 
 
 def execve(thread: Thread, *_: int) -> int | None:
-    """The kernel does it; where other threads have to end first, they are told by us."""
+    """Answer `execve`; a thread other than the leader needs help to end the other threads."""
     process = thread.process
     if thread.machine.tid == process.pid or len(process.threads) == 1:
         return PASS
@@ -116,6 +117,7 @@ def execve(thread: Thread, *_: int) -> int | None:
 
 
 def exit_thread(thread: Thread, code: int, *_: int) -> int | None:
+    """Answer `exit`, which ends one thread, or the process if it is the last one."""
     process = thread.process
     give_up_locks(node_of(thread), thread)
     if len(process.threads) == 1:
@@ -128,6 +130,7 @@ def exit_thread(thread: Thread, code: int, *_: int) -> int | None:
 
 
 def exit_group(thread: Thread, code: int, *_: int) -> int | None:
+    """Answer `exit_group` by ending the process."""
     end(node_of(thread), thread.process, (code & 0xFF) << 8)
     return None
 
@@ -135,6 +138,7 @@ def exit_group(thread: Thread, code: int, *_: int) -> int | None:
 def wait4(
     thread: Thread, wanted: int, status_at: int, options: int, usage: int, *_: int
 ) -> int | None:
+    """Answer `wait4` with a child that has ended, or wait for one."""
     wanted = number(wanted)
     child = _ended(
         thread, _GROUP if wanted < -1 or not wanted else _EACH if wanted < 0 else _ONE, abs(wanted)
@@ -149,6 +153,7 @@ def wait4(
 
 
 def waitid(thread: Thread, kind: int, wanted: int, at: int, options: int, *_: int) -> int | None:
+    """Answer `waitid` with a child that has ended, or wait for one."""
     if kind > _BY_HANDLE:
         return -errno.EINVAL
     if kind == _BY_HANDLE:
@@ -171,7 +176,7 @@ def waitid(thread: Thread, kind: int, wanted: int, at: int, options: int, *_: in
 
 
 def _ended(thread: Thread, kind: int, wanted: int, *, keep: bool = False) -> Process | None:
-    """A child that is over; the kernel forgets it, too."""
+    """Return a matching child that has ended and reap it unless `keep` is set; None if there is none."""
     process = thread.process
     wanted = wanted or process.group  # 0: its own group
     for child in process.children:
@@ -184,6 +189,7 @@ def _ended(thread: Thread, kind: int, wanted: int, *, keep: bool = False) -> Pro
 
 
 def _no_child(thread: Thread, options: int) -> int | None:
+    """Handle a wait without an ended child: fail with ECHILD, return 0 for WNOHANG, or block."""
     node, process = node_of(thread), thread.process
     if not any(one.parent is process for one in node.processes):
         process.childless = not process.children
@@ -204,13 +210,13 @@ _JAVA_IDLES = {
     b"VM Thread", b"VM Periodic Tas", b"Monitor Deflati", b"C1 CompilerThre", b"C2 CompilerThre",
     b"Sweeper thread", b"Common-Cleaner",
 }  # fmt: skip
-"""Threads of Java's own, as the kernel shows their names."""
+"""The names of the JVM's own background threads, as the kernel truncates them."""
 
 
 def _idles(thread: Thread, operation: int, duration: int) -> bool:
-    """Does a runtime look now and then whether there is work?
+    """Return whether a timed futex wait is only the idle polling of the Go or Java runtime.
 
-    It is woken when there is, so this is no timeout of the program; as an event it would come again for ever.
+    Such a thread is woken when there is work, and as an event its timeout would repeat forever.
     """
     if operation & 127 == _WAIT:
         return duration == _GO_IDLES
@@ -223,6 +229,7 @@ def _idles(thread: Thread, operation: int, duration: int) -> bool:
 def futex(
     thread: Thread, at: int, operation: int, value: int, timeout: int, other: int, third: int
 ) -> int | None:
+    """Answer `futex`: wait, wake, requeue and wake-op."""
     what, value = operation & 127, value & _ALL
     process, node = thread.process, node_of(thread)
     if what in (_WAIT, _WAIT_BITSET):
@@ -255,6 +262,7 @@ def futex(
 def _wait(
     thread: Thread, operation: int, at: int, value: int, timeout: int, bits: int
 ) -> int | None:
+    """Queue a thread on a futex if the word still has the expected value; return None while it waits."""
     if thread.futex is not None:  # asked again although nobody woke it
         return None
     node, process = node_of(thread), thread.process
@@ -279,7 +287,7 @@ def _wait(
 def _wake_op(
     thread: Thread, keys: tuple[FutexKey, FutexKey], first: int, second: int, other: int, coded: int
 ) -> int:
-    """Change the other word, wake at the first, and at the other if its old value compares."""
+    """Carry out FUTEX_WAKE_OP: modify the second word, wake the first futex, and conditionally the second."""
     process, node = thread.process, node_of(thread)
     how, test = coded >> 28 & 7, coded >> 24 & 15
     operand, against = (coded >> 12 & 0xFFF), coded & 0xFFF

@@ -1,7 +1,7 @@
-"""Reading and writing what is not a file: sockets, pipes, counters, timers, and the standard output.
+"""Answer reads and writes on simulated descriptors: sockets, pipes, counters, timers and output.
 
-All the ways to read and write are one way with another list of buffers, so each call
-names its buffers and the rest is said once.
+The variants of each call differ only in how they describe their buffers, so they share one
+implementation.
 """
 
 from __future__ import annotations
@@ -54,11 +54,12 @@ _READ = *_WRITTEN, FileWatch
 
 
 def _vector(process: Process, at: int, count: int) -> Buffers:
+    """Read an array of `struct iovec` from a process as (address, size) pairs."""
     return [*struct.iter_unpack("<QQ", process.read(at, 16 * count))]
 
 
 def _fill(process: Process, buffers: Buffers, data: bytes, skipped: int = 0) -> int:
-    """Put bytes into buffers, behind what was put there before; how many."""
+    """Copy data into a process's buffers after their first `skipped` bytes; return the number copied."""
     done = 0
     for at, size in buffers:
         if done >= len(data):
@@ -72,7 +73,9 @@ def _fill(process: Process, buffers: Buffers, data: bytes, skipped: int = 0) -> 
 
 
 def _waits(thread: Thread, opened: OpenFileDescription, name: str) -> int | None:
-    """Wait until what is behind a descriptor changes, or as long as a socket does: then it is an error."""
+    """Make a thread wait for a descriptor; return EAGAIN or a partial count once its socket timeout
+    expires.
+    """
     patience = opened.patience[name == "write"] if isinstance(opened, Socket) else 0
     if patience:
         if thread.expired:
@@ -87,7 +90,7 @@ def _waits(thread: Thread, opened: OpenFileDescription, name: str) -> int | None
 def _receive_from(
     thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
 ) -> tuple[int | None, Received | None]:
-    """`receive` from a stream, or a Unix socket."""
+    """Read from a TCP socket, pipe or Unix socket into buffers; see `receive`."""
     thing, process, peek = opened.thing, thread.process, flags & _PEEK != 0
     wired = isinstance(thing, NodeSocket)
     local = not wired and isinstance(thing, NodeUnix)
@@ -123,7 +126,7 @@ def _receive_from(
 
 
 def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
-    """What `receive` does to a connection, where a thread has fetched so many bytes by itself."""
+    """Consume `size` bytes from a connection that a thread has already read from the shared page."""
     end = opened.thing
     if end.serving:
         end.host.serving = end.serving
@@ -132,7 +135,7 @@ def has_read(thread: Thread, opened: OpenFileDescription, size: int) -> None:
 
 
 def has_written(thread: Thread, opened: OpenFileDescription, data: bytes) -> None:
-    """What `send` does to a connection that takes all, where a thread has not asked."""
+    """Send data that a thread has buffered in the shared page; the connection must have room for all."""
     end = opened.thing
     done = end.send(data)
     assert done == len(data)
@@ -143,7 +146,7 @@ def has_written(thread: Thread, opened: OpenFileDescription, data: bytes) -> Non
 def receive(  # noqa: PLR0912 - one kind of thing after another
     thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
 ) -> tuple[int | None, Any]:
-    """(what the call gives, who sent it)."""
+    """Read from any simulated descriptor; return (the call's result or None to wait, the sender)."""
     thing, process = opened.thing, thread.process
     if flags & _ERRORS:  # of which there are none
         return -errno.EAGAIN, None
@@ -189,7 +192,7 @@ def receive(  # noqa: PLR0912 - one kind of thing after another
 def send(
     thread: Thread, opened: OpenFileDescription, data: bytes, flags: int, to: Any = None
 ) -> int | None:
-    """What the call gives."""
+    """Write to any simulated descriptor; return the call's result, or None if it must wait."""
     thing = opened.thing
     if flags & _URGENT:
         return refuse(thread, "urgent data (MSG_OOB)", errno.EOPNOTSUPP)
@@ -217,9 +220,9 @@ def send(
 def _send_to(
     thread: Thread, opened: OpenFileDescription, data: bytes, flags: int, to: Any, sent: list[Any]
 ) -> int | None:
-    """`send` to a stream, or a Unix socket.  A write that waits goes on until all is taken.
+    """Write to a TCP socket, pipe or Unix socket; a blocking write continues until all is taken.
 
-    sent: descriptors for whoever reads the first byte.
+    `sent` holds descriptors to pass with the first byte.
     """
     thing, process, parcel = opened.thing, thread.process, None
     wired = isinstance(thing, NodeSocket)
@@ -259,18 +262,22 @@ def _send_to(
 
 
 def _opened(thread: Thread, fd: int) -> OpenFileDescription | None:
+    """Return the open file behind a simulated descriptor, or None for a real one."""
     return thread.process.files.get(fd & 0xFFFFFFFF)
 
 
 def read(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
+    """Answer `read`."""
     return _read(thread, fd, [(at, size)])
 
 
 def readv(thread: Thread, fd: int, at: int, count: int, *_: int) -> int | None:
+    """Answer `readv`."""
     return _read(thread, fd, _vector(thread.process, at, count))
 
 
 def _read(thread: Thread, fd: int, buffers: Buffers) -> int | None:
+    """Read from a simulated descriptor into buffers, or pass a real one to the kernel."""
     opened = _opened(thread, fd)
     if opened is None:
         return -errno.EBADF if thread.process.is_closed(number(fd)) else PASS
@@ -280,14 +287,17 @@ def _read(thread: Thread, fd: int, buffers: Buffers) -> int | None:
 
 
 def write(thread: Thread, fd: int, at: int, size: int, *_: int) -> int | None:
+    """Answer `write`."""
     return _write(thread, fd, [(at, size)])
 
 
 def writev(thread: Thread, fd: int, at: int, count: int, *_: int) -> int | None:
+    """Answer `writev`."""
     return _write(thread, fd, _vector(thread.process, at, count))
 
 
 def _write(thread: Thread, fd: int, buffers: Buffers) -> int | None:
+    """Write buffers to a simulated descriptor, or pass a real one to the kernel."""
     opened, process = _opened(thread, fd), thread.process
     if opened is None:
         return PASS
@@ -299,6 +309,7 @@ def _write(thread: Thread, fd: int, buffers: Buffers) -> int | None:
 def recvfrom(
     thread: Thread, fd: int, at: int, size: int, flags: int, name: int, name_size: int
 ) -> int | None:
+    """Answer `recvfrom`."""
     opened = _opened(thread, fd)
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
@@ -309,7 +320,7 @@ def recvfrom(
 
 
 def _named(sender: Any) -> Any:
-    """Who sent something, as an address; None for nobody with a name."""
+    """Return a sender's address for `recvfrom`, or None for an unnamed Unix socket."""
     if isinstance(sender, Received):
         return ("", sender.src.local) if sender.src is not None and sender.src.local else None
     return sender
@@ -318,6 +329,7 @@ def _named(sender: Any) -> Any:
 def sendto(
     thread: Thread, fd: int, at: int, size: int, flags: int, name: int, name_size: int
 ) -> int | None:
+    """Answer `sendto`."""
     opened, process = _opened(thread, fd), thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
@@ -326,6 +338,7 @@ def sendto(
 
 
 def recvmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None:
+    """Answer `recvmsg`, including passed descriptors and credentials."""
     opened, process = _opened(thread, fd), thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
@@ -357,6 +370,7 @@ def recvmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None
 
 
 def sendmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None:
+    """Answer `sendmsg`, including passed descriptors."""
     opened, process = _opened(thread, fd), thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
@@ -373,15 +387,17 @@ def sendmsg(thread: Thread, fd: int, at: int, flags: int, *_: int) -> int | None
 
 
 def recvmmsg(thread: Thread, fd: int, at: int, count: int, flags: int, *_: int) -> int | None:
+    """Answer `recvmmsg`."""
     return _many(thread, recvmsg, fd, at, count, flags)
 
 
 def sendmmsg(thread: Thread, fd: int, at: int, count: int, flags: int, *_: int) -> int | None:
+    """Answer `sendmmsg`."""
     return _many(thread, sendmsg, fd, at, count, flags)
 
 
 def _many(thread: Thread, one: Any, fd: int, at: int, count: int, flags: int) -> int | None:
-    """One after another, until one of them fails or would wait."""
+    """Apply the handler `one` to each message of an array, until one fails or would block."""
     for done in range(number(count)):
         result = one(thread, fd, at + done * _MESSAGE, flags | (_DONT_WAIT if done else 0))
         if result is None or result < 0:
@@ -392,7 +408,7 @@ def _many(thread: Thread, one: Any, fd: int, at: int, count: int, flags: int) ->
 
 
 def sendfile(thread: Thread, out: int, source: int, offset: int, size: int, *_: int) -> int | None:
-    """From a file to a descriptor of ours; programs read and write instead where it is another way."""
+    """Answer `sendfile` from a real file to a simulated descriptor; other mixes fail with EINVAL."""
     to, process, machine = _opened(thread, out), thread.process, thread.machine
     if to is None and _opened(thread, source) is None:
         return PASS
@@ -422,7 +438,7 @@ def sendfile(thread: Thread, out: int, source: int, offset: int, size: int, *_: 
 def splice(
     thread: Thread, source: int, source_at: int, out: int, out_at: int, size: int, flags: int
 ) -> int | None:
-    """Between two descriptors, one of them ours; what is read is gone once it is written."""
+    """Answer `splice` where at least one descriptor is simulated; data is consumed only once written."""
     reads, writes = _opened(thread, source), _opened(thread, out)
     if reads is None and writes is None:
         return PASS
@@ -451,7 +467,7 @@ def splice(
 
 
 def _to_file(thread: Thread, data: bytes, out: int, offset: int) -> int:
-    """Write to a file, at a place or where it is."""
+    """Write data to a process's real file, at the offset stored at `offset` or else at its position."""
     process, machine = thread.process, thread.machine
     if offset:
         at = int.from_bytes(process.read(offset, 8), "little", signed=True)

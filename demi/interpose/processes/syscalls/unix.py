@@ -1,10 +1,8 @@
-"""Unix sockets of processes, and their files.
+"""Connect the simulated Unix sockets of processes to their socket files.
 
-A socket file without anybody behind it can be made by `mknod`, so the kernel keeps the names
-of sockets with everything that files have (rights, links, renames), and which socket is behind one is told by
-its inode.
-
-Source: unix(7).  Not here: what the sockets do (`demi/machine/unix.py`).
+A socket file is created with `mknod`, so the kernel handles its permissions, links and renames, and the
+inode identifies the simulated socket behind it. `demi/machine/unix.py` implements the sockets. Source:
+unix(7).
 """
 
 from __future__ import annotations
@@ -33,9 +31,11 @@ _ENDLESS = 1 << 62
 
 
 class NodeUnix(UnixSocket):
-    """One that processes wait for.  owner: what its peer is told of its process (SO_PEERCRED).
+    """A simulated Unix socket that wakes the threads waiting for it.
 
-    tells: whoever reads from it is told who has written (SO_PASSCRED).
+    Attributes:
+        owner: The credentials that its peer sees (SO_PEERCRED).
+        tells: Whether reads from it include the sender's credentials (SO_PASSCRED).
     """
 
     __slots__ = ("host", "owner", "tells", "watch")
@@ -61,7 +61,7 @@ class NodeUnix(UnixSocket):
 
 
 def bind(thread: Thread, thing: NodeUnix, name: str) -> int:
-    """Give a socket a name: a file, one without a file, or, for an empty one, any."""
+    """Bind a Unix socket to a path or an abstract name; an empty name is chosen automatically."""
     if name and not name.startswith("\0"):
         made = make(thread, name)
         return thing.bind(made) if isinstance(made, str) else made
@@ -69,7 +69,7 @@ def bind(thread: Thread, thing: NodeUnix, name: str) -> int:
 
 
 def connect(thread: Thread, thing: NodeUnix, name: str) -> int:
-    """Join it to the one that has a name."""
+    """Connect a Unix socket to the socket with this name; return 0 or a negative errno."""
     found = find(thread.process, name)
     if found is None:
         return -errno.ENOENT
@@ -78,25 +78,29 @@ def connect(thread: Thread, thing: NodeUnix, name: str) -> int:
 
 
 class SocketFile(str):
-    """What stands for a path among the names of Unix sockets: its file.  path: as the program gave it."""
+    """The key of a Unix socket that is bound to a file: its device and inode.
+
+    Attributes:
+        path: The path as the program gave it.
+    """
 
     __slots__ = ("path",)
     path: str
 
 
 def owner_of(process: Process) -> bytes:
-    """Its number, user and group, as a `struct ucred`."""
+    """Return a process's virtual id, user and group as a `struct ucred`."""
     found = os.stat(f"/proc/{process.pid}")
     return struct.pack("<3I", process.number, found.st_uid, found.st_gid)
 
 
 def path_of(name: str) -> str:
-    """The path, or a name without a file, that a program bound a socket to."""
+    """Return the path or abstract name that a program bound a socket to."""
     return name.path if isinstance(name, SocketFile) else name
 
 
 def find(process: Process, name: str) -> Any:
-    """What a name of a Unix socket stands for; None without such a file."""
+    """Return the key for a Unix socket's name, or None if no such file exists."""
     if not name or name.startswith("\0") or isinstance(name, SocketFile):
         return name
     with suppress(OSError), opened_path(process, name) as opened:
@@ -111,7 +115,7 @@ def find(process: Process, name: str) -> Any:
 
 @contextmanager
 def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
-    """The file that a process finds, which may have other mounts, as a descriptor of this one."""
+    """Yield a descriptor of this process for a path as another process resolves it, with its mounts."""
     if not path.startswith("/"):
         path = f"{os.readlink(f'/proc/{process.pid}/cwd')}/{path}"
     path = _physical(process, path, Access.READ, follow=not flags & os.O_NOFOLLOW)
@@ -145,7 +149,7 @@ def _physical(process: Process, path: str, access: Access, *, follow: bool) -> s
 
 
 def make(thread: Thread, path: str) -> SocketFile | int:
-    """The file of a socket that is bound to a path, or an error."""
+    """Create the socket file for a `bind`, and return its key or a negative errno."""
     process = thread.process
     physical = _physical(process, path, Access.CREATE, follow=False)
     with thread.holding(os.fsencode(physical) + b"\0") as at:
