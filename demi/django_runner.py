@@ -22,6 +22,7 @@ _DEFAULT_RUNNER = "django.test.runner.DiscoverRunner"
 
 
 def _configured_runner() -> Any:
+    """Return the test runner class that the Django project's settings name."""
     name = import_module("django.conf").settings.TEST_RUNNER
     module, _, attribute = (
         _DEFAULT_RUNNER if name.startswith(f"{__name__}.") else name
@@ -30,6 +31,8 @@ def _configured_runner() -> Any:
 
 
 class RaceRunner(_configured_runner()):  # type: ignore[misc]
+    """A Django test runner that races the requests of passing tests, on top of the project's runner."""
+
     @classmethod
     def add_arguments(cls, parser: ArgumentParser) -> None:
         super().add_arguments(parser)
@@ -66,6 +69,7 @@ class RaceRunner(_configured_runner()):  # type: ignore[misc]
         real_run = unittest.TestCase.run
 
         def run(case: unittest.TestCase, result: Any = None) -> Any:
+            """Run one test case while recording its requests."""
             session.recorder.begin_test(case.id())
             try:
                 return real_run(case, result)

@@ -127,6 +127,7 @@ def test(
     }
 
     def decorate(function: Callable[..., Any]) -> Callable[..., None]:
+        """Wrap a test function so that it runs a search, also inside Hypothesis's wrapper."""
         hypothesis = getattr(function, "hypothesis", None)
         if (
             hypothesis is not None
@@ -136,6 +137,7 @@ def test(
 
         @functools.wraps(function)
         def search(*args: Any, **kwargs: Any) -> None:
+            """Call the test function for its invariants, and search the target with them."""
             from demi.testing import HuntRequest
 
             invariants = function(*args, **kwargs)
@@ -157,6 +159,7 @@ vars(test)["__test__"] = False  # `from demi import test` in a test file is no t
 
 
 def _options(config: pytest.Config) -> PytestOptions:
+    """Collect demi's command-line options from pytest's configuration."""
     from demi.testing import PytestOptions
 
     given = {
@@ -174,6 +177,7 @@ def _options(config: pytest.Config) -> PytestOptions:
 
 
 def _fail(item: pytest.Item, failed: FailedTest) -> None:
+    """Fail a test with a violation's message, keeping the trace's picture for the report."""
     item.stash[_FAILED] = failed.picture
     pytest.fail(failed.message, pytrace=False)
 
@@ -232,6 +236,7 @@ def demi_world(request: pytest.FixtureRequest) -> Iterator[Callable[..., HandDri
     made: list[HandDriven] = []
 
     def drive(target: str | Target, *, seed: int = 0, bug: str = "", **named: Any) -> HandDriven:
+        """Start a run of a target that the test drives by hand."""
         from demi.testing import drive
 
         several = named.get("settings")

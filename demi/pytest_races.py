@@ -40,16 +40,19 @@ class RacePlugin:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self) -> None:
+        """Start the race scheduler before the first test runs."""
         self._session.start_scheduler()
 
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, Any, Any]:
+        """Start recording the requests of a test."""
         file = os.path.relpath(item.path, self._config.invocation_params.dir)
         self.recorder.begin_test(f"{file}::{str(item.nodeid).partition('::')[2]}")
         return (yield)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any, Any]:
+        """Stop recording a test once its call phase has a result."""
         report = yield
         if call.when == "call":
             self.recorder.end_test(report.passed)
@@ -57,10 +60,14 @@ class RacePlugin:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
+        """Merge the report of a finished pytest-xdist worker."""
         if data := getattr(node, "workeroutput", {}).get(PLUGIN_NAME):
             self._report.add(msgspec.msgpack.decode(data, type=SceneReport))
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        """Finish racing, then pass the report to the xdist controller or prepare the summary and
+        exit code.
+        """
         self._report.add(self._session.finish())
         if hasattr(self._config, "workeroutput"):
             self._config.workeroutput[PLUGIN_NAME] = msgspec.msgpack.encode(self._report)
@@ -76,6 +83,7 @@ class RacePlugin:
                 session.exitstatus = exit_code
 
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        """Print the summary of the races."""
         if self._lines:
             terminalreporter.section("demi: races")
             for line in self._lines:

@@ -146,6 +146,7 @@ class _GrowingFile:
         self._offset = 0
 
     def read_new_lines(self) -> bytes:
+        """Return the complete lines that were appended since the last call."""
         # During a run, the functions of `os` are those of a simulated machine; `posix` is real.
         unread = posix.fstat(self.descriptor).st_size - self._offset
         data = posix.pread(self.descriptor, unread, self._offset)
@@ -179,11 +180,15 @@ class BlockedLog:
         os.register_at_fork(after_in_child=self._record_stacks)
 
     def _record_stacks(self) -> None:
+        """Make the blocked-connection signal dump the thread's stack, even from inside compiled code."""
         # The file of the parent stays open: a fork may have closed it and reused its number.
         self._stacks = _GrowingFile("demi-stacks")
         faulthandler.register(SIGNAL, self._stacks.descriptor, all_threads=False, chain=True)
 
     def _read_entries(self, number: int, frame: FrameType | None) -> None:
+        """Handle the signal: pass this process's new blocked connections, with their stacks, to the
+        listeners.
+        """
         assert self._stacks is not None
         entries = map(json.loads, self._entries.read_new_lines().splitlines())
         own = [BlockedConnection(*address) for pid, *address in entries if pid == posix.getpid()]

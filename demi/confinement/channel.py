@@ -87,6 +87,7 @@ class Channel:
 
 
 def _answer(request: bytes) -> bytes:
+    """Call the pickled function of a request, and return the pickled (error, result)."""
     try:
         function, args, kwargs = pickle.loads(request)
         return pickle.dumps((None, function(*args, **kwargs)))
@@ -106,6 +107,7 @@ def _store(descriptor: int, data: bytes) -> None:
 
 
 def _fetch(descriptor: int) -> bytes:
+    """Read a length-prefixed message that `_store` wrote."""
     (size,) = struct.unpack("Q", posix.pread(descriptor, 8, 0))
     return posix.pread(descriptor, size, 8)
 
@@ -134,6 +136,8 @@ def call_outside(
 
 
 class _Closeable(Protocol):
+    """An object with a `close` method."""
+
     def close(self) -> None: ...
 
 
@@ -164,15 +168,18 @@ class OutsideObject(Generic[Resource]):
 
 
 def _make_resource(make: Callable[..., object], args: tuple[object, ...]) -> int:
+    """In the supervisor, create an object and return its handle."""
     handle = next(_handles)
     _resources[handle] = make(*args)
     return handle
 
 
 def _apply_to_resource(handle: int, function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+    """In the supervisor, call a function with the object behind a handle as its first argument."""
     return function(_resources[handle], *args, **kwargs)
 
 
 def _close_resource(handle: int) -> None:
+    """In the supervisor, close and forget the object behind a handle."""
     if handle in _resources:
         _resources.pop(handle).close()

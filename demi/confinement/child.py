@@ -58,6 +58,7 @@ def available_enforcement() -> Enforcement:
 
 
 def _enforcement(abi: int, supervised: bool) -> Enforcement:
+    """Describe what can be enforced with a given Landlock version, with or without a supervisor."""
     signals = abi >= landlock.ABI_SIGNALS or supervised
     reason = ""
     if not abi:
@@ -213,6 +214,7 @@ def _restrict(policy: Policy, writable: list[str], handover: int) -> int:
             _restrict_writes(abi, writable)
 
     def rules(supervised: bool, connections: bool) -> list[seccomp.Rule]:
+        """Return the seccomp rules for the policy, with or without a supervisor and connection limits."""
         found: list[seccomp.Rule] = []
         if connections:
             found += seccomp.connection_rules(supervised=supervised, handover=handover)
@@ -242,6 +244,7 @@ def _restrict(policy: Policy, writable: list[str], handover: int) -> int:
 
 
 def _restrict_writes(abi: int, writable: Sequence[str]) -> None:
+    """Use Landlock to forbid writes outside the given folders, devices and standard streams."""
     with contextlib.closing(landlock.Ruleset(abi)) as ruleset:
         ruleset.allow([*writable, *landlock.DEVICES, *_TERMINALS])
         for stream in (1, 2):  # programs open their output again as /dev/stdout
@@ -259,12 +262,14 @@ def _cache_bytecode_outside() -> None:
     """Have the supervisor write `__pycache__`; compiling a framework anew for each command takes seconds."""
 
     def set_data(loader: SourceFileLoader, path: str, data: bytes, *, _mode: int = 0o666) -> None:
+        """Have the supervisor write a bytecode file, in place of `SourceFileLoader.set_data`."""
         channel.call_outside(_write_bytecode, path, bytes(data), _mode)
 
     SourceFileLoader.set_data = set_data  # type: ignore[method-assign,assignment]
 
 
 def _write_bytecode(path: str, data: bytes, mode: int) -> None:
+    """In the supervisor, write a `.pyc` file for the confined child; other files are refused."""
     if path.endswith(".pyc"):
         _REAL_SET_DATA(SourceFileLoader("", path), path, data, _mode=mode)
 
@@ -276,6 +281,7 @@ def end_child(message: bytes) -> NoReturn:
 
 
 def _end_child(message: bytes) -> None:
+    """In the supervisor, store a last message and kill the confined child."""
     assert Supervisor.current is not None
     Supervisor.current.end_child(message)
 
@@ -298,9 +304,11 @@ def allow_endpoint(endpoint: Endpoint) -> None:
 
 
 def _look_up(name: str, args: Any, kwargs: Any) -> Any:
+    """In the supervisor, resolve a host name for the confined child."""
     return socket.getaddrinfo(name, *args, **kwargs)
 
 
 def _allow_endpoint(endpoint: Endpoint) -> None:
+    """In the supervisor, allow the confined child to connect to one more endpoint."""
     assert Supervisor.current is not None
     Supervisor.current.referee.allow_endpoint(endpoint)

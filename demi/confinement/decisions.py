@@ -117,6 +117,9 @@ class Referee:
             return Decision(errno.EACCES, BlockedConnection() if call.name == "connect" else None)
 
     def _note_server(self, call: Call) -> Decision:
+        """Allow a `bind` or `listen`, and remember the socket as one of the confined processes' own
+        servers.
+        """
         descriptor = f"/proc/{call.thread}/fd/{call.signed(0)}"
         with contextlib.suppress(OSError):
             if _protocol(descriptor) != "NETLINK":
@@ -124,6 +127,7 @@ class Referee:
         return ALLOW
 
     def _decide_change(self, call: Call) -> Decision:
+        """Allow a change of a file's metadata only inside the writable folders."""
         folder_index, path_index = METADATA_CALLS[call.name]
         folder = _AT_FDCWD if folder_index is None else call.signed(folder_index)
         path = ""
@@ -137,6 +141,7 @@ class Referee:
         return Decision(errno.EPERM if os.path.lexists(target) else errno.ENOENT)
 
     def _decide_signal(self, call: Call) -> Decision:
+        """Allow a signal only if its target is one of the confined processes."""
         target = call.signed(0)
         if call.name == "kill" and not call.signed(1):
             return ALLOW  # Signal 0 only asks whether the process exists.
@@ -146,6 +151,7 @@ class Referee:
         return ALLOW if self._is_confined(abs(target)) else Decision(errno.EPERM)
 
     def _is_confined(self, pid: int) -> bool:
+        """Return whether a process or thread is the confined root or one of its descendants."""
         try:
             pid = process_of(pid)
             while pid > 1 and pid != self._root:
@@ -155,6 +161,9 @@ class Referee:
         return pid == self._root
 
     def _decide_network(self, call: Call) -> Decision:
+        """Allow a connection or datagram only to permitted endpoints and the confined processes'
+        own servers.
+        """
         descriptor = f"/proc/{call.thread}/fd/{call.signed(0)}"
         if call.name != "connect" and os.readlink(descriptor) in self._name_lookups:
             return Decision(errno.EACCES, BlockedConnection(_queried_name(call)))
@@ -205,11 +214,13 @@ def parent_of(pid: int) -> int:
 
 
 def _status_field(pid: int, name: str) -> int:
+    """Return a numeric field of `/proc/PID/status`."""
     status = Path(f"/proc/{pid}/status").read_bytes()
     return int(status.partition(f"\n{name}:".encode())[2].split()[0])
 
 
 def _protocol(descriptor: str) -> str:
+    """Return the protocol name of the socket at a `/proc/PID/fd` path, such as `TCP` or `NETLINK`."""
     return os.getxattr(descriptor, "system.sockprotoname").rstrip(b"\0").decode()
 
 
@@ -233,6 +244,7 @@ def _addresses(call: Call) -> Iterator[bytes]:
 
 
 def _parse_address(call: Call, family: int, raw: bytes) -> Endpoint:
+    """Decode a `sockaddr` into a (host, port) pair or the path of a Unix socket."""
     if family == socket.AF_UNIX:
         if raw[2:3] == b"\0":
             return "@" + os.fsdecode(raw[3:].rstrip(b"\0"))
@@ -242,6 +254,7 @@ def _parse_address(call: Call, family: int, raw: bytes) -> Endpoint:
 
 
 def _plain_host(host: str) -> str:
+    """Normalize an IP address, turning an IPv4-mapped IPv6 address into plain IPv4."""
     address = ipaddress.ip_address(host)
     return str(getattr(address, "ipv4_mapped", None) or address)
 

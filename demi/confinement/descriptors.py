@@ -87,6 +87,7 @@ def _is_protected(path: str, writable: Sequence[str]) -> bool:
 
 
 def _replace(descriptor: int, substitute: int) -> None:
+    """Make a descriptor refer to `substitute`, keeping its close-on-exec flag."""
     # The number stays in use: its owner would otherwise write to whatever is opened next.
     os.dup2(substitute, descriptor, inheritable=os.get_inheritable(descriptor))
 

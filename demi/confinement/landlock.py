@@ -65,6 +65,7 @@ class Ruleset:
         self._add(SHARED_MEMORY, _WRITE_FILE | _MAKE_FILE | _REMOVE_FILE | _TRUNCATE)
 
     def _add(self, path: str, rights: int) -> None:
+        """Add a Landlock rule that grants `rights` on a path, unless the path does not exist."""
         try:
             descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
         except OSError:

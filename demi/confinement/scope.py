@@ -99,6 +99,8 @@ class ChildTraceback(Exception):
 
 
 class _State(threading.local):
+    """The `@confinable` call that each thread is currently in."""
+
     call: _Call | None = None
 
 
@@ -275,6 +277,7 @@ def restart_if_database(connection: BlockedConnection) -> None:
 
 
 def _on_blocked(connection: BlockedConnection) -> None:
+    """Restart beside demi's own database if a blocked connection was meant for one, and otherwise note it."""
     restart_if_database(connection)
     if _process.has_application:
         _process.blocked[connection.describe()] = None
@@ -339,6 +342,7 @@ def _continue_in_child(policy: Policy) -> Restart | None:
 
 
 def _end_child(message: object) -> NoReturn:
+    """Send a pickled message to the parent and end the confined child."""
     from demi.confinement import child
 
     child.flush_streams()
@@ -354,6 +358,7 @@ def _serve_caller() -> None:
             setattr(sys, name, _CallerStream(name))
 
     def record(message: Any, category: type[Warning], file: str, line: int, *_: object) -> None:
+        """Collect a warning so that the parent can issue it again."""
         _process.warnings.append((str(message), category, file, line))
 
     warnings.showwarning = record  # type: ignore[assignment]
@@ -373,6 +378,7 @@ class _CallerStream(io.TextIOBase):
 
 
 def _write_to_stream(name: str, text: str) -> None:
+    """In the parent, write text to `sys.stdout` or `sys.stderr`."""
     getattr(sys, name).write(text)
 
 
@@ -387,6 +393,7 @@ def called_in_caller(
     key, owner = id(function), os.getpid()
 
     def forward(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+        """Call the callback directly in its own process, and through the supervisor in a child."""
         if os.getpid() == owner:
             return function(*args, **kwargs)
         result: Result = channel.call_outside(_run_callback, key, args, kwargs)
@@ -402,6 +409,7 @@ def called_in_caller(
 
 
 def _run_callback(key: int, args: Sequence[object], kwargs: dict[str, object]) -> Any:
+    """In the parent, call the registered callback with this key."""
     return _callbacks[key](*args, **kwargs)
 
 
@@ -413,6 +421,9 @@ def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, R
 
     @functools.wraps(function)
     def scoped(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+        """Run the function, repeat it in a confined child if it needs one, and return or raise its
+        outcome.
+        """
         if _process.is_owned or _thread.call is not None:
             return function(*args, **kwargs)
         had_application = _process.has_application
@@ -477,6 +488,7 @@ def _attempt(call: _Call, operation: Callable[[], object]) -> _Outcome:
 
 
 def _finish_in_child(outcome: _Outcome) -> NoReturn:
+    """Send a call's outcome to the parent and end the child; an unpicklable error becomes a RuntimeError."""
     error = outcome.error
     text = "".join(traceback.format_exception(error)) if error else ""
     try:
@@ -490,6 +502,8 @@ def _finish_in_child(outcome: _Outcome) -> NoReturn:
 
 
 class _Pickler(pickle.Pickler):
+    """Pickles a child's result, sending objects that the parent already has by reference."""
+
     def __init__(self, file: io.BytesIO, call: _Call | None) -> None:
         super().__init__(file)
         self._shared = call.shared if call else {}

@@ -81,6 +81,7 @@ class Rule:
 
 
 def _fail(code: int) -> int:
+    """Return the seccomp action that fails a call with this errno."""
     return _ERRNO | code
 
 
@@ -119,6 +120,7 @@ def is_installed(probe: int) -> bool:
 
 
 def _common_rules(probe: int) -> Iterator[Rule]:
+    """Yield the rules that every filter has: the probe for `is_installed`, and the ban on io_uring."""
     yield Rule("prctl", _fail(_PROBE_ANSWER), [_Equals(0, _PROBE), _Equals(1, probe)])
     # Operations in an io_uring pass no filter. Libraries fall back to plain calls on ENOSYS.
     for call in _IO_URING_CALLS:
@@ -187,6 +189,7 @@ def file_rules(abi: int, *, supervised: bool) -> Iterator[Rule]:
 
 
 def _instruction(code: int, operand: int, if_true: int = 0, if_false: int = 0) -> bytes:
+    """Encode one BPF instruction."""
     return struct.pack("HBBI", code, if_true, if_false, operand & _WORD)
 
 

@@ -111,12 +111,14 @@ class Shadow:
         return folder in _SHARED_FOLDERS or folder == os.path.dirname(os.path.dirname(self._run))
 
     def _physical(self, virtual: str) -> str:
+        """Return where a resolved virtual path really is: in the run's folder, the shadow, or unchanged."""
         if self._alias and is_inside(virtual, self._alias):
             return self._run + virtual.removeprefix(self._alias)
         is_shadowed = not self._is_exempt(virtual) and self._is_shadowed(virtual)
         return self._root + virtual if is_shadowed else virtual
 
     def _is_shadowed(self, path: str) -> bool:
+        """Return whether a path is served from the shadow instead of the real file system."""
         if path in self._merged:
             return True
         while path != "/" and path not in self._placeholders:
@@ -182,6 +184,10 @@ class Shadow:
             self._merge(os.path.dirname(path))
 
     def _merge(self, folder: str, *, always: bool = False) -> None:
+        """Mirror a real folder's entries as placeholders in the shadow, so that its listing can change.
+
+        Shared temporary folders are skipped, and so are very large ones unless `always` is set.
+        """
         if folder in self._merged or (self._is_shadowed(folder) and not always):
             return
         os.makedirs(self._root + folder, exist_ok=True)
@@ -249,6 +255,7 @@ def is_device(path: str) -> bool:
 
 
 def _read_link(path: str) -> str:
+    """Return the target of a symbolic link, or "" if the path is not one."""
     try:
         return os.readlink(path)
     except OSError:

@@ -88,6 +88,7 @@ class Supervisor:
         os.kill(self._pid, signal.SIGKILL)
 
     def _serve(self, listener: int, signal_echo: int) -> int:
+        """Answer the child's system calls and requests until it ends, and return its wait status."""
         poller = select.poll()
         with contextlib.ExitStack() as stack:
             watched = [listener, signal_echo, self._channel.reader]
@@ -115,6 +116,7 @@ class Supervisor:
                 self._forward_signals()
 
     def _answer_call(self, listener: int) -> None:
+        """Receive one seccomp notification, let the referee decide it, and send the response."""
         buffer = bytearray(_NOTIFICATION.size)
         try:
             fcntl.ioctl(listener, _RECEIVE, buffer)
@@ -147,6 +149,8 @@ class Supervisor:
 
     @contextlib.contextmanager
     def _catching(self, numbers: Sequence[int]) -> Iterator[None]:
+        """Record the given signals inside the context, to be forwarded to the child later."""
+
         def note(number: int, frame: FrameType | None) -> None:
             self._own_signals.setdefault(number, time.monotonic())
 

@@ -94,6 +94,7 @@ Argument = int | bytes | ctypes.Array[ctypes.c_char] | None
 
 @cache
 def _libc() -> ctypes.CDLL:
+    """Return the C library, with the result type of `syscall` declared."""
     library = ctypes.CDLL(None, use_errno=True)
     library.syscall.restype = ctypes.c_long
     return library

@@ -132,6 +132,7 @@ class ResultFile:
         return same and previous.header.parent == trace.header.parent
 
     def _previous_is_as_small(self, trace: Trace) -> bool:
+        """Return whether the trace already in the file is no larger than this one."""
         previous = self.previous
         if previous is None:
             return False
@@ -139,6 +140,7 @@ class ResultFile:
 
 
 def _load_previous(path: Path) -> Trace | None:
+    """Load the trace at `path`, or return None if it is missing or unreadable."""
     if path.is_dir():
         raise TraceError(
             "cannot write: this is a directory", where=str(path), remedy="name a file with -o"
@@ -224,6 +226,7 @@ def minimize_trace(
     with deadline(budget.seconds if file else 0.0) as limit:
 
         def progress(stage: str, size: int, replays: int) -> None:
+            """Report the minimizer's progress, and lift the time limit once verification starts."""
             if stage == VERIFYING:
                 limit.cancel()
             listener(MinimizeProgress(stage, len(trace), size, replays))

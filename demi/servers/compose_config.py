@@ -1,11 +1,11 @@
-"""The services of Compose files, as `docker-compose config` gives them.
+"""Read the services of Compose files, as `docker-compose config` would resolve them.
 
-An override file, `extends` and `include` differ only in what is merged into what, so a
-service is its fields with the place of each, and merging is one function.  Of the fields, only those that
-make a process are read; all others are only named.
+Override files, `extends` and `include` differ only in what is merged into what, so one function merges
+services, keeping each field's location. Only the fields that define a process are read; the others are
+reported as ignored.
 
-Variables come from `.env` alone.  A variable without a value is an error, where Compose takes an empty text
-and warns.  Not here: the target that is made of it (`compose_files.py`).
+Variables come only from `.env`. A variable without a value is an error, whereas Compose warns and uses
+an empty string.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MAIN = split_command("compose.yaml compose.yml docker-compose.yml docker-compose
 OVERRIDES = split_command("""
     compose.override.yml compose.override.yaml docker-compose.override.yml docker-compose.override.yaml
 """)
-"""What Compose reads besides one of the main files, the first that there is."""
+"""The override files that Compose reads besides a main file; the first that exists is used."""
 _TOP = split_command("name version services include networks volumes configs secrets models")
 USED = split_command(
     "build command entrypoint env_file environment extends image profiles working_dir"
@@ -48,22 +48,33 @@ LEFT_OUT = split_command("""
 
 @dataclass(slots=True)
 class ComposeService:
-    """fields: what it says, with folders as they are on this machine.  places: file and line of each."""
+    """One service of a Compose file.
+
+    Attributes:
+        fields: Its fields, with folders resolved to paths on this machine.
+        places: The file and line of each field.
+    """
 
     fields: dict[str, Any] = field(default_factory=dict)
     places: dict[str, str] = field(default_factory=dict)
 
     def wrong(self, what: str, remedy: str, name: str) -> TargetError:
-        """The error at one of its fields."""
+        """Return a TargetError located at the service's field `name`."""
         where = self.places.get(name) or next(iter(self.places.values()), "")
         return TargetError(what, where=where, remedy=remedy)
 
 
 @dataclass(slots=True)
 class Config:
-    """services: those that run.  content, tree: of the main file.  variables: of `.env`.
+    """A resolved Compose configuration.
 
-    left_out: fields of services and of files that make no process.  notes: what else was read, or was not.
+    Attributes:
+        services: The services that would run.
+        content: The parsed main file.
+        tree: Its YAML nodes, for line numbers.
+        variables: The variables of `.env`.
+        left_out: The fields that demi ignores.
+        notes: Remarks on which other files and services were used or skipped.
     """
 
     services: dict[str, ComposeService]
@@ -75,10 +86,13 @@ class Config:
 
 
 def read_config(path: Path, ours: str = "", around: Mapping[str, str] | None = None) -> Config:
-    """The services of a file, with what belongs to it.  Raises TargetError with file and line.
+    """Read a Compose file with its includes, override file and `.env`; raise TargetError with file and
+    line.
 
-    ours: the field of the file that names more about services, which run then whatever their profiles are.
-    around: variables of the file that includes it.
+    Args:
+        ours: The extension field with demi's settings; the services it names run whatever their
+            profiles.
+        around: The variables of the file that includes this one.
     """
     file = path.parent / ".env"
     variables = dict(around or {})
@@ -93,7 +107,9 @@ def read_config(path: Path, ours: str = "", around: Mapping[str, str] | None = N
     _include(found, path, variables)
     for name, service in reader.services(path).items():
         if name in found.services:
-            raise service.wrong(f"the service {name} is in an included file, too", "rename one", "")
+            raise service.wrong(
+                f"the service {name} is also defined in an included file", "rename one", ""
+            )
         found.services[name] = service
     beside = [path.parent / name for name in OVERRIDES if path.name in MAIN]
     override = next((one for one in beside if one.is_file()), None)
@@ -106,7 +122,7 @@ def read_config(path: Path, ours: str = "", around: Mapping[str, str] | None = N
 
 
 def _include(found: Config, path: Path, variables: Mapping[str, str]) -> None:
-    """Add the services of the files that the file names."""
+    """Add the services of the files that a Compose file includes."""
     given = found.content.get("include") or []
     for one in given if isinstance(given, list) else [given]:
         paths = one.get("path", []) if isinstance(one, dict) else one
@@ -120,7 +136,7 @@ def _include(found: Config, path: Path, variables: Mapping[str, str]) -> None:
 
 
 def _choose(found: Config, wanted: Table) -> None:
-    """Leave out the services whose profile nobody asked for."""
+    """Remove the services whose profiles are not active, unless they are in `wanted`."""
     active = set(found.variables.get("COMPOSE_PROFILES", "").split(","))
     idle = [
         name
@@ -133,18 +149,21 @@ def _choose(found: Config, wanted: Table) -> None:
         del found.services[name]
     if idle:
         found.notes.append(
-            f"{', '.join(idle)}: not started, since COMPOSE_PROFILES in .env has no profile of it"
+            f"{','.join(idle)}: not started, because COMPOSE_PROFILES in .env does not enable "
+            "its profile"
         )
 
 
 class _Reader:
+    """Parses Compose files and their services, substituting variables and resolving `extends`."""
+
     def __init__(self, variables: Mapping[str, str]) -> None:
         self._variables = variables
         self._documents: dict[Path, tuple[Table, Any]] = {}
         self.left_out: set[str] = set()
 
     def document(self, path: Path) -> tuple[Table, Any]:
-        """The content of a file and the tree of its nodes."""
+        """Return the parsed content of a Compose file and its YAML node tree, reading it only once."""
         found = self._documents.get(path)
         if found is None:
             where = os.path.relpath(path)
@@ -162,6 +181,7 @@ class _Reader:
         return found
 
     def _know(self, given: Table, known: list[str], path: Path, tree: Any, *fields: str) -> None:
+        """Raise TargetError for a field that is not `known` and not an `x-` extension."""
         for name in given:
             if name not in known and not str(name).startswith("x-"):
                 where = f"{os.path.relpath(path)}:{found_at(tree, (*fields, name))[1]}"
@@ -170,7 +190,7 @@ class _Reader:
                 )
 
     def services(self, path: Path) -> dict[str, ComposeService]:
-        """Those of one file, each with what it extends."""
+        """Return the services of one file, each merged with what it extends."""
         return {
             name: self.service(path, name) for name in self.document(path)[0].get("services") or {}
         }
@@ -178,7 +198,7 @@ class _Reader:
     def service(
         self, path: Path, name: str, below: tuple[tuple[Path, str], ...] = ()
     ) -> ComposeService:
-        """One service.  below: those that extend it."""
+        """Return one service merged with what it extends; `below` lists its extenders, to detect cycles."""
         content, tree = self.document(path)
         given = (content.get("services") or {}).get(name)
         line = found_at(tree, ("services", name))[1]
@@ -205,7 +225,7 @@ class _Reader:
         return merged(self.service(base, str(other.get("service")), (*below, (path, name))), own)
 
     def _read(self, own: ComposeService, name: str, value: Any, folder: Path) -> Any:
-        """A field in the one form that it has from here on."""
+        """Normalize the value of a service's field, substituting variables and resolving paths."""
         if isinstance(value, Tagged):
             return Tagged(value.tag, self._read(own, name, value.value, folder))
         try:
@@ -238,7 +258,7 @@ class _Reader:
 
 
 def merged(base: ComposeService, over: ComposeService) -> ComposeService:
-    """What `over` says counts more: tables and lists of files are joined, all else is replaced."""
+    """Merge `over` into `base`: mappings and `env_file` lists are combined, and other fields replaced."""
     fields = dict(base.fields)
     for name, value in over.fields.items():
         old = fields.get(name)
@@ -254,9 +274,9 @@ def merged(base: ComposeService, over: ComposeService) -> ComposeService:
 
 
 def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dict[str, str]:
-    """What its program finds: the variables of its files, then its own.
+    """Return a service's environment: its `env_file` variables, overridden by its `environment`.
 
-    A name without a value stands for the variable of `.env`, and hides that of a file.
+    A name without a value takes the value from `.env`, or is removed if that has none.
     """
     found: dict[str, str] = {}
     for path, needed, where in service.fields.get("env_file") or ():
@@ -278,11 +298,12 @@ def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dic
 
 
 def _is_needed(file: Any) -> bool:
+    """Return whether an `env_file` entry is required."""
     return isinstance(file, str) or file.get("required", True) is not False
 
 
 def _pairs(given: Any) -> Iterator[tuple[str, str | None]]:
-    """Both forms of an environment: a table, and a list of NAME=VALUE."""
+    """Yield the (name, value) pairs of an environment given as a mapping or as a list of NAME=VALUE."""
     if isinstance(given, dict):
         yield from ((str(name), _said(value)) for name, value in given.items())
         return
@@ -292,7 +313,7 @@ def _pairs(given: Any) -> Iterator[tuple[str, str | None]]:
 
 
 def _said(value: Any) -> str | None:
-    """A value of YAML as Compose writes it into an environment."""
+    """Format a YAML value as Compose writes it into an environment variable."""
     if value is None or isinstance(value, str):
         return value
     if isinstance(value, bool):
@@ -310,7 +331,7 @@ def _said(value: Any) -> str | None:
 
 
 def _in_texts(value: Any, variables: Mapping[str, str]) -> Any:
-    """With the values of variables in each text; one without a value is refused."""
+    """Substitute variables in every string of a value; raise VariableError for one without a value."""
     if isinstance(value, dict):
         return {name: _in_texts(one, variables) for name, one in value.items()}
     if isinstance(value, list):
@@ -319,7 +340,7 @@ def _in_texts(value: Any, variables: Mapping[str, str]) -> Any:
 
 
 def found_at(tree: Any, fields: tuple[str, ...]) -> tuple[int, int]:
-    """(how many of the fields are found, the line of the last of them)."""
+    """Follow a path of keys in a YAML node tree; return (how many were found, the line of the last)."""
     line = 1
     for depth, name in enumerate(fields):
         pairs = tree.value if tree is not None and isinstance(tree.value, list) else []

@@ -176,6 +176,7 @@ def initialize_postgres(program: str, folder: Path, data: Data) -> None:
 
 
 def _write_schema_file(folder: Path, data: Data, first: str = "") -> Path:
+    """Write the SQL that creates the database and its schema to `schema.sql`, and return its path."""
     database = f"create database {data.database}; use {data.database}"
     file = folder / "schema.sql"
     file.write_text(_one_statement_per_line(first, database, data.schema), "utf-8")

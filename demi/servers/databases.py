@@ -63,6 +63,7 @@ def _parse_host(text: str) -> str:
 
 
 def _parse_port(text: str) -> int:
+    """Parse a port number, or return 0 if the text is not one."""
     return int(text) if text.isdigit() else 0
 
 
@@ -190,6 +191,7 @@ MYSQL = DatabaseKind(
 
 
 def _redis_like(name: str) -> DatabaseKind:
+    """Describe a server with Redis's command line and protocol, such as Redis or Valkey."""
     return DatabaseKind(
         name=name,
         program=f"{name}-server",

@@ -1,10 +1,7 @@
-"""Variables as Docker Compose has them: files of NAME=VALUE, and `${NAME:-default}` in texts.
+"""Parse `.env` files and substitute `${NAME:-default}` as Docker Compose does.
 
-The rules are those of Compose's own parsers, as `docker-compose config` shows them; they differ from those of
-shells and of other readers of `.env`: a comment begins at a blank and `#`, quotes count only where a value
-begins, and only double quotes know escapes.
-
-Not here: where the files are, and which fields of a service have variables (`compose_files.py`).
+The rules differ from those of shells and other `.env` readers: a comment begins at a space followed by
+`#`, quotes count only at the start of a value, and only double quotes allow escapes.
 """
 
 from __future__ import annotations
@@ -24,15 +21,15 @@ _BRACED = re.compile(r"([A-Za-z_]\w*)(:?[-?+]|(?=\}))", re.ASCII)
 
 
 class VariableError(ValueError):
-    """A variable has no value where it needs one, or a text is none with variables."""
+    """A required variable has no value, or a substitution is malformed."""
 
 
 def read_variables(
     text: str, where: str, kind: type[DemiError], known: Mapping[str, str]
 ) -> dict[str, str]:
-    """The variables of a file.  known: those of others, which its values may name.
+    """Parse the text of a `.env` file, whose values may refer to the `known` variables.
 
-    Raises `kind` with the line of what is wrong.
+    Raises the error class `kind` with the line of a mistake.
     """
     found: dict[str, str] = {}
     at = _end(_BLANK, text, 0)
@@ -57,12 +54,13 @@ def read_variables(
 
 
 def _end(pattern: re.Pattern[str], text: str, at: int) -> int:
+    """Return the end of a pattern's match at offset `at`, or `at` if it does not match."""
     match = pattern.match(text, at)
     return match.end() if match else at
 
 
 def _value(text: str, at: int, known: Mapping[str, str]) -> tuple[str, int]:
-    """The value that begins there, and where it ends."""
+    """Parse the quoted or plain value at offset `at`, and return (value, end offset)."""
     if text[at : at + 1] in ("'", '"'):
         quoted = _QUOTED.match(text, at)
         if quoted is None:
@@ -77,9 +75,9 @@ def _value(text: str, at: int, known: Mapping[str, str]) -> tuple[str, int]:
 
 
 def filled(text: str, known: Mapping[str, str], missing: str | None = "") -> str:
-    """The text with the values of its variables: `$A`, `${A}`, `${A:-default}`, `${A:?why}`, `${A:+other}`.
+    """Substitute `$A`, `${A}`, `${A:-default}`, `${A:?why}` and `${A:+other}` in a text.
 
-    missing: what a variable without a value is; None to refuse it.  Raises VariableError.
+    An unset variable becomes `missing`, or with None raises VariableError.
     """
     parts: list[str] = []
     at = 0
@@ -100,17 +98,19 @@ def filled(text: str, known: Mapping[str, str], missing: str | None = "") -> str
 
 
 def _closing(text: str, at: int) -> int:
-    """The position of the brace that ends what began before `at`."""
+    """Return the offset of the brace that closes the `${` just before `at`."""
     depth = 1
     for match in re.compile(r"\$\{|\}").finditer(text, at):
         depth += 1 if match[0] == "${" else -1
         if not depth:
             return match.start()
-    raise VariableError(f"{text[at - 2 :][:40]!r} is not closed; $$ stands for a dollar")
+    raise VariableError(
+        f"{text[at - 2 :][:40]!r} is not closed; write $$ for a literal dollar sign"
+    )
 
 
 def _braced(text: str, known: Mapping[str, str], missing: str | None) -> str:
-    """`A:-default}` without what opened it."""
+    """Evaluate the inside of a `${...}` substitution, given with its closing brace."""
     match = _BRACED.match(text)
     if match is None:
         raise VariableError(f"'${{{text[:40]}' is no variable; $$ stands for a dollar")
@@ -131,6 +131,7 @@ def _braced(text: str, known: Mapping[str, str], missing: str | None) -> str:
 
 
 def _known(name: str, known: Mapping[str, str], missing: str | None) -> str:
+    """Return a variable's value or `missing`; raise VariableError if both are None."""
     value = known.get(name, missing)
     if value is None:
         raise VariableError(f"the variable {name} has no value")

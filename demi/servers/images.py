@@ -1,9 +1,7 @@
-"""What an image of a container would run: a known server as it is installed, or what its Dockerfile says.
+"""Work out what a container image would run: an installed database server, or a Dockerfile's command.
 
-An image of a database is its server, a new folder of data, and a few variables that name the
-first database and its user; so the installed server with a folder made once does the same.
-
-Not here: the servers (`databases.py`), which service has which image (`compose_files.py`).
+A database image amounts to its server, a fresh data folder, and a few variables that name the first
+database and user. The locally installed server with a cached data folder does the same.
 """
 
 from __future__ import annotations
@@ -23,9 +21,9 @@ Table = Mapping[str, Any]
 
 
 def server_of(image: str, words: Sequence[str], environment: Table) -> Table | None:
-    """The fields of a `Server` for an image; None where its program is not known, or `words` name another.
+    """Return the `Server` fields for a database image; None if it is unknown or `words` run something else.
 
-    words: the command of its service.  Raises TargetError where the server is not installed.
+    `words` is the service's command. Raises TargetError if the server is not installed.
     """
     kind = DATABASES.get(image_name(image))
     if kind is None or (words and not words[0].startswith("-") and words[0] != kind.program):
@@ -39,14 +37,15 @@ def server_of(image: str, words: Sequence[str], environment: Table) -> Table | N
 
 
 def image_name(image: str) -> str:
-    """`postgres` of `docker.io/library/postgres:16-alpine`."""
+    """Return the bare name of an image: `postgres` for `docker.io/library/postgres:16-alpine`."""
     return re.sub(r"[:@].*", "", image.rpartition("/")[2])
 
 
 def data_of(environment: Table) -> Data:
-    """What the variables of an image say of its first database."""
+    """Return the initial user and database that a database image's environment variables name."""
 
     def said(*names: str) -> str:
+        """Return the value of the first of these variables that is set, or ""."""
         return next((str(environment[name]) for name in names if environment.get(name)), "")
 
     return Data(
@@ -60,7 +59,7 @@ _STAGE = re.compile(r"(?:--\S+\s+)*(\S+)(?:\s+as\s+(\S+))?", re.I)
 
 
 def program_in(dockerfile: Path, target: str = "") -> list[str]:
-    """What an image of a Dockerfile runs; [] where it does not say.  target: the stage, "" for the last."""
+    """Return the ENTRYPOINT and CMD of a Dockerfile's stage `target` (by default the last), or []."""
     if not dockerfile.is_file():
         return []
     text = re.sub(r"\\[ \t]*\n", " ", read_text(dockerfile, TargetError))
@@ -84,7 +83,7 @@ _COPY = re.compile(r"^[ \t]*(COPY|ADD|WORKDIR)[ \t]+((?:--\S+[ \t]+)*)(.+?)[ \t]
 
 
 def source_in(dockerfile: Path, context: Path) -> Path:
-    """The folder of the context that lies where the program of an image runs."""
+    """Return the folder of the build context that a Dockerfile copies to its working directory."""
     if not dockerfile.is_file():
         return context
     works_in, found = "/", context
@@ -99,7 +98,7 @@ def source_in(dockerfile: Path, context: Path) -> Path:
 
 
 def _words(text: str) -> list[str]:
-    """A list in JSON, or a line for the shell."""
+    """Parse the argument of CMD or ENTRYPOINT: a JSON list, or a line for the shell."""
     try:
         found = json.loads(text)
     except ValueError:

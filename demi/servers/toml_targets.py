@@ -1,21 +1,22 @@
-"""Targets of processes as files, for those who want no Python: `demi fuzz my.toml`.
+"""Define a target of processes in a TOML file, without Python: `demi fuzz my.toml`.
 
-A target of processes is commands and patterns, which are data; what is left to say is one
-sentence for each invariant, and that is an expression over what the nodes show.
+Commands and patterns are plain data, and each invariant is an expression over what the nodes show:
 
-    [servers.n1]                            # as in demi.Server: command, files, environment, shows, ...
+    [servers.n1]                # as in demi.Server: command, files, shows, ...
     command = "./server 700"
     shows = { value = 'value (\\d+)' }
-    [servers.c1]                            # a client: it runs the commands of inputs
-    [inputs.add]                            # {n1} is an address, {amount} is drawn, {SETTING} is a setting
+
+    [servers.c1]                # a client: it runs the commands of inputs
+
+    [inputs.add]                # {n1} is an address, {amount} is drawn
     to = ["c1"]
     run = "./add {n1} {amount}"
     amount = [1, 2]
-    [invariants.positive]
-    holds = "int(n1.value or 0) >= 0"       # judged while the nodes that it names are up
 
-Each wrong field is named with its line and the nearest name.  Not here: what the fields mean (`programs.py`),
-files of Docker Compose (`compose_files.py`).
+    [invariants.positive]       # checked while the nodes that it names are up
+    holds = "int(n1.value or 0) >= 0"
+
+`{SETTING}` stands for a setting. A wrong field is reported with its line and the nearest valid name.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ _FUNCTIONS: Table = {
 
 
 def read_target(path: Path) -> TargetBuilder:
-    """The target of a file.  Raises TargetError with the line of what is wrong."""
+    """Build the target that a TOML file defines; raise TargetError with the line of a mistake."""
     place, text = os.path.relpath(path), read_text(path, TargetError)
     try:
         return TargetFile(path, tomllib.loads(text), partial(_line, text.split("\n"))).target()
@@ -76,13 +77,17 @@ def read_target(path: Path) -> TargetBuilder:
 
 
 class TargetFile:
-    """The content of a file.  line: where a field stands, named by the tables that it is in."""
+    """Builds a target from the parsed content of a target file.
+
+    `line` returns the line number of a field, given the path of keys that leads to it.
+    """
 
     def __init__(self, path: Path, content: Table, line: Callable[[tuple[str, ...]], int]) -> None:
         self._path, self._place = path, os.path.relpath(path)
         self._all, self._line = content, line
 
     def target(self) -> TargetBuilder:
+        """Build the target with its servers, inputs, faults and invariants."""
         every = self._all
         self.know(every, _TOP)
         servers = {name: self._server(name) for name in self._table("servers")}
@@ -120,6 +125,7 @@ class TargetFile:
     # ---- the parts
 
     def _server(self, name: str) -> Server | Callable[..., Server]:
+        """Return a node's `Server`, or a function of the settings if its fields mention any."""
         given = self._table("servers", name)
         self.know(given, _SERVER, "servers", name)
         server = self._made(given, name)
@@ -133,7 +139,7 @@ class TargetFile:
         return _taking(used, lambda **values: self._made(_filled(given, values), name))
 
     def _made(self, given: Table, name: str) -> Server:
-        """The server with these fields, whose types are checked."""
+        """Convert a server's table to a `Server`, checking the types of its fields."""
         try:
             made: Server = self._at(("servers", name), lambda: convert(given, Server))
         except ValidationError as error:
@@ -143,11 +149,12 @@ class TargetFile:
         return made
 
     def _input(self, made: TargetBuilder, label: str) -> None:
+        """Add the input defined in `[inputs.LABEL]` to the target."""
         given = dict(self._table("inputs", label))
         run, to, weight = given.pop("run", None), given.pop("to", []), given.pop("weight", 1.0)
         if not isinstance(run, str | dict):
             raise self.wrong(
-                "an input needs run, a command or a line of text",
+                "an input needs the field `run`, with a command or a line of text",
                 'as in run = "./add {n1}"',
                 "inputs",
                 label,
@@ -163,7 +170,7 @@ class TargetFile:
         self._at(("inputs", label), lambda: made.input(*to, weight=weight, **given)(function))
 
     def _faults(self, made: TargetBuilder) -> None:
-        """A list of words; or word -> how often it is drawn, or word -> the nodes where it may happen."""
+        """Add the faults, given as a list of names or as a table of weights or of nodes by name."""
         given: Any = self._all.get("faults", ())
         if not isinstance(given, dict):
             given = dict.fromkeys(self._at(("faults",), partial(faults_of, given)), 1.0)
@@ -172,6 +179,7 @@ class TargetFile:
             self._at(("faults", word), partial(made.fault, word, *nodes, weight=weight))
 
     def _invariant(self, made: TargetBuilder, label: str, nodes: Iterable[str]) -> None:
+        """Compile the expression in `[invariants.LABEL]` and add it to the target."""
         given = self._table("invariants", label)
         self.know(given, ("holds", "doc"), "invariants", label)
         text = str(given.get("holds", ""))
@@ -194,6 +202,7 @@ class TargetFile:
                 )
 
         def function(view: View) -> str | None:
+            """Evaluate the expression on the nodes that it names, unless one of them is down."""
             seen = {name: view[name] for name in names}
             if not all(seen.values()):
                 return None
@@ -206,11 +215,15 @@ class TargetFile:
     # ---- what is wrong, and where
 
     def _check_names(self, texts: Sequence[str], known: Sequence[str], *path: str) -> None:
+        """Raise TargetError if a text has a name in braces that is not `known`."""
         for name in unknown_names(texts, known):
-            remedy = f"{nearest(name, known)}; braces that the program is to see are doubled"
+            remedy = f"{nearest(name, known)}; to pass literal braces to the program, double them"
             raise self.wrong(f"unknown name {{{name}}}", remedy, *path)
 
     def _table(self, *path: str) -> Table:
+        """Return the table at a path of keys, empty if it is missing; raise TargetError if it is
+        not a table.
+        """
         found: Any = self._all
         for name in path:
             found = found.get(name, {})
@@ -219,15 +232,17 @@ class TargetFile:
         return found
 
     def know(self, given: Mapping[str, Any], known: Iterable[str], *path: str) -> None:
+        """Raise TargetError for a field of the table at `path` that is not `known`."""
         for name in given:
             if name not in known:
                 raise self.wrong(f"unknown field {name!r}", nearest(name, known), *path, name)
 
     def wrong(self, what: str, remedy: str, *path: str) -> TargetError:
+        """Return a TargetError located at the line of the field at `path`."""
         return TargetError(what, where=f"{self._place}:{self._line(path)}", remedy=remedy)
 
     def _at(self, path: tuple[str, ...], make: Callable[[], Any]) -> Any:
-        """What `make` gives; an error names the line of a field."""
+        """Call `make`, and add the line of the field at `path` to any error that it raises."""
         try:
             return make()
         except DemiError as error:
@@ -235,7 +250,7 @@ class TargetFile:
 
 
 def _line(lines: Sequence[str], path: tuple[str, ...]) -> int:
-    """Where a field stands, or the table that it is in."""
+    """Return the line number of the TOML field at `path`, or else of its nearest enclosing table."""
     table, best = "", (0, 1)
     for number, line in enumerate(lines, 1):
         header = re.match(r"\s*\[+([^\]]+)\]", line)
@@ -253,7 +268,7 @@ def _line(lines: Sequence[str], path: tuple[str, ...]) -> int:
 
 
 def _free_names(expression: str) -> list[str]:
-    """Names that an expression uses and does not give a value to."""
+    """Return the names that an expression uses without binding them."""
     names = [
         node for node in ast.walk(ast.parse(expression, mode="eval")) if isinstance(node, ast.Name)
     ]
@@ -262,14 +277,14 @@ def _free_names(expression: str) -> list[str]:
 
 
 def _taking(names: Sequence[str], function: Callable[..., Any]) -> Callable[..., Any]:
-    """The same function, which says that it takes these by name."""
+    """Give a function a signature with these keyword-only parameters, and return it."""
     parameters = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY) for name in names]
     function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     return function
 
 
 def _filled(text: Any, values: Mapping[str, Any]) -> Any:
-    """With the value of each name in braces; in a table or list, in each of its texts."""
+    """Substitute `{name}` placeholders in a string, or in every string of a table or list."""
     if isinstance(text, dict):
         return {name: _filled(one, values) for name, one in text.items()}
     if isinstance(text, list):

@@ -36,6 +36,7 @@ def _leave_host() -> Wake:
     set_running(None)
 
     def wake() -> None:
+        """Re-enter the host, and resume the watchdog."""
         resume_watchdog()
         set_running(loop)
         HOST.reset(token)
@@ -67,18 +68,21 @@ def _is_connecting(task: asyncio.Task[Any]) -> bool:
 
 
 def _locate_task(kind: str, node: int, task: asyncio.Task[Any]) -> Suspension:
+    """Describe where in the program's source a task is suspended."""
     stack = program_stack(_awaited_frames(task.get_coro()))
     name = stack[-1].function.rpartition("<locals>.")[2] if stack else ""
     return Suspension(kind, node, name, stack)
 
 
 def _locate_thread(kind: str, thread: HostThread) -> Suspension:
+    """Describe where in the program's source a simulated thread is suspended."""
     return Suspension(
         kind, thread.host.index, thread.name, program_stack(stack_from(thread.gr_frame))
     )
 
 
 def _is_runnable(task: Any) -> bool:
+    """Return whether a task is unfinished and not waiting for a pending future."""
     return not task.done() and (task._fut_waiter is None or task._fut_waiter.done())
 
 
@@ -94,6 +98,7 @@ class AsyncioInside:
     _request_sites: RequestSites | None = None
 
     def inside(self, node: int) -> Any:
+        """Return a host's state, variables and modules for a debugger, or None if it is down."""
         host, main = self.hosts[node], self._mains[node]
         if host is None:
             return None
@@ -104,6 +109,7 @@ class AsyncioInside:
         return NodeNames(self.names[node], *places, *map(vars, host.modules.values()), host.modules)
 
     def resting(self, node: int) -> Sequence[Resting]:
+        """Return the stacks of a host's suspended tasks and threads."""
         host = self.hosts[node]
         suspended = []
         for task in host.tasks if host is not None else ():
@@ -155,20 +161,25 @@ class AsyncioInside:
         return found
 
     def _suspended_threads(self, node: int) -> list[HostThread]:
+        """Return the simulated threads of a host that have started and are suspended."""
         return [] if self.loop.threads is None else [*self.loop.threads.waiting(node)]
 
     def files(self) -> list[str]:
+        """Return the source files of all loaded modules."""
         return files_of(sys.modules)
 
     def packages(self) -> Sequence[str]:
+        """Return the packages of which each host has its own copy."""
         roots: Sequence[str] = self._modules.roots
         return roots
 
     def running(self) -> bool:
+        """Return whether some host's code is running now."""
         return HOST.get() is not None
 
     @contextmanager
     def looking(self, node: int) -> Iterator[None]:
+        """Make a host current while a debugger evaluates code, without counting its clock reads."""
         host = self.hosts[node]
         if host is None:
             yield

@@ -1,10 +1,10 @@
-"""The TCP sockets of nodes: which bytes of a connection are one message, and whose call it is.
+"""Simulate the TCP sockets of nodes: split what they write into messages and attribute calls.
 
-What is written is cut into frames at the send (`demi/interpose/framing`), and a direction of a
-connection is a lane, so a message in flight is data, whatever runs the nodes at its ends.
+Written bytes are split into frames when they are sent (`demi/interpose/framing`), and each direction of
+a connection is a lane. Messages in flight are therefore plain data in every runtime. Subclasses decide
+how calls get their ids and who is woken when a socket changes.
 
-The ways of intercepting differ in who names a call and who is told that a socket has changed: that is what a
-subclass says.  Not here: the states of a connection (`machine/tcp.py`), who connects to whom (`ports.py`).
+`machine/tcp.py` implements the TCP states, and `ports.py` establishes connections.
 """
 
 from __future__ import annotations
@@ -34,10 +34,15 @@ if TYPE_CHECKING:
 
 
 class WirePacket(msgspec.Struct, frozen=True):
-    """One message; a Struct, whose fields are read three times as fast as those of a named tuple.
+    """A message in flight on the simulated network.
 
-    op: what arriving does.  call: the causal id of the request it belongs to.  kind: request, response or
-    empty.  read: the parser of `data` for people and fingerprints; None shows the bytes.
+    It is a Struct because its fields are read three times as fast as a named tuple's.
+
+    Attributes:
+        op: What happens when it arrives, such as data, a connection request or a reset.
+        call: The id of the call that it belongs to.
+        kind: `request`, `response` or empty.
+        read: Decodes `data` for display and fingerprints; with None the raw bytes are shown.
     """
 
     op: str
@@ -57,12 +62,18 @@ OUTCOME = (
 
 
 class StreamSocket(TcpSocket):
-    """A TCP socket of a node.
+    """A simulated TCP socket of a node.
 
-    out, inn: the lanes of its connection; framing: cuts what it sends; joined: it has them, else its peer is
-    in the same node.  asked: the ids of the calls whose answers it waits for, in order.  opens: a client that
-    the server has not been told of: what to tell it.  needed_by: the call for which its program connects.
-    wires: see `Ports`.  outgoing: notes of what leaves, (receiver, lane, bytes), for a digest.
+    Attributes:
+        out: The lane of its connection that it sends on.
+        inn: The lane that it receives on.
+        framing: Splits what it sends into messages.
+        joined: Whether it has lanes; a connection within one node has none.
+        asked: The ids of the calls whose responses it awaits, in order.
+        opens: The connection request to attach to its first message, until that is sent.
+        needed_by: The call for which its program is connecting.
+        wires: The `Ports` of the run.
+        outgoing: A record of (receiver, lane, bytes) for each write, for a state digest.
     """
 
     __slots__ = (
@@ -85,31 +96,34 @@ class StreamSocket(TcpSocket):
         self.outgoing: list[Any] | None = None
 
     def joins(self, out: Lane, inn: Lane, framing: RecognizedStream) -> None:
-        """It has a connection, or asks for one."""
+        """Attach the socket to the two lanes of a connection."""
         self.out, self.inn, self.framing, self.joined = out, inn, framing, True
         inn.end = out.begin = self
         self.ports.connections.append(self)
 
     @property
     def lost(self) -> bool:
-        """Does its program hear nothing of it any more?"""
+        """Whether the socket is closed, so that its program receives nothing more."""
         return self.gone or self.state == CLOSED
 
     # ---- what a way of intercepting says
 
     def begins(self) -> None:
-        """Its program connects: for which call?"""
+        """Record which call the program is serving as it starts to connect."""
 
     def begins_call(self, alone: bool) -> str:
-        """The id of a request that is being sent.  alone: no other one waits for its answer here."""
+        """Return the id for a request that is being sent.
+
+        `alone` is true if no other request on this connection can be awaiting its response.
+        """
         raise NotImplementedError
 
     def answers_call(self) -> str:
-        """The id of the request that is being answered."""
+        """Return the id of the request that is being answered."""
         raise NotImplementedError
 
     def wakes(self) -> None:
-        """Something has arrived: who waits for it may look."""
+        """Wake whatever waits for this socket, because something has arrived."""
         raise NotImplementedError
 
     # ---- what leaves
@@ -139,11 +153,12 @@ class StreamSocket(TcpSocket):
             self.wires.unfinished[self] = None
 
     def flush(self) -> None:
-        """Send what is not a whole message: the program has come to rest without finishing it."""
+        """Send the incomplete message, because the program went idle without finishing it."""
         for frame in self.framing.part():
             self._send(frame)
 
     def _send(self, frame: Any) -> None:
+        """Send one frame as a packet, marked as the request or response of a call if it is one."""
         label, data = frame
         kind = call = ""
         framing = self.framing
@@ -170,9 +185,9 @@ class StreamSocket(TcpSocket):
             self.net.on_request()
 
     def _one_of_many(self, shared: Any) -> tuple[str, str]:
-        """(kind, id) of a message whose connection has several calls at once; a call is asked once.
+        """Return (kind, call id) for a message on a connection with concurrent calls.
 
-        shared: see `demi.interpose.framing.FramedMessage.call`.
+        Only a call's first message counts as its request. `shared` is `FramedMessage.call`.
         """
         if self.framing.answers:
             return (RESPONSE, shared.id) if shared.id else ("", "")
@@ -182,9 +197,9 @@ class StreamSocket(TcpSocket):
         return REQUEST, shared.id
 
     def push(self, packet: WirePacket) -> None:
-        """Send; the first message of a client opens the connection.
+        """Send a packet; a client's first packet also opens the connection.
 
-        What only a machine would hear, since the program of the other end has closed it, is no event.
+        A control packet for a peer that has already closed its socket creates no event.
         """
         out, net = self.out, self.net
         if out.deaf:
@@ -199,7 +214,7 @@ class StreamSocket(TcpSocket):
         net.push(out, packet)
 
     def unheard(self, packet: WirePacket) -> None:
-        """No program at the other end would read it."""
+        """Discard a packet that no program would read, and mark the step as affecting other nodes."""
         self.net.step.wide = True  # earlier, it would have been sent
 
     # ---- what ends it
@@ -218,7 +233,10 @@ class StreamSocket(TcpSocket):
         self.hears_no_more(asks or self.wires.rules.silent)
 
     def hears_no_more(self, nothing: bool = False) -> None:
-        """What is on its way to a program that has closed.  nothing: that is not answered, either."""
+        """Drop the packets in flight to a closed socket that can have no effect.
+
+        With `nothing`, all of them are dropped and none is answered with a reset.
+        """
         net, out, inn = self.net, self.out, self.inn
         if nothing:
             inn.deaf = True
@@ -232,13 +250,13 @@ class StreamSocket(TcpSocket):
                 net.drop(event)
 
     def unanswered(self) -> None:
-        """The connection ends: no answer comes any more."""
+        """Mark the calls that still await a response as broken, because the connection is ending."""
         if self.asked:
             self.net.notes += [(BROKEN, self.out.src, self.out.dst, call) for call in self.asked]
             self.asked = {}
 
     def vanish(self, off: bool) -> None:
-        """The program died.  Its machine closes what it had open, unless that is off as well."""
+        """Handle the crash of the program: its machine closes the socket, unless it is `off` too."""
         if self.gone:
             return
         if not self.lost:
@@ -256,13 +274,13 @@ class StreamSocket(TcpSocket):
         self.ends_here(False)
 
     def ends_here(self, deaf: bool) -> None:
-        """No program has it any more.  deaf: nor does its machine answer."""
+        """Mark the socket as closed and drop its incoming packets; with `deaf`, also ignore later ones."""
         self.gone, self.state = True, CLOSED
         self.inn.deaf = deaf or self.inn.deaf
         self.net.clear(self.inn)
 
     def severed(self) -> None:
-        """The link is cut: what is in flight to this end is lost and it will be told."""
+        """Drop the packets in flight to this socket and send it a reset, because its link was cut."""
         if not self.lost:
             self.net.clear(self.inn)
             self.net.push(self.inn, WirePacket(RESET, RESET))
@@ -270,7 +288,7 @@ class StreamSocket(TcpSocket):
     # ---- what arrives
 
     def receive(self, packet: WirePacket) -> bool:
-        """A message arrived.  False: no program receives it."""
+        """Handle a packet that has arrived; return False if no program receives it."""
         op, heard = packet.op, not self.gone
         if op in (RESET, REFUSED) and heard:
             self.unanswered()

@@ -25,6 +25,7 @@ class ProcessInspection(ProcessLifecycle):
     """For each message in flight, the thread that wrote it."""
 
     def _forget_senders(self) -> None:
+        """Forget the recorded senders of messages and stop recording them."""
         self._senders.clear()
         for host in self.kernel.hosts:
             host.on_send = None
@@ -41,6 +42,7 @@ class ProcessInspection(ProcessLifecycle):
         return [sender] if sender else []
 
     def _note_sender(self, thread: Thread, socket: NodeSocket) -> None:
+        """Record the application stack of a thread as the source of the messages it has just sent."""
         if not socket.joined:
             return
         new = [
@@ -69,6 +71,7 @@ class ProcessInspection(ProcessLifecycle):
         ]
 
     def _locate(self, kind: str, thread: Thread) -> Suspension:
+        """Return the source-level stack of a stopped thread, without the standard library."""
         runtime, node = runtime_of(thread.process), thread.process.host.index
         stack = tuple(
             self._in_project(node, thread, point)

@@ -31,7 +31,7 @@ _FIELDS = "kernel", "host", "inside", "now", "task", "stopping"
 
 
 def _sleep() -> Wake:
-    """Whatever node runs, it does not for now; its modules are out of sight, and no time passes for it."""
+    """Suspend interception for the running node, and return the function that resumes it."""
     current, alarm = CURRENT, suspend()
     kept = [getattr(current, name) for name in _FIELDS]
     looks = LOOKS_MAX + 1 - unread()
@@ -55,13 +55,14 @@ register(_sleep)
 
 
 def _locate(kind: str, task: Task) -> Suspension:
+    """Return where a suspended thread stands in the program, for the debugger."""
     return Suspension(
         kind, task.host.index, task.name, program_stack(stack_from(task.green.gr_frame))
     )
 
 
 class ThreadsInside:
-    """The part of `ThreadsWorld` for somebody who looks."""
+    """The debugger's interface to the nodes of `ThreadsWorld`; implements `Inside`."""
 
     names: Sequence[str]
     kernel: Kernel

@@ -35,6 +35,7 @@ def _one_message(*statements: str) -> str:
 
 
 def _name(name: str) -> str:
+    """Quote an identifier for MariaDB."""
     return quote_name(name, "`")
 
 

@@ -115,6 +115,9 @@ def _one_message(*statements: str) -> str:
 
 
 def _read_query(newest_saved_oid: int) -> str:
+    """Return the query that reads all rows as JSON; tables with a higher OID are newer than the
+    saved copy.
+    """
     read = _READ.replace("NEWEST", str(newest_saved_oid))
     return _one_message(read, "select current_setting('demi.rows')")
 

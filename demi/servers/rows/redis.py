@@ -105,6 +105,7 @@ def _evaluate(script: str, *arguments: str) -> str:
 
 
 def _bytes_argument(hex_digits: str) -> str:
+    """Convert hexadecimal digits to a quoted binary argument for redis-cli."""
     return '"' + "".join(f"\\x{byte:02x}" for byte in bytes.fromhex(hex_digits)) + '"'
 
 

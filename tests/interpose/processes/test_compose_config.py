@@ -156,7 +156,7 @@ def test_services_are_those_of_compose(project: Path) -> None:
     assert config.services["b"].fields["build"] == {"context": project / "sub/ctx"}
     assert config.notes == [
         "compose.override.yaml is merged into it, as Compose does",
-        "d: not started, since COMPOSE_PROFILES in .env has no profile of it",
+        "d: not started, because COMPOSE_PROFILES in .env does not enable its profile",
     ]
 
 

@@ -64,7 +64,7 @@ def test_a_file_is_a_target(programs: Path, tmp_path: Path) -> None:
         ("shows = { value", "show = { value", 8, "unknown field 'show'.*did you mean 'shows'"),
         ("[inputs.add]", "[input.add]", 15, "unknown field 'input'.*did you mean 'inputs'"),
         ('"c1", "c2"', '"c1", "c3"', 15, "no node 'c3'.*known: c1, c2, server"),
-        ('run = "{word}"', "", 15, "an input needs run"),
+        ('run = "{word}"', "", 15, "an input needs the field `run`"),
         ("{word}", "{wrod}", 17, "unknown name {wrod}.*did you mean 'word'"),
         ("serve 700", "serve {prot}", 7, "unknown name {prot}.*known: c1, c2, server, word"),
         ("server.value", "sevrer.value", 19, "unknown name 'sevrer'.*did you mean 'server'"),
