@@ -281,9 +281,7 @@ class ViewerModel:
         if self._shown.steps:
             self._fold_ordinary()
         elif self.pairs is None:
-            self.note = (
-                "folding applies to steps that only one of two traces has; press d to compare two"
-            )
+            self.note = "only a comparison of traces can be folded; press d to compare two"
         elif isinstance(self._rows, Folded):
             self._show_all()
         else:

@@ -91,10 +91,14 @@ def format_entry(anomaly: Anomaly) -> str:
 
 
 def _read_entry(table: Mapping[str, Any], location: str) -> AcceptedEntry:
+    """Validate one `[[tool.demi.accept]]` table; raise UsageError with its location if it is malformed."""
+
     def refuse(what: str, remedy: str) -> UsageError:
+        """Return the error for a problem with this entry."""
         return UsageError(f"this accepted entry {what}", where=location, remedy=remedy)
 
     def strings(key: str, example: str) -> tuple[str, ...]:
+        """Return the entry's value for `key` as a tuple of strings; a single string is allowed."""
         values = table.get(key, [])
         values = [values] if isinstance(values, str) else values
         if not isinstance(values, list) or not all(

@@ -68,9 +68,11 @@ def collect_exceptions() -> Iterator[list[str]]:
     make_record = logging.getLogRecordFactory()
 
     def note(error: BaseException) -> None:
+        """Record the description of an exception."""
         found.append(describe_exception(error))
 
     def noting_factory(*args: Any, **options: Any) -> logging.LogRecord:
+        """Create a log record as usual, and record the exception attached to it, if any."""
         record = make_record(*args, **options)
         if isinstance(record.exc_info, tuple) and record.exc_info[1] is not None:
             note(record.exc_info[1])

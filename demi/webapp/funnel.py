@@ -51,6 +51,7 @@ def describe_start(ordering: Ordering, runs_max: int = EARLY_RUNS) -> list[str]:
 
 
 def _describe_login(prober: Prober) -> str:
+    """Describe how the login went; raise LoginError if credentials given by the user were refused."""
     authentication, result = prober.catalog.authentication, prober.login
     if result.method is not None:
         return f"logged in as {authentication.user(0).name} by {result.method.describe()}"
@@ -68,6 +69,7 @@ def _describe_login(prober: Prober) -> str:
 
 
 def _describe_refusal(response: HttpResult, exception: str) -> str:
+    """Describe an unsuccessful response, such as `got 403: forbidden` or `was redirected to /login`."""
     if not response.status:
         return "got no response" + (f": {exception}" if exception else "")
     if 300 <= response.status < 400 and isinstance(response.body, dict):
@@ -81,10 +83,12 @@ def _describe_refusal(response: HttpResult, exception: str) -> str:
 
 
 def _describe_failure(probe: Probe) -> str:
+    """Describe why the probe of an operation failed."""
     return _describe_refusal(probe.response, probe.exception)
 
 
 def _check_something_succeeds(prober: Prober, login: str) -> None:
+    """Raise TargetError if every writing operation failed, suggesting a login or set-up data."""
     probes = {writer.name: prober.probes[writer] for writer in prober.catalog.writers}
     if any(probe.outcome != Outcome.FAILED for probe in probes.values()):
         return
@@ -100,6 +104,7 @@ def _check_something_succeeds(prober: Prober, login: str) -> None:
 
 
 def _login_remedy(catalog: Catalog, login: str) -> str:
+    """Return advice for an application whose operations all ask for a login."""
     header = "give a token with --header 'Name: value'"
     if schemes := catalog.authentication.describe_unsupported():
         return f"demi cannot log in by {schemes}; {header}"
@@ -123,13 +128,12 @@ def _describe_chance(prober: Prober) -> list[str]:
             varying[writer.name] = " or ".join(sorted({str(each[-1]) for each in statuses}))
     listed = ", ".join(f"{name} {statuses}" for name, statuses in varying.items())
     note = (
-        f"the same requests in the same order get other answers, so nothing is said of: {listed}"[
-            :300
-        ]
-    )
+        "these operations respond differently to the same requests in the same order, so "
+        f"they are not checked: {listed}"
+    )[:300]
     if len(varying) == len(prober.catalog.writers):
         raise TargetError(
-            note, remedy="let its answers depend on the requests alone, not on chance or time"
+            note, remedy="make its responses depend only on the requests, not on randomness or time"
         )
     return [note] if varying else []
 
@@ -253,5 +257,6 @@ class Funnel:
 
 
 def _list(names: list[str]) -> str:
+    """Join the first few names with commas, and count the rest."""
     more = f" and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else ""
     return ", ".join(names[:NAMES_SHOWN]) + more

@@ -100,6 +100,7 @@ _SCHEMA_BY_CLASS_NAME: dict[str, dict[str, str]] = {
 
 
 def _field_schema(name: str, declared: Any) -> dict[str, Any]:
+    """Return the JSON schema for a field of a Django model, form or serializer, judged by its class."""
     lineage = " ".join(base.__name__ for base in type(declared).__mro__)
     if re.search(
         "Foreign|Related|ModelChoice", lineage
@@ -148,7 +149,7 @@ _NUMERIC_DECLARATION = re.compile(
     r"|=\s*[\w.]*\((?:[\w.]*\.)?(?:\w*Integer|Numeric|Float)\b|=\s*[\w.]*(?:Integer|Decimal|Float)Field"
     r"|(?i:\s(?:integer|int|bigint|smallint|real|numeric|decimal|float))\b)"
 )
-"""`left: int`, `left = Column(Integer)`, `left = models.IntegerField`, `left INTEGER`."""
+"""Matches declarations such as `left: int`, `left = Column(Integer)` and `left INTEGER`."""
 
 
 @lru_cache(maxsize=1)
@@ -176,6 +177,7 @@ def application_source(handler: Any) -> str:
 
 
 def source_of(function: Any) -> str:
+    """Return the dedented source code of a function, or "" if it is unavailable."""
     try:
         return textwrap.dedent(inspect.getsource(inspect.unwrap(function)))
     except (OSError, TypeError):
@@ -241,7 +243,7 @@ class _SourceReader:
             self._bodies.update(one.id for one in targets if isinstance(one, ast.Name))
 
     def _is_body(self, node: ast.AST) -> bool:
-        """Is this expression the whole body of the request?"""
+        """Return whether an expression is the whole body of the request."""
         match node:
             case ast.Await(value=inner) | ast.BoolOp(values=[inner, *_]):
                 return self._is_body(inner)
@@ -329,6 +331,7 @@ class _SourceReader:
                 self._field(owner, name, kind)
 
     def _field(self, owner: ast.AST, name: str, kind: str = "") -> None:
+        """Record a field that is read from `owner`, if that is the request's query or body."""
         kind = kind or self._kinds.get(name, "")
         if not kind and name in numeric_names(self._found.application_source):
             kind = "integer"
@@ -344,6 +347,7 @@ class _SourceReader:
             self._found.body.setdefault(name, schema)
 
     def _passed(self, function: ast.AST, arguments: list[ast.AST]) -> None:
+        """Follow the request body into a function, form class or parser that it is passed to."""
         if (
             isinstance(function, ast.Attribute) and function.attr == "parse_args"
         ):  # flask_restful, webargs

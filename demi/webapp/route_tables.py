@@ -114,12 +114,14 @@ def _braced(rule: str) -> tuple[str, dict[str, Mapping[str, str]]]:
 
 
 def _class_routes(path: str, owner: Any, schemas: Mapping[str, Any]) -> Iterator[Route]:
+    """Yield a route for each HTTP method that a view class implements."""
     for method in METHODS:
         if hasattr(owner, method):
             yield Route(path, method, getattr(owner, method), schemas, owner)
 
 
 def _flask(app: Any) -> Iterator[Route]:
+    """Yield the routes of a Flask or Quart application."""
     for rule in app.url_map.iter_rules():
         view = app.view_functions.get(rule.endpoint)
         if view is None or rule.endpoint.rpartition(".")[2] == "static":
@@ -131,6 +133,7 @@ def _flask(app: Any) -> Iterator[Route]:
 
 
 def _aiohttp(app: Any) -> Iterator[Route]:
+    """Yield the routes of an aiohttp application."""
     for route in app.router.routes():
         path = route.resource.canonical if route.resource is not None else ""
         if inspect.isclass(route.handler):
@@ -140,6 +143,7 @@ def _aiohttp(app: Any) -> Iterator[Route]:
 
 
 def _starlette(app: Any) -> Iterator[Route]:
+    """Yield the routes of a Starlette application that FastAPI's own document does not cover."""
     for route in app.routes:
         path, schemas = _braced(getattr(route, "path", ""))
         if inspect.isclass(getattr(route, "endpoint", None)):
@@ -152,11 +156,12 @@ def _starlette(app: Any) -> Iterator[Route]:
 
 
 def _is_of_fastapi(route: Any) -> bool:
-    """Is it one of the documentation pages that FastAPI adds?"""
+    """Return whether a route is one of the documentation pages that FastAPI adds."""
     return str(getattr(getattr(route, "endpoint", None), "__module__", "")).startswith("fastapi.")
 
 
 def _bottle(app: Any) -> Iterator[Route]:
+    """Yield the routes of a Bottle application."""
     for route in app.routes:
         rule = re.sub(r"<(\w+):(\w+)[^<>]*>", r"<\2:\1>", route.rule)  # the name comes first here
         path, schemas = _angled(rule)
@@ -164,6 +169,7 @@ def _bottle(app: Any) -> Iterator[Route]:
 
 
 def _falcon(app: Any) -> Iterator[Route]:
+    """Yield the routes of a Falcon application."""
     for info in importlib.import_module("falcon.inspect").inspect_routes(app):
         path, schemas = _braced(info.path)
         responders = app._router.find(_BRACED.sub("1", info.path))
@@ -172,6 +178,7 @@ def _falcon(app: Any) -> Iterator[Route]:
 
 
 def _pyramid(app: Any) -> Iterator[Route]:
+    """Yield the routes of a Pyramid application."""
     introspector = app.registry.introspector
     for entry in introspector.get_category("views") or ():
         view = entry["introspectable"]
@@ -186,10 +193,12 @@ def _pyramid(app: Any) -> Iterator[Route]:
 
 
 def _django(app: Any) -> Iterator[Route]:
+    """Yield the routes of a Django application."""
     return _django_patterns(importlib.import_module("django.urls").get_resolver().url_patterns, "/")
 
 
 def _django_patterns(patterns: Any, base: str) -> Iterator[Route]:
+    """Yield the routes of Django URL patterns below the path `base`, following includes."""
     for entry in patterns:
         text = re.sub(r"\(\?P<(\w+)>(\\d\+|\[0-9\]\+)\)", r"<int:\1>", str(entry.pattern))
         text = re.sub(r"\(\?P<(\w+)>(?:[^()]|\([^()]*\))*\)", r"<\1>", text)
@@ -206,6 +215,7 @@ def _django_patterns(patterns: Any, base: str) -> Iterator[Route]:
 
 
 def _django_view(path: str, view: Any, schemas: Mapping[str, Any]) -> Iterator[Route]:
+    """Yield a route for each HTTP method that a Django view handles."""
     owner = getattr(view, "view_class", None) or getattr(view, "cls", None)
     if owner is None:
         yield from (Route(path, method, view, schemas) for method in _guess_methods(view))

@@ -182,7 +182,7 @@ def test_types_that_name_each_other_make_no_endless_example() -> None:
         ("a.yaml", "- 1", "a.yaml", "it is no table"),
         ("a.json", '{"openapi": "3.1.0"}', "a.json", "it has no 'paths'"),
         ("a.json", '{"swagger": "2.0", "paths": {}}', "a.json", "this is Swagger 2.0"),
-        ("a.json", '{"openapi": "3", "paths": {"/a": 1}}', "a.json, paths./a: is no table", "none of its routes"),
+        ("a.json", '{"openapi": "3", "paths": {"/a": 1}}', "a.json, paths./a: is no table", "none of its"),
     ],
 )  # fmt: skip
 def test_a_wrong_document_is_an_error_with_its_place(

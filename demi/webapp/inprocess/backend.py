@@ -77,6 +77,9 @@ class InProcessBackend:
         return self._world
 
     def _run(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        """Start the application, send a scenario's requests one at a time in `order`, and return
+        the outcome.
+        """
         seed = max(variant, 0)
         self._later = seed * CLOCK_SHIFT_SECONDS
         world = self._world = self._begin(seed)
@@ -105,12 +108,13 @@ class InProcessBackend:
         self._world = None
 
     def close(self) -> None:
-        """Give the world back; the next run makes another."""
+        """Close the world; the next run creates a new one."""
         if self._world is not None:
             self._world.close()
             self._world = None
 
     def _input(self, label: str, args: Any) -> None:
+        """Give the first client an input, and run the world until it is quiescent."""
         made = External(Kind.INJECT, (CLIENTS[0],), label, args)
         self._world.step(self._world.offer((made,))[0])
         run_until_quiescent(self._world)

@@ -133,6 +133,7 @@ async def _send(
 
 
 async def _read_response(reader: asyncio.StreamReader) -> tuple[int, dict[str, str], bytes]:
+    """Read one HTTP/1.1 response and return its (status, headers, body)."""
     first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin1").split("\r\n")[:-2]
     headers: dict[str, str] = {}
     for line in lines:
@@ -236,6 +237,7 @@ def serial_invariant(backend: SerialRun, rules: int) -> Serial:
     checker = WebChecker(backend, rules, AcceptedList.load(Path.cwd()), seeded=True)
 
     def observe(view: View) -> tuple[Scenario, ServiceRun] | None:
+        """Return the run's requests and outcome once it is complete, else None."""
         if client := view[CLIENTS[0]]:
             checker.notify = client.notify
         return observed_run(view)

@@ -117,4 +117,5 @@ def with_statements(responses: ServiceRun, host: Host, positions: Sequence[int])
 
 
 def _relative(path: str) -> str:
+    """Return a path relative to the working directory if it lies below it."""
     return path.removeprefix(os.getcwd() + os.sep)

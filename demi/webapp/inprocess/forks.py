@@ -61,7 +61,7 @@ class Template:
 
     @property
     def is_intact(self) -> bool:
-        """Has nobody reset or advanced the world since?"""
+        """Whether the world has been neither reset nor advanced since the application started."""
         return self.world.loop is self._loop and self._loop.steps == self._loop_steps
 
     def claim(self) -> bool:
@@ -112,6 +112,7 @@ class Template:
     def _run_in_fork(
         self, function: Callable[[], Any], parent: Connection, parent_pid: int
     ) -> NoReturn:
+        """In the forked child, call the function, send its result or error to the parent, and exit."""
         try:
             begin_worker(parent_pid)
             self.parent = parent
@@ -149,10 +150,13 @@ class Template:
 
 
 def _shifted(violation: Violation, steps: int) -> Violation:
+    """Return a violation with its step moved `steps` later."""
     return replace(violation, step=violation.step + steps)
 
 
 class _StartedSession(Session):
+    """A session that continues from an already started world instead of resetting it."""
+
     __slots__ = ("boot",)
     boot: Step
 
@@ -163,6 +167,8 @@ class _StartedSession(Session):
 
 
 class _StartedSubject(Subject):
+    """A subject whose sessions continue from an already started world."""
+
     boot: Step
 
     def session(self, seed: int) -> Session:
@@ -204,6 +210,7 @@ class _DatabaseFiles:
             shutil.copyfile(folder / name, self._kept / f"content-{name}")
 
     def lock(self) -> bool:
+        """Take an exclusive lock on the snapshot, and return False if another process holds it."""
         descriptor = os.open(
             self._kept, os.O_RDONLY
         )  # stays open, so that the lock ends with the process
@@ -215,6 +222,7 @@ class _DatabaseFiles:
         return True
 
     def restore(self) -> None:
+        """Restore each database file's inode and content, rewriting only the chunks that differ."""
         for path in self.folder.glob("*"):
             path.unlink()
         for name in self._names:

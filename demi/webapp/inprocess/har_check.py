@@ -21,7 +21,7 @@ from demi.webapp.inprocess.discovery import run_until_quiescent
 
 
 class _InItsWords:
-    """Serial runs that say what the recording says in the place of what the service has made up."""
+    """A `SerialRun` that replaces the identifiers the service generates with those of the recording."""
 
     def __init__(self, run: SerialRun) -> None:
         self._run = run
@@ -46,6 +46,7 @@ class _InItsWords:
 
 
 def _renamed(value: Any, names: Mapping[str, str]) -> Any:
+    """Replace words according to `names` in every string and key of a JSON value."""
     if isinstance(value, dict):
         return {_renamed(name, names): _renamed(one, names) for name, one in value.items()}
     if isinstance(value, list):
@@ -56,9 +57,9 @@ def _renamed(value: Any, names: Mapping[str, str]) -> Any:
 
 
 def repeats(target: Target, spec: str) -> SerialRun:
-    """Serial runs of the application that a target is made of.  spec: what the user calls it.
+    """Return the `SerialRun` of a target's web application; raise TargetError for any other target.
 
-    Raises TargetError for any other target.
+    `spec` is the target's name as the user gave it.
     """
     # A recording's generated ids are recognized because they differ between equal sequential runs.
     # Under the graded rules they would not, since each request then has a fixed random stream.
@@ -67,19 +68,21 @@ def repeats(target: Target, spec: str) -> SerialRun:
         if isinstance(one, Serial) and one.judge is not None and one.judge.run is not None:
             return _InItsWords(one.judge.run)
     what = (
-        "its data are in a database server, so it cannot be started afresh for each order"
+        "its data is in a database server, so it cannot be restarted for each order"
         if target.started is not None
-        else "this is no web application"
+        else "this is not a web application"
     )
     raise TargetError(
-        what, where=spec, remedy="name one with SQLite or state in memory: app.main:app"
+        what,
+        where=spec,
+        remedy="name an application that keeps its state in SQLite or in memory, such as app.main:app",
     )
 
 
 def changed_since(target: Target, moment: float) -> str:
-    """A SQLite file that the application begins with and that has got rows since then; "" where none has.
+    """Return an initial SQLite file of the application that has rows and changed after `moment`, or "".
 
-    moment: seconds since 1970.
+    `moment` is in seconds since 1970.
     """
     world: Any = target.make(dict(target.defaults))
     try:

@@ -101,6 +101,7 @@ class _Copier:
         self._enclosing: list[int] = []
 
     def copy(self, value: Any) -> Any:
+        """Convert a value to JSON data, or to `_OPAQUE` if it cannot be compared."""
         self._count += 1
         if self._count > VALUES_MAX:
             raise _TooLargeError
@@ -122,6 +123,7 @@ class _Copier:
             self._enclosing.pop()
 
     def _copy_container(self, value: Any) -> Any:
+        """Convert a collection, queue or object of the application to JSON data."""
         kind = type(value)
         if kind.__module__ in ("queue", "asyncio.queues"):
             fields = getattr(value, "__dict__", {})

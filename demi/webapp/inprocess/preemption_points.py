@@ -24,7 +24,7 @@ BASELINE_INTERVAL = 4
 
 
 def overtake(host: Host, calls: int) -> None:
-    """A thread of the service stops after so many calls, and others come first."""
+    """Preempt a thread of the application after `calls` calls, so that other requests overtake it."""
     host.loop.threads.stops.setdefault(host.index, []).append(calls)
 
 
@@ -63,6 +63,7 @@ def _order_by_place(calls: Sequence[CallSite], random: Random) -> list[int]:
 
 @cache
 def _conflicting_lines(path: str) -> frozenset[int]:
+    """Return the lines of a source file before which a preemption could expose a race."""
     try:
         return lines_before_conflicts(ast.parse(Path(path).read_bytes()))
     except (OSError, SyntaxError, ValueError):  # The order is only a preference.

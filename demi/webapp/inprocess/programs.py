@@ -13,13 +13,14 @@ from demi.webapp.config import API, AT_ONCE, CLIENTS, FIRST
 
 
 def _asks(client: str, part: str, at: int, request: ServiceRequest) -> External:
+    """Return the input by which a client sends one request of a scenario."""
     said = {name: value for name, value in request.items() if name != "at"}
     args = {"part": part, "at": at, "request": said}
     return External(Kind.INJECT, (client,), "ask", args)
 
 
 def as_program(plan: Scenario, stops: Sequence[int] = ()) -> Program:
-    """The externals of a run.  stops: after so many calls a thread of the service is overtaken."""
+    """Return the inputs that run a scenario; a handler is preempted after each call count in `stops`."""
     items: list[Item] = [Wait()]
     for at, one in enumerate(plan.first):
         items += [_asks(CLIENTS[0], FIRST, one.get("at", at), one), Wait()]
@@ -32,7 +33,7 @@ def as_program(plan: Scenario, stops: Sequence[int] = ()) -> Program:
 
 
 def asked_again(inputs: Sequence[External]) -> tuple[Scenario, list[int]]:
-    """What a recorded run asked first, at once and at rest, and behind which calls threads stopped."""
+    """Rebuild a scenario and its preemption points from the inputs of a recorded run."""
     stops = [one.args["calls"] for one in inputs if one.label == "overtake"]
     asked = sorted(
         (

@@ -59,6 +59,7 @@ class InProcessSearch:
         return block
 
     def _fill_by_forking(self, forks: ForkedBackend, block: Block, seconds: float) -> None:
+        """Fill a block by making each run in a fork of the started application, for up to `seconds`."""
         began = time.monotonic()
         try:
             for number in range(block.first, block.last):
@@ -75,6 +76,7 @@ class InProcessSearch:
         block.seconds = time.monotonic() - began
 
     def _run(self, forks: ForkedBackend, number: int) -> Block:
+        """In a fork, make run `number` from the started application and return it as a block of one."""
         single = Block(number, number + 1, number)
         fill_block(
             forks.template().started_subject(self._subject), self._plan, single, 1, None, 0.0
@@ -82,6 +84,7 @@ class InProcessSearch:
         return single
 
     def _merge(self, forks: ForkedBackend, single: Block, block: Block) -> None:
+        """Add the result of one forked run to a block, recording the traces of new findings."""
         for name in ("sizes", "ends", "activity", "others", "refused", "notices"):
             getattr(block, name).extend(getattr(single, name))
         block.done, block.error = single.done, single.error
@@ -97,6 +100,7 @@ class InProcessSearch:
         """Make the run again and record it, since its seed alone does not reproduce it."""
 
         def record() -> Trace:
+            """In a fork, repeat the run and return its trace."""
             template = forks.template()
             run = partial(
                 one_run, template.started_subject(self._subject), self._plan, found.number

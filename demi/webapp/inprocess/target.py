@@ -71,7 +71,7 @@ if TYPE_CHECKING:
 
 
 def _declare(builder: TargetBuilder) -> None:
-    """What demi itself does to an application and sees of it."""
+    """Declare the inputs and observers by which demi drives and checks an application."""
     builder.input(*CLIENTS, part=[AT_ONCE], at=[0], request=[{}])(ask)
     builder.input(CLIENTS[0], requests=[[]])(read)
     builder.input(CLIENTS[0], requests=[[]])(hurry)
@@ -80,10 +80,10 @@ def _declare(builder: TargetBuilder) -> None:
 
 
 class ApplicationBuilder(TargetBuilder):
-    """The target of an application in the making: requests come from its document, and more may be added.
+    """Builds the target of an in-process application, whose requests come from its API document.
 
-    Where inputs or faults are added, every other run has some of them among its requests.  In these, only the
-    other invariants are checked, as no serial run has them.
+    If the user adds inputs or faults, every second run includes some of them. Those runs are checked
+    only by the user's invariants, because no sequential run has these inputs.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class ApplicationBuilder(TargetBuilder):
         self._worlds = 0  # whose end closes those
 
     def check(self, *invariants: Invariant) -> None:
-        """Add invariants that are objects, such as `demi.Serial()`.  Raises TargetError for anything else."""
+        """Add invariant objects such as `demi.Serial()`; raise TargetError for anything else."""
         for one in invariants:
             if getattr(one, "of_application", False):
                 self._invariants.append(self._serial)
@@ -116,12 +116,14 @@ class ApplicationBuilder(TargetBuilder):
         return super()._make(config)
 
     def _serial(self, config: Config) -> Serial:
+        """Return the cached invariant that compares runs with sequential ones, for a configuration."""
         key = self._key(config)
         if key not in self._judges:
             self._judges[key] = serial_invariant(self._backend(config).serial, config[RULES])
         return self._judges[key]
 
     def _key(self, config: Config) -> str:
+        """Return the cache key of the settings in a configuration that affect the application."""
         return json.dumps([config.get(name) for name in (*self._settings, *OPTIONAL_SETTINGS)])
 
     def _calls(self, config: Config, plan: Scenario) -> list[CallSite]:
@@ -136,7 +138,10 @@ class ApplicationBuilder(TargetBuilder):
         return calls
 
     def _backend(self, config: Config) -> InProcessBackend:
+        """Return the cached backend that makes sequential runs for a configuration."""
+
         def world(when: Callable[[], float]) -> Any:
+            """Build a new world of the application, whose clock starts `when()` seconds late."""
             prepare_process(self._look)
             builder = self._serve(when)
             _declare(builder)
@@ -150,6 +155,7 @@ class ApplicationBuilder(TargetBuilder):
         return self._backends[key]
 
     def _ordering(self, config: Config) -> Ordering:
+        """Return the cached ordering of request pairs to race for a configuration."""
         key = self._key(config)
         if key not in self._orderings:
             backend, inferred = self._backend(config), self._look.document
@@ -165,19 +171,24 @@ class ApplicationBuilder(TargetBuilder):
         ordering, mixed = self._ordering(config), bool(self._choices)
 
         def program(seed: int) -> Program:
+            """Return the inputs for a seed: its scenario and preemption points."""
             plan, nth = ordering.scenario_for_seed(seed)
             if mixed:  # the others are not judged by serial runs
                 nth //= 2
             return as_program(plan, choose_preemption_points(nth, self._calls(config, plan), seed))
 
         def whole(seed: int) -> Program | None:
+            """Return the complete inputs for a seed, or None if the user's own inputs are mixed in."""
             return None if mixed and seed % 2 else program(seed)
 
         def beginning(seed: int) -> Sequence[Item]:
+            """Return the inputs for a seed without the final reads."""
             return program(seed).items[:-2]  # without what is read when all is over
 
         def again(inputs: Sequence[External], seed: int) -> Program:
-            """Code that has changed makes other calls: threads stop where they did, then elsewhere."""
+            """Return the inputs of a recorded run: with its own preemption points for seed 0, else
+            new ones.
+            """
             plan, stops = asked_again(inputs)
             return as_program(
                 plan,
@@ -195,7 +206,7 @@ class ApplicationBuilder(TargetBuilder):
 
     @cached_property
     def target(self) -> Target:
-        """The frozen form.  Raises TargetError where the application does not come to serve."""
+        """The finished target; raises TargetError if the application does not start serving."""
         plain = super().target
         if not self._look.is_large:  # a large one is checked when its template starts
             call_separately(check_start, self._look, plain)
@@ -208,6 +219,7 @@ class ApplicationBuilder(TargetBuilder):
         )
 
         def make(config: Config) -> Any:
+            """Build a world, and offer it to a forking backend as its template."""
             self._check_needs_no_processes(config)
             world: Any = plain.make(
                 {name: value for name, value in config.items() if name not in unlisted}
@@ -240,6 +252,7 @@ class ApplicationBuilder(TargetBuilder):
             )
 
     def _describe_start(self, config: Config) -> list[str]:
+        """Probe the application and return the notes that precede a search."""
         look, backend = self._look, self._backend(config)
         files = ", ".join(
             sorted(path.removeprefix(os.getcwd() + os.sep) for path in look.databases)
@@ -263,20 +276,22 @@ class ApplicationBuilder(TargetBuilder):
         return [f"{mode}; {first}", *notes, *not_tried(look.sockets)]
 
     def _closed(self) -> None:
+        """Note that a world was closed, and close the backends."""
         self._worlds -= 1
         self._close()
 
     def _close(self) -> None:
+        """Close the backends of all configurations."""
         for backend in self._backends.values():
             backend.close()
 
 
 def target_of(look: AppInfo) -> Target:
-    """The target of an application that was looked at, which its own serial runs judge.
+    """Return the target of an inspected application, checked against its own sequential runs.
 
-    Its settings: `login` (NAME:PASSWORD of users that exist), `skip` (a pattern of requests that nobody
-    sends), `api` (an OpenAPI document in the place of the application's own).
-    Raises TargetError where no request changes anything.
+    Its settings are `login` (NAME:PASSWORD of existing users), `skip` (a pattern of requests not to
+    send) and `api` (an OpenAPI document to use instead of the application's own). Raises TargetError if
+    no request changes anything.
     """
     doc = f"{look.place}, which its own serial runs judge"
     builder = ApplicationBuilder(look, "", {"doc": doc})

@@ -39,6 +39,8 @@ class StoredData:
 
 
 class _Tables(dict[str, Any]):
+    """The tables by name; a missing name raises TargetError with a suggestion."""
+
     def __missing__(self, name: str) -> Any:
         raise TargetError(
             f"an invariant reads the table {name!r}, which does not exist",
@@ -150,6 +152,7 @@ class DeploymentBuilder:
         return self.target
 
     def _list_invariants(self, config: Config) -> list[Invariant]:
+        """Return the invariants for a search, or those that apply to a recorded run."""
         recorded = json.loads(config.get(ORDERS) or "{}")
         # A trace that violates one of the user's invariants has no sequential runs to compare with.
         is_serial = self._checks_serial and (not recorded or "gave" in recorded)

@@ -75,6 +75,7 @@ def deployments(
 
     @cache
     def build(servers: str, workers: tuple[str, ...], hooks: tuple[str, ...]) -> Deployment:
+        """Build the deployment for these database servers, worker commands and set-up hooks."""
         wanted = [name for name in re.split(r"[,\s]+", servers) if name]
         found = detect_environment(folder, wanted)
         deployment = stack_of(

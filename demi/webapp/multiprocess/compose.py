@@ -1,17 +1,16 @@
-"""Files of Docker Compose as targets of processes: `demi fuzz compose.yaml`.
+"""Turn a Docker Compose file into a target of processes: `demi fuzz compose.yaml`.
 
-A service of Compose is a command with an environment and a folder, so its file is a target
-where its programs are installed.  Compose ignores fields that begin with `x-`: what only demi needs stands
-there, with the names of `target_files.py`.
+A Compose service is a command with an environment and a folder, so the file can be run wherever its
+programs are installed. What only demi needs goes under `x-demi`, which Compose ignores, with the field
+names of `servers/toml_targets.py`:
 
     services:
       server: { image: "redis:7", command: redis-server --port 6379 }
     x-demi:
-      servers: { c1: {} }                     # a client, or more about a service
+      servers: { c1: {} }      # a client, or more about a service
       inputs: { add: { to: [c1], run: "redis-cli -h server incr x" } }
 
-No container runs, so volumes, networks and health checks are left out, and that is said.  Not here: what
-Compose makes of its files (`compose_config.py`).
+No container runs, so volumes, networks and health checks are ignored, and the user is told so.
 """
 
 from __future__ import annotations
@@ -56,19 +55,22 @@ _BRACES = re.compile(r"(?<!\$)\{([\w.\-]+)\}")  # a service, or something that t
 
 
 def read_compose(path: Path) -> tuple[TargetBuilder, str]:
-    """The target of a file, and what of it is left out or was added.  Raises TargetError with the line."""
+    """Return the target of a Compose file and a note on what was ignored; raises TargetError."""
     return _Compose(path).read()
 
 
 def read_stack(path: Path) -> tuple[Target, str] | None:
-    """The target of a file that says nothing to demi, but has a service with a database; None for others.
+    """Return the web test of a Compose file's service and database, and a note on what was ignored.
 
-    The service is judged by itself, so neither inputs nor invariants are needed; see `stacks.py`.
+    The service is checked against its own sequential runs, so it needs no inputs or invariants. Returns
+    None if the file has an `x-demi` section or no such service.
     """
     return _Compose(path).stack()
 
 
 class _Compose:
+    """Builds targets from one Compose file."""
+
     def __init__(self, path: Path) -> None:
         self._path, self._folder = path, path.parent
         self._config: Config = read_config(path, OURS)
@@ -76,7 +78,7 @@ class _Compose:
         self._services = self._config.services
 
     def read(self) -> tuple[TargetBuilder, str]:
-        """The target, and what is left out."""
+        """Return the target that the services and `x-demi` define, and a note on what was ignored."""
         ours, config = self._ours, self._config
         more = ours.get("servers") or {}
         self._check_programs(more)
@@ -93,7 +95,7 @@ class _Compose:
         return made, "; ".join([*left_out, *config.notes])
 
     def stack(self) -> tuple[Target, str] | None:
-        """A service beside its databases, and what is left out."""
+        """Return the web test of the likeliest service with its databases and a note, or None."""
         databases = {
             name: DatabaseNode(kind.name, data_of(environment_of(one, self._config.variables)))
             for name, one in self._services.items()
@@ -147,7 +149,9 @@ class _Compose:
             )
 
     def _started_by(self, service: ComposeService) -> list[str]:
-        """The command of a service, or that of its Dockerfile; [] where its image alone knows."""
+        """Return a service's command or its Dockerfile's, without reload and worker options; [] if
+        unknown.
+        """
         words = [*(_words_of(service) or _program_in(service))]
         if "--workers" in words:  # one has all orders that several have, but for state in memory
             del words[(at := words.index("--workers")) : at + 2]
@@ -158,7 +162,7 @@ class _Compose:
         ]
 
     def _needed(self, name: str) -> list[str]:
-        """Services that a service depends on, and theirs; and those that make its tables."""
+        """Return the services that `name` depends on, transitively, and those that run migrations."""
         services = self._config.content.get("services") or {}
         found = [one for one in services if re.search("migrat|init", one) and one != name]
         left = [name]
@@ -169,7 +173,9 @@ class _Compose:
         return found
 
     def _likely(self, name: str, databases: Iterable[str]) -> tuple[bool, bool, bool]:
-        """How likely a service is the one that clients ask: it needs a database, and has ports."""
+        """Rank how likely a service is the web API: by its name, a database dependency, and
+        published ports.
+        """
         said = (self._config.content.get("services") or {}).get(name) or {}
         needs = set(said.get("depends_on") or ()) & set(databases)
         page = re.search("front|web-?ui|client|proxy|nginx|worker|celery|beat|migrat", name)
@@ -182,7 +188,7 @@ class _Compose:
         databases: Mapping[str, DatabaseNode],
         is_worker: bool = False,
     ) -> Server:
-        """A service that is no database; it starts when its databases listen."""
+        """Return the `Server` for a service that is not a database; it starts once its databases listen."""
         service = self._services[name]
         environment = {**base_environment(), **environment_of(service, self._config.variables)}
         source = (self._path.parent / (self._source(service) or ".")).resolve()
@@ -196,14 +202,14 @@ class _Compose:
         )
 
     def _line_of_ours(self, fields: tuple[str, ...]) -> int:
-        """A field of a server stands with its service or with what is ours."""
+        """Return the line of a target field, which may be under `x-demi` or under its service."""
         places = [(OURS, *fields), ("services", *fields[1:])][
             : 2 if fields[:1] == ("servers",) else 1
         ]
         return max(found_at(self._config.tree, place) for place in places)[1]
 
     def _check_programs(self, more: Table) -> None:
-        """Raises TargetError naming all services whose program only their image knows."""
+        """Raise TargetError listing all services whose command is known only to their image."""
         unknown = {
             name: _program_of(service)
             for name, service in self._services.items()
@@ -221,14 +227,14 @@ class _Compose:
         )
 
     def _has_program(self, service: ComposeService) -> bool:
-        """Does the file name it, or is it known of the image?  Arguments alone are for that of the image."""
+        """Return whether a service's program is named in the file or is a known database server."""
         words = _words_of(service)
         return (bool(words) and not words[0].startswith("-")) or self._installed(
             service
         ) is not None
 
     def _installed(self, service: ComposeService) -> Table | None:
-        """The fields of the server that the image has, where it is one of those that are installed."""
+        """Return the `Server` fields for a service whose image is a known database server, else None."""
         if service.fields.get("entrypoint") or service.fields.get("build"):
             return None
         environment = environment_of(service, self._config.variables)
@@ -238,7 +244,7 @@ class _Compose:
             raise service.wrong(error.what, error.remedy, "image") from None
 
     def _server(self, service: ComposeService, more: Table) -> Table:
-        """A service with the names of `Server`.  more: what stands under `x-demi`, which counts more."""
+        """Return a service's `Server` fields, overridden by its `x-demi` entry `more`."""
         words = [
             _BRACES.sub(
                 lambda found: found[0] if found[1] in self._services else f"{{{found[0]}}}", word
@@ -251,7 +257,7 @@ class _Compose:
         return {**made, **(installed or {}), **more}
 
     def _source(self, service: ComposeService) -> str:
-        """The folder with the files of a service: what its image is built from, or where it works."""
+        """Return the folder with a service's files: its build context or working directory, or ""."""
         context = (service.fields.get("build") or {}).get("context", "")
         for folder in (context, service.fields.get("working_dir") or ""):
             place = (self._folder / folder).resolve()
@@ -272,6 +278,7 @@ def _is_worker(name: str, words: Sequence[str]) -> bool:
 
 
 def _with_options(deployment: Deployment, config: Mapping[str, object]) -> Deployment:
+    """Add the workers and SQL set-up files of `--worker` and `--setup` to a Compose deployment."""
     hooks = lines_of_setting(config, SETUP)
     for hook in (hook for hook in hooks if not is_sql_hook(hook)):
         raise TargetError(
@@ -283,17 +290,18 @@ def _with_options(deployment: Deployment, config: Mapping[str, object]) -> Deplo
 
 
 def _words_of(service: ComposeService) -> list[str]:
+    """Return a service's entrypoint followed by its command."""
     return [*(service.fields.get("entrypoint") or ()), *(service.fields.get("command") or ())]
 
 
 def _program_in(service: ComposeService) -> list[str]:
-    """What the Dockerfile of a service runs; [] without one."""
+    """Return the command of a service's Dockerfile, or [] if it has none."""
     build = service.fields.get("build") or {}
     place = Path(build.get("context") or "") / build.get("dockerfile", "Dockerfile")
     return program_in(place, build.get("target", "")) if build else []
 
 
 def _program_of(service: ComposeService) -> str:
-    """The same as a proposal."""
+    """Return the Dockerfile's command as JSON for a suggestion, or the placeholder `PROGRAM`."""
     words = _program_in(service)
     return json.dumps(words) if words else "PROGRAM"

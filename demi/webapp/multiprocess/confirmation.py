@@ -84,6 +84,7 @@ class Confirmer:
         starts_left = FRESH_ORDERS
 
         def run(scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+            """Make a sequential run, restarting the system first for the first few complete orders."""
             nonlocal starts_left
             if starts_left and variant == PLAIN and len(order) == len(scenario.at_once):
                 starts_left -= 1
@@ -95,6 +96,9 @@ class Confirmer:
     def _check(
         self, checker: WebChecker, scenario: Scenario, stores: Sequence[str], switch: Switch
     ) -> Detail | None:
+        """Run a scenario concurrently with one switch, reading only `stores`; return its violation,
+        if any.
+        """
         with self.system.reading_only(stores):
             return checker.verdict(scenario, self.run_concurrently(scenario, switch))
 
@@ -105,6 +109,7 @@ class Confirmer:
             scenario, stores = replace(scenario, then=()), []
 
         def reproduces(smaller: Scenario) -> bool:
+            """Return whether a smaller scenario still shows the same anomaly."""
             found = self._check(
                 self.make_checker(self.system.serial), smaller, stores, suspect.switch
             )

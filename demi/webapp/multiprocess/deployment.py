@@ -52,7 +52,7 @@ _CLIENT = "http_client.py"
 
 @dataclass(frozen=True, slots=True)
 class DatabaseNode:
-    """A node that is a database: of which kind, and what its first database is."""
+    """A database node of a deployment: its kind of server, initial data and port (0 for the default)."""
 
     kind: str
     data: Data
@@ -61,11 +61,14 @@ class DatabaseNode:
 
 @dataclass(frozen=True)
 class Deployment:
-    """An application with its servers.
+    """A web application with its database servers and workers.
 
-    servers: all nodes but the clients.  service: the node that is asked.  databases: those whose rows are
-    compared and put back.  document: OpenAPI; None: the service is asked for it.  one_machine: see
-    `demi.processes`.
+    Attributes:
+        servers: All nodes except the clients.
+        service: The node that receives the requests.
+        databases: The nodes whose rows are compared and restored.
+        document: Its OpenAPI document; with None, the application is asked for it.
+        one_machine: Whether all nodes share one loopback interface.
     """
 
     servers: Mapping[str, Server]
@@ -89,7 +92,7 @@ class Deployment:
 
     @property
     def has_own_server(self) -> bool:
-        """Is the application served by demi's `server.py`?"""
+        """Whether the application is served by demi's own `server.py`."""
         return is_server_command(self.servers[self.service].words)
 
     def describe(self) -> str:
@@ -107,7 +110,7 @@ class Deployment:
 
     @property
     def place(self) -> str:
-        """Where an application in Python is, as in `shop:app`; "" for any other."""
+        """The `module:attribute` of a Python application that its own command serves, or ""."""
         said = "" if self.has_own_server else " ".join(self.servers[self.service].words)
         named = re.search(r"(?:uvicorn|gunicorn|hypercorn|flask).*?\s([\w.]+:[\w.()]+)", said, re.S)
         if named:
@@ -116,7 +119,7 @@ class Deployment:
         return f"{script[1].replace('/', '.')}:app" if script and script[1] != "manage" else ""
 
     def routes(self) -> list[str]:
-        """The command that prints the document of such an application; it runs beside the databases, too."""
+        """Return the command that prints a Python application's API document."""
         program = next((one for one in self.servers[self.service].words if one.startswith("/")), "")
         beside = Path(program).parent / "python"
         python = str(beside) if program and beside.exists() else sys.executable
@@ -124,11 +127,11 @@ class Deployment:
 
     @property
     def started(self) -> Target:
-        """The target of a hunt, with clients that look into the databases, and nothing that judges."""
+        """The target that a search runs: with clients that can query the databases, and no invariants."""
         return self._built(CLIENTS, self.databases).target
 
     def world(self, config: Config) -> World:
-        """One that starts all servers for a run, with the clients that a recorded run has."""
+        """Build the world for a recorded run, with the clients and stores that it used."""
         recorded = json.loads(config.get(ORDERS) or "{}")
         clients = CLIENTS[: recorded.get("clients", len(CLIENTS))]
         made = self._built(clients, recorded.get("databases", ())).target
@@ -137,6 +140,7 @@ class Deployment:
     def _built(
         self, clients: Sequence[str], looked_into: Sequence[str] | Mapping[str, Any]
     ) -> TargetBuilder:
+        """Return the builder of all nodes: the servers, `clients`, and a client for each store to read."""
         why, _ = missing()
         if why:  # black boxes would reach real servers
             raise TargetError(f"an application cannot be run beside its database here: {why}")
@@ -179,7 +183,7 @@ class Deployment:
 
 
 def run(command: list[str]) -> list[str]:
-    """A command beside the service."""
+    """The input that runs a command on a helper node."""
     return command
 
 
@@ -197,16 +201,21 @@ def deployment_target(
     project: Path,
     settings: Mapping[str, Any] = MappingProxyType({}),
 ) -> Target:
-    """The target that every command works on; each of its runs begins with a start of all servers.
+    """Return the target of a deployment, in which each run starts all servers.
 
-    settings: those besides `api` (a file with the document), `login` (USER:PASSWORD) and `skip` (a pattern of
-    requests that no client sends).  project: the folder of the application.
+    Args:
+        name: The name of the target.
+        stack_of: Returns the deployment for a configuration.
+        project: The application's folder.
+        settings: Further settings besides `api`, `login` and `skip`.
     """
 
     def deployment_of(config: Config) -> Deployment:
+        """Return the deployment for a configuration, with an effects node under the graded rules."""
         return replace(stack_of(config), has_effects_node=config[RULES] >= GRADED_RULES)
 
     def look_in(draw: Any, names: Any, number: int) -> list[External]:
+        """Return a placeholder request as the only generated input."""
         return [External(Kind.INJECT, (CLIENTS[0],), "ask", {"request": PLACEHOLDER_REQUEST})]
 
     profile = Profile(
@@ -236,19 +245,19 @@ def deployment_target(
 
 
 def _documented(stack: Deployment, config: Config) -> Deployment:
-    """The stack with the document that a setting names."""
+    """Return the deployment with the API document that the `api` setting names, if any."""
     if not config.get("api"):
         return stack
     return replace(stack, document=read_api_document(Path(config["api"]), config.get("host", "")))
 
 
 def ask(request: dict[str, Any]) -> dict[str, Any]:
-    """A request, as `http_client.py` reads it."""
+    """The input that makes a client send a request, in the form that `http_client.py` reads."""
     return request
 
 
 def look(line: str) -> str:
-    """A question to a database."""
+    """The input that sends one query to a database's client."""
     return line
 
 
@@ -263,7 +272,7 @@ def application(
     environment: Mapping[str, str] | None = None,
     document: Mapping[str, Any] | None = None,
 ) -> Target:
-    """The target of an application; see `stack_of`."""
+    """Return the target of an application that a command starts; see `stack_of`."""
     stack = stack_of(split_command(command), folder, addresses, environment or {}, document)
     return deployment_target(name, lambda config: stack, folder)
 
@@ -332,7 +341,7 @@ def stack_of(
 
 
 def _stored_in(given: Sequence[DatabaseAddress]) -> DatabaseNode:
-    """One server for all addresses of its host; the first says whose rows are compared."""
+    """Return one database node for all addresses of a host; the first names the database to compare."""
     first = given[0]
     data = first.data if first.data.database else replace(first.data, database="app")
     users = {one.data.user for one in given} - {data.user, "", "postgres"}
@@ -376,6 +385,7 @@ def with_workers_and_hooks(
 
 
 def _sql_command(deployment: Deployment, file: str) -> list[str]:
+    """Return the command that pipes an SQL file into the deployment's first SQL server."""
     script = read_text(deployment.folder / file, TargetError)
     for name, node in deployment.databases.items():
         if node.kind in _SQL_SERVERS:

@@ -103,6 +103,7 @@ def _find_data_folders(project: Path) -> Iterator[Path]:
 
 
 def _is_database(path: Path) -> bool:
+    """Return whether a path is a regular file with SQLite's header."""
     # A link may lead out of the node's copy of the project, to a file that must not be restored.
     if path.is_symlink() or not path.is_file():
         return False
@@ -111,6 +112,7 @@ def _is_database(path: Path) -> bool:
 
 
 def _copy(path: Path) -> sqlite3.Connection:
+    """Return an in-memory copy of an SQLite database."""
     copy = sqlite3.connect(":memory:")
     with closing(sqlite3.connect(path, timeout=0)) as live:
         _table_names(live)  # raises if the file is locked, where a backup would wait for ever
@@ -119,6 +121,7 @@ def _copy(path: Path) -> sqlite3.Connection:
 
 
 def _restore(path: Path, copy: sqlite3.Connection | None) -> None:
+    """Restore an SQLite file from a copy, or empty its tables if there is no copy."""
     with closing(sqlite3.connect(path, timeout=0)) as live:
         live.execute("BEGIN EXCLUSIVE").execute("ROLLBACK")  # raises where a backup would wait
         if copy is not None:
@@ -130,15 +133,18 @@ def _restore(path: Path, copy: sqlite3.Connection | None) -> None:
 
 
 def _quote(name: str) -> str:
+    """Quote an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
 
 
 def _table_names(connection: sqlite3.Connection) -> list[str]:
+    """Return the sorted names of a database's own tables."""
     query = "SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
     return sorted(name for (name,) in connection.execute(query))
 
 
 def _read_tables(path: Path) -> dict[str, list[dict[str, Any]]]:
+    """Return the rows of every table in an SQLite file, by table name."""
     with closing(sqlite3.connect(path, timeout=0)) as connection:
         connection.text_factory = lambda data: data.decode("utf-8", "backslashreplace")
         connection.row_factory = sqlite3.Row
@@ -179,6 +185,7 @@ def main() -> None:
 
 
 def _answer(store: EffectStore, line: str) -> str:
+    """Execute one command line and return the text of its reply."""
     try:
         data = store.execute(line)
     except OSError as error:

@@ -29,7 +29,7 @@ EXAMPLES = (
     "env.example",
     ".env.development",
 )
-"""Files that stand for `.env` where there is none."""
+"""The example files that are used when a project has no `.env`."""
 _PROGRAMS = frozenset((
     ".py", ".js", ".ts", ".mjs", ".cjs", ".go", ".rb", ".java", ".kt", ".rs", ".php",
 ))  # fmt: skip
@@ -55,7 +55,7 @@ _OF_SHELLS = frozenset((
 
 @dataclass(frozen=True, slots=True)
 class AppEnvironment:
-    """variables: what the application finds.  addresses: of its databases, those of variables first."""
+    """The environment variables of an application, and the addresses of its databases."""
 
     variables: Mapping[str, str]
     addresses: Sequence[str]
@@ -85,28 +85,30 @@ def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironme
 
 
 def _kinds(addresses: Sequence[str]) -> set[str]:
+    """Return the kinds of database server that these addresses refer to."""
     return {one.kind for one in map(DatabaseAddress.of, addresses) if one is not None}
 
 
 @cache
 def texts_of(folder: Path) -> str:
-    """What all files of a project say, those that lie higher first."""
+    """Return the concatenated text of a project's source and configuration files, top-level ones first."""
     return "\n".join(read_loosely(path, TargetError)[0] for path in _files(folder))
 
 
 def programs_in(folder: Path) -> tuple[str, ...]:
-    """The files of a project that are programs, in whatever language."""
+    """Return the paths of a project's source files, in any language."""
     return tuple(str(path) for path in _files(folder.resolve()) if path.suffix in _PROGRAMS)
 
 
 def sockets_in(folder: Path) -> list[str]:
-    """Where the files of a project take WebSockets."""
+    """Return the WebSocket paths that a project's source declares."""
     return re.findall(
         r"""(?:\.websocket|WebSocketRoute|\.ws)\(\s*["'](/[^"']*)""", texts_of(folder)
     )
 
 
 def _files(folder: Path) -> Iterator[Path]:
+    """Yield a project's source and configuration files, skipping dependencies, tests and large files."""
     count = 0
     for place, folders, files in os.walk(folder):
         folders[:] = sorted(one for one in folders if not _ELSEWHERE.match(one))
@@ -121,7 +123,7 @@ def _files(folder: Path) -> Iterator[Path]:
 
 
 def _written(folder: Path) -> dict[str, str]:
-    """The variables of `.env`, or of the file that shows what it needs."""
+    """Return the variables of `.env`, or else of an example file such as `.env.example`."""
     for name in (".env", *EXAMPLES):
         path = (find_root(folder) if name == ".env" else folder) / name
         if path.is_file():
@@ -131,7 +133,7 @@ def _written(folder: Path) -> dict[str, str]:
 
 
 def _in_parts(variables: Mapping[str, str], text: str) -> Iterator[str]:
-    """Addresses whose host, port, user and database have variables of their own, in any case."""
+    """Yield database URLs assembled from separate host, port, user and database variables."""
     variables = {name.upper(): value for name, value in variables.items()}
     for name, host in variables.items():
         match = _PLACE.match(name)
@@ -144,6 +146,7 @@ def _in_parts(variables: Mapping[str, str], text: str) -> Iterator[str]:
             kind = "mysql" if other else "postgres"
 
         def said(*ends: str, stem: str = stem) -> str:
+            """Return the value of the first variable that is set among `stem` plus each suffix, or ""."""
             return next((variables[stem + end] for end in ends if variables.get(stem + end)), "")
 
         user, port = said("USER", "USERNAME"), said("PORT")
@@ -157,22 +160,22 @@ _DRIVERS = {
     "postgres": ("postgresql", ("asyncpg", "psycopg2", "psycopg", "pg8000")),
     "mariadb": ("mysql", ("aiomysql", "asyncmy", "pymysql")),
 }
-"""What SQLAlchemy calls a server, and the drivers that a project may name."""
+"""For each kind of server, its SQLAlchemy scheme and the drivers that a project may use."""
 _NAMED_BY = {
     "postgres": r"\b(psycopg2?|asyncpg|pg8000)\b|\"pg\"|lib/pq|\bpgx\b",
     "mysql": r"\b(pymysql|aiomysql|asyncmy|mysqlclient|MySQLdb|mysql\.connector|go-sql-driver)\b|\"mysql2?\"",
     "redis": r"\b(import|from) (redis|valkey)\b|\"(io)?redis\"|go-redis",
 }
-"""What the files of a project have that uses a server of that kind."""
+"""For each kind of server, a pattern that matches the source of a project that uses it."""
 
 
 def asked_for(text: str) -> list[str]:
-    """The variables in which a project looks for the address of its database."""
+    """Return the names of the variables in which a project's source looks for a database URL."""
     return re.findall(r"\b([A-Z_]*(?:DATABASE|DB|SQL|POSTGRES|PG)[A-Z_]*(?:URL|URI|DSN))\b", text)
 
 
 def _by_driver(text: str) -> list[str]:
-    """The servers that a project needs whose address is nowhere."""
+    """Return the kinds of server whose drivers a project's source mentions."""
     return [kind for kind, sign in _NAMED_BY.items() if re.search(sign, text, re.I)]
 
 
@@ -182,9 +185,9 @@ _LIBPQ = {
 
 
 def _usual(kind: str, text: str) -> tuple[str, dict[str, str]]:
-    """The address of a server that a project has none for, and the variables that say it.
+    """Return a default URL for a kind of server, and the variables that pass it to the application.
 
-    text: of the project, which may need a certain driver.
+    `text` is the project's source, from which the driver is chosen.
     """
     scheme, drivers = _DRIVERS.get(kind, (kind, ()))
     if scheme == kind:

@@ -1,11 +1,11 @@
-"""A client of a service, as a program of its own: a line of JSON in, one request, a line of JSON out.
+"""An HTTP client that runs as its own program: it reads a request and prints the response as JSON lines.
 
     {"port": 8000, "method": "GET", "path": "/items", "headers": {}, "body": ""}
     {"ok": [200, {"content-type": "application/json"}, "[]"]}
 
-It is copied into the folder of its node and has nothing but sockets, since it starts with every run.  Its
-argument is the address of the service.  A request that finds its connection closed is sent once more on a new
-one; status 0 means that there was no answer.
+It is copied to its node's folder and uses only plain sockets, so that it starts quickly. Its argument
+is the service's address. A request that finds its connection closed is retried once on a new one;
+status 0 means that there was no response.
 """
 
 import json
@@ -19,7 +19,7 @@ TOLD = "content-type", "location", "set-cookie"
 
 
 class Connection:
-    """One that is kept from request to request, as browsers do."""
+    """An HTTP/1.1 connection that is reused between requests, as browsers do."""
 
     def __init__(self, host: str, port: int) -> None:
         self._socket = socket.create_connection((host, port), PATIENCE)
@@ -28,7 +28,7 @@ class Connection:
         self.used = False
 
     def ask(self, asked: dict[str, Any]) -> Answer:
-        """Raises OSError where the service ends the connection before its answer."""
+        """Send a request and return its response; raise OSError if the connection ends first."""
         body = asked.get("body", "").encode()
         headers = {
             "host": f"localhost:{asked['port']}",
@@ -55,6 +55,7 @@ class Connection:
         )
 
     def _content(self, status: int, told: dict[str, str]) -> bytes:
+        """Read a response's body, delimited by its length, by chunks, or by the end of the connection."""
         if status in (204, 304):
             return b""
         if "content-length" in told:
@@ -72,18 +73,21 @@ class Connection:
         return data
 
     def _until(self, mark: bytes) -> bytes:
+        """Read and return the bytes up to `mark`, consuming the mark."""
         while mark not in self._left:
             self._more()
         found, _, self._left = self._left.partition(mark)
         return found
 
     def _take(self, size: int) -> bytes:
+        """Read exactly `size` bytes."""
         while len(self._left) < size:
             self._more()
         found, self._left = self._left[:size], self._left[size:]
         return found
 
     def _more(self) -> None:
+        """Receive more bytes into the buffer; raise ConnectionResetError at the end of the stream."""
         data = self._socket.recv(65536)
         if not data:
             raise ConnectionResetError("the connection was closed")
@@ -91,7 +95,7 @@ class Connection:
 
 
 def main() -> None:
-    """Ask what is read, until there is no more."""
+    """Send each request read from standard input, and print its response."""
     kept: Connection | None = None
     for line in sys.stdin:
         asked = json.loads(line)

@@ -62,6 +62,9 @@ class InvariantSearch:
                 writes += 1
 
                 def run(fresh: ProcessBackend, node: str = node, writes: int = writes) -> None:
+                    """Run the request with a crash on a freshly started system, and note whether it
+                    crashed.
+                    """
                     has_crashed.append(False)
                     has_crashed[-1] = fresh.run_with_crash(single, node, writes)
 
@@ -72,6 +75,7 @@ class InvariantSearch:
                     return
 
     def _record(self, scenario: Scenario, run: Callable[[ProcessBackend], object]) -> Trace | None:
+        """Make a run from a fresh start; return its trace if it violates an invariant and replays exactly."""
         stores = self.system.rows
         recorded = {
             "program": scenario.as_data(),

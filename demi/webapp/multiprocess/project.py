@@ -48,6 +48,7 @@ def copy_project(folder: Path, root: Path | None = None) -> str:
 
 @cache
 def _copy(folder: Path, root: Path) -> Path:
+    """Copy a project to a temporary folder, linking its dependencies, and return the top folder."""
     top = ScratchFolder("demi-sources-").path  # It holds `.env`, so it must not outlast a kill.
     copy = top / folder.relative_to(root)
     ignored = shutil.ignore_patterns(*_LEFT_OUT, *_LINKED)
@@ -87,10 +88,12 @@ def with_preparation(words: Sequence[str], folder: Path, commands: Sequence[str]
 
 
 def _after(steps: Sequence[str], words: Sequence[str]) -> list[str]:
+    """Return a command that runs the shell `steps` and then executes `words`."""
     return ["sh", "-c", "; ".join([*steps, 'exec "$0" "$@"']), *words] if steps else [*words]
 
 
 def _find_migration(words: Sequence[str], folder: Path) -> str:
+    """Return the shell command that runs a project's Alembic, Django or Flask migrations, or ""."""
     if re.search(r"alembic|migrate|\.sh\b", " ".join(words)):
         return ""  # the command does it itself
 
@@ -134,7 +137,7 @@ def server_command(python: str, *arguments: str) -> list[str]:
 
 
 def is_server_command(words: Sequence[str]) -> bool:
-    """Does a command, perhaps wrapped, run demi's own server?"""
+    """Return whether a command, possibly wrapped, runs demi's own server."""
     return _BOOTSTRAP in words
 
 

@@ -163,7 +163,7 @@ class ServiceHunt:
         return (trace.violation if trace else mildest), run, count
 
     def close(self) -> None:
-        """End all servers."""
+        """Stop all servers."""
         self._system.close()
 
     def _run(self, ordering: Ordering, number: int, block: Block) -> None:
@@ -271,6 +271,9 @@ class ServiceHunt:
     def _check(
         self, scenario: Scenario, switch: Switch, events_left: int
     ) -> tuple[ServiceRun, Suspect | None]:
+        """Run a scenario with one switch; return the run, and a suspect if no sequential order
+        explains it.
+        """
         run = self._run_concurrently(scenario, switch)
         if trace := self._own.check(scenario, run, switch, events_left):
             self._own_traces.append(trace)
@@ -289,6 +292,7 @@ class ServiceHunt:
         )
 
     def _run_concurrently(self, scenario: Scenario, switch: Switch) -> ServiceRun:
+        """Run a scenario with one switch, restarting the system after a hang or after many runs."""
         if (
             self._system.steps - self._system.steps_at_start
             > RUNS_BEFORE_RESTART * MAX_SWITCH_DEPTH
@@ -300,10 +304,12 @@ class ServiceHunt:
         return run
 
     def _make_checker(self, run: SerialRun) -> WebChecker:
+        """Create a checker that compares runs with those of `run` and reports its notices to the world."""
         checker = WebChecker(run, self._config[RULES], self._accepted)
         checker.notify = self._system.world.notices.add
         return checker
 
 
 def _hangs(run: ServiceRun) -> bool:
+    """Return whether any concurrent request of a run got no response."""
     return any(result is not None and not result.status for result in run.at_once)

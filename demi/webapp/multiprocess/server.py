@@ -51,6 +51,7 @@ def serve(place: str, port: str, *hooks: str) -> None:
     interface, served = interface_of(app), prepare_for_serving(app)
 
     def set_up() -> None:
+        """Run the user's set-up hooks: SQL files and Python code."""
         for hook in hooks:
             if is_sql_hook(hook):
                 run_sqlite_hook(Path(hook).read_text("utf-8-sig"), find_sqlite_files(Path()))
@@ -58,6 +59,7 @@ def serve(place: str, port: str, *hooks: str) -> None:
                 run_python_hook(hook, app)
 
     def document() -> bytes:
+        """Return the application's API document as JSON bytes."""
         return json.dumps(document_of(app)).encode()
 
     if interface == "aiohttp":
@@ -95,10 +97,14 @@ def _begins_with(path: Path, header: bytes) -> bool:
 
 
 class _ThreadingServer(socketserver.ThreadingMixIn, WSGIServer):
+    """A WSGI server that handles each request in its own thread."""
+
     daemon_threads = True
 
 
 class _QuietHandler(WSGIRequestHandler):
+    """An HTTP/1.1 request handler that logs nothing."""
+
     protocol_version = "HTTP/1.1"
 
     def log_message(self, format: str, *args: Any) -> None:
@@ -106,7 +112,10 @@ class _QuietHandler(WSGIRequestHandler):
 
 
 def _serve_wsgi(app: Any, port: int, document: Callable[[], bytes]) -> None:
+    """Serve a WSGI application on a local port, with its API document at `DOCUMENT_PATH`."""
+
     def with_document(environ: Any, start_response: Any) -> Any:
+        """Answer requests for the API document, and pass all others to the application."""
         if environ["PATH_INFO"] != DOCUMENT_PATH:
             return app(environ, start_response)
         start_response("200 OK", [("content-type", "application/json")])
@@ -120,8 +129,13 @@ def _serve_wsgi(app: Any, port: int, document: Callable[[], bytes]) -> None:
 def _serve_asgi(
     app: Any, port: int, document: Callable[[], bytes], set_up: Callable[[], None] | None
 ) -> None:
+    """Serve an ASGI application with uvicorn or hypercorn, with its API document at `DOCUMENT_PATH`."""
+
     async def with_document(scope: Any, receive: Any, send: Any) -> None:
+        """Answer requests for the API document, and pass all others to the application."""
+
         async def send_after_set_up(message: Any) -> None:
+            """Run the set-up hooks before reporting that the application's startup is complete."""
             if set_up is not None and message["type"] == "lifespan.startup.complete":
                 await asyncio.to_thread(set_up)  # only now may its tables exist
             await send(message)

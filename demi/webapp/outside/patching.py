@@ -40,6 +40,7 @@ def divert_connections(
         return "" if is_own or _is_address(name) else name
 
     def diverted_resolve(host: Any, port: Any, *args: Any, **options: Any) -> Any:
+        """Resolve an outside host name to a reserved address, and any other name as usual."""
         name = outside_name(host)
         if not name:
             return resolve(host, port, *args, **options)
@@ -49,6 +50,7 @@ def divert_connections(
         return resolve(address, port, socket.AF_INET, socket.SOCK_STREAM)
 
     def diverted_connect(sock: socket.socket, address: Any) -> None:
+        """Connect a TCP socket to the stub if its address is an outside host, and otherwise as usual."""
         is_tcp = isinstance(address, tuple) and sock.type == socket.SOCK_STREAM
         name = outside_name(address[0]) if is_tcp else ""
         if name:
@@ -57,6 +59,7 @@ def divert_connections(
             connect(sock, address)
 
     def diverted_wrap_socket(context: Any, sock: socket.socket, *args: Any, **options: Any) -> Any:
+        """Skip TLS for a socket to an outside host, since the stub speaks plain text."""
         name = outside_name(options.get("server_hostname"))
         return _PlainSocket(sock, name) if name else wrap_socket(context, sock, *args, **options)
 
@@ -68,6 +71,7 @@ def divert_connections(
         server_hostname: Any = None,
         session: Any = None,
     ) -> Any:
+        """Skip TLS for a memory BIO to an outside host, since the stub speaks plain text."""
         name = outside_name(server_hostname)
         if name:
             return _PlainObject(incoming, outgoing, name)
@@ -80,6 +84,7 @@ def divert_connections(
 
 
 def _is_address(name: str) -> bool:
+    """Return whether a host name is a literal IP address."""
     try:
         ipaddress.ip_address(name.partition("%")[0])
     except ValueError:

@@ -49,6 +49,9 @@ class HttpPeer:
             return b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
 
     def _answer(self, lines: list[str], rest: bytes) -> bytes:
+        """Return the reply to a request with these header lines, or what to send while its body is
+        pending.
+        """
         method, target, _ = lines[0].split(" ")
         pairs = (line.partition(":") for line in lines[1:])
         headers = {name.lower(): value.strip() for name, _, value in pairs}
@@ -107,6 +110,7 @@ class SmtpPeer:
         return "".join(f"{reply}\r\n" for reply in map(self._answer, lines) if reply).encode()
 
     def _answer(self, line: bytes) -> str:
+        """Return the SMTP reply to one line, which may be mail content, a credential or a command."""
         if self._message is not None:
             if line != b".":
                 self._message.append(line.removeprefix(b"."))
@@ -120,6 +124,7 @@ class SmtpPeer:
         return self._answer_command(line.decode("utf-8", "replace"))
 
     def _answer_command(self, line: str) -> str:
+        """Return the reply to an SMTP command, and update the session's state."""
         verb, *arguments = line.upper().split() or [""]
         address = re.search(r":\s*<?([^>\s]*)", line)
         match verb:

@@ -67,7 +67,10 @@ def read_rules(path: Path) -> list[StubRule]:
 
 
 def _read_entry(table: Mapping[str, Any], location: str) -> StubRule:
+    """Convert one `[[response]]` table to a rule; raise UsageError with its location if it is invalid."""
+
     def refuse(what: str, example: str) -> UsageError:
+        """Return the error for a problem with this response entry."""
         return UsageError(f"this response {what}", where=location, remedy=f"for example {example}")
 
     request = _REQUEST.fullmatch(str(table.get("request", "")).strip())

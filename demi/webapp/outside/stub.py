@@ -147,10 +147,12 @@ class Stub:
         )
 
     def _next_id(self, label: str) -> str:
+        """Return a new deterministic id for the next call made under this request label."""
         self._calls[label] += 1
         return self._make_id(f"{label}/{self._calls[label]}")
 
     def _make_id(self, source: str) -> str:
+        """Return an id such as `stub_3f2a...`, derived from `source` and the run's salt."""
         return "stub_" + sha256(f"{self._salt}/{source}".encode()).hexdigest()[:16]
 
 
@@ -165,6 +167,7 @@ def _default_response(path: str, content: Any, new_id: str) -> Response:
 
 
 def _decode_body(content_type: str, body: bytes) -> Any:
+    """Decode a request body as multipart, JSON, a form or text, for recording."""
     if content_type.startswith("multipart/"):
         head = f"content-type: {content_type}\r\n\r\n".encode("latin1", "replace")
         parts = message_from_bytes(head + body).walk()
@@ -184,6 +187,7 @@ def _decode_body(content_type: str, body: bytes) -> Any:
 
 
 def _decode_form(text: str) -> dict[str, str]:
+    """Decode a URL-encoded form, joining the values of repeated fields with commas."""
     fields: dict[str, str] = {}
     for name, value in parse_qsl(text, keep_blank_values=True):
         fields[name] = f"{fields[name]},{value}" if name in fields else value
@@ -191,6 +195,7 @@ def _decode_form(text: str) -> dict[str, str]:
 
 
 def _as_text(data: object) -> str:
+    """Decode bytes as UTF-8, or describe them by their size and hash."""
     if not isinstance(data, bytes):
         return ""
     try:

@@ -29,6 +29,7 @@ def install(
     set_option = socket_class.setsockopt
 
     def attach(sock: socket.socket, host: str, port: int) -> None:
+        """Replace a socket's descriptor with one that a stub thread serves."""
         peer = open_peer(stub, host, port, label())
         if peer is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"no server runs at {host}:{port}")
@@ -40,6 +41,7 @@ def install(
         threading.Thread(target=_serve, args=(server, peer), daemon=True).start()
 
     def set_option_if_supported(sock: socket.socket, *args: Any) -> None:
+        """Set a socket option, ignoring those that a diverted socket does not support."""
         try:
             set_option(sock, *args)
         except OSError as error:  # clients set TCP options, which a socket pair does not have
@@ -47,6 +49,8 @@ def install(
                 raise
 
     def with_internet_address(get_name: Callable[[socket.socket], Any]) -> Any:
+        """Wrap `getsockname` or `getpeername` so that a diverted socket reports an IPv4 address."""
+
         def get(sock: socket.socket) -> Any:
             name = get_name(sock)
             is_diverted = sock.family == socket.AF_INET and not isinstance(name, tuple)
@@ -61,6 +65,7 @@ def install(
 
 
 def _serve(connection: socket.socket, peer: HttpPeer | SmtpPeer) -> None:
+    """Serve one connection with an HTTP or SMTP peer until either side closes it."""
     with connection, suppress(OSError):
         connection.sendall(peer.greeting)
         while not peer.closed and (data := connection.recv(65536)):

@@ -39,6 +39,7 @@ def encode_query(parameter: Schema, value: Any) -> list[str]:
 
 
 def _escape(value: Any) -> str:
+    """Percent-encode a query value, leaving references to earlier responses intact."""
     text = encode_simple(value)
     return text if _REFERENCE.fullmatch(text) else quote(text, safe=",@:/")
 
@@ -57,6 +58,7 @@ def encode_body(media_type: str, body: Any, files: Sequence[str]) -> dict[str, A
 
 
 def _form_value(value: Any) -> Any:
+    """Convert a value for a form field; booleans and objects become JSON."""
     if isinstance(value, list):
         return [_form_value(entry) for entry in value]
     return json.dumps(value) if isinstance(value, bool | dict) else value

@@ -42,6 +42,7 @@ class User:
 
     @property
     def email(self) -> str:
+        """The user's e-mail address: the name itself if it is one, else a made-up address."""
         return self.name if "@" in self.name else f"{self.name}@example.com"
 
 
@@ -166,6 +167,7 @@ class Authentication:
         return ", ".join(dict.fromkeys(names))
 
     def _list_placements(self) -> list[Mapping[str, str]]:
+        """Return the places where an access token might be sent, the likeliest first."""
         found: list[Mapping[str, str]] = []
         for scheme in self._schemes:
             placement = _api_key_placement(scheme)
@@ -181,6 +183,7 @@ class Authentication:
         ]
 
     def _token_urls(self, scheme: Schema) -> dict[str, str]:
+        """Return the token URLs of a security scheme's password and client-credentials flows."""
         flows = resolve(self._document, scheme.get("flows"))
         return {
             flow: url
@@ -211,6 +214,7 @@ class Authentication:
                 )
 
     def _takes_password(self, operation: ApiOperation) -> bool:
+        """Return whether an operation's body has a password field, at the top level or one below."""
         fields = properties_of(self._document, operation.schema)
         nested = (
             name for inner in fields.values() for name in properties_of(self._document, inner)
@@ -218,9 +222,11 @@ class Authentication:
         return any(PASSWORD_FIELD.search(name) for name in (*fields, *nested))
 
     def _may_have_form(self, operation: ApiOperation) -> bool:
+        """Return whether an undocumented operation has a page at the same path that may hold its form."""
         return not operation.documented and operation.path in self._pages
 
     def _find_logins(self) -> list[ApiOperation]:
+        """Return the operations that probably log a user in."""
         found = list(self._token_operation("password"))
         for post in sorted(self._posts, key=lambda post: post.path.count("/")):
             word = post.last_segment.lower()
@@ -233,6 +239,7 @@ class Authentication:
         return found[:CANDIDATES_MAX]
 
     def _find_registrations(self) -> list[ApiOperation]:
+        """Return the operations that probably register a user."""
         found = [
             post
             for post in self._posts
@@ -247,6 +254,7 @@ class Authentication:
         return found[:CANDIDATES_MAX]
 
     def _list_methods(self) -> Iterator[LoginMethod]:
+        """Yield the possible ways to log in, the likeliest first."""
         has_basic = any(str(scheme.get("scheme")).lower() == "basic" for scheme in self._schemes)
         is_inferred = any(not post.documented for post in self._posts)
         if self.given_users:
@@ -281,6 +289,7 @@ class Authentication:
 
 
 def _api_key_placement(scheme: Schema) -> dict[str, str] | None:
+    """Return where an `apiKey` security scheme puts its key, or None for other schemes."""
     location, name = scheme.get("in"), scheme.get("name")
     if scheme.get("type") != "apiKey" or location not in ("header", "query", "cookie"):
         return None
@@ -307,12 +316,12 @@ def with_credentials(body: Any, user: User, by_email: bool) -> Any:
 
 
 def is_credential(name: str) -> bool:
-    """Does a field of that name take a user's name, e-mail address or password?"""
+    """Return whether a field of this name takes a user name, e-mail address or password."""
     return any(pattern.search(name) for pattern in (USER_FIELD, EMAIL_FIELD, PASSWORD_FIELD))
 
 
 def asks_for_login(response: HttpResult) -> bool:
-    """Does a response refuse the client for who it is, or send it to a login page?"""
+    """Return whether a response refuses the client's identity or redirects it to a login page."""
     if 300 <= response.status < 400 and isinstance(response.body, dict):
         location = urlsplit(str(response.body.get("location", "")).replace("[", ""))
         return _LOGIN_PAGE.search(location.path.lower()) is not None or "next=" in location.query
@@ -320,7 +329,7 @@ def asks_for_login(response: HttpResult) -> bool:
 
 
 def has_failed(response: HttpResult) -> bool:
-    """Is this the response to a login that failed? A form is shown again, with any status."""
+    """Return whether a response shows a failed login; a form that is shown again counts, with any status."""
     if not 0 < response.status < 400 or asks_for_login(response):
         return True
     if isinstance(response.body, dict):

@@ -44,7 +44,7 @@ class ApiOperation:
 
     @cached_property
     def name(self) -> str:
-        """`POST /items/{id}`."""
+        """The operation's method and path, such as `POST /items/{id}`."""
         return f"{self.method} {self.path}"
 
     @cached_property
@@ -78,6 +78,7 @@ def list_operations(document: Schema) -> list[ApiOperation]:
 def _operation(
     document: Schema, path: str, method: str, item: Schema, spec: Schema
 ) -> ApiOperation:
+    """Build an `ApiOperation` from an operation's entry in the document and its path item."""
     given = [
         resolve(document, entry) for owner in (item, spec) for entry in owner.get("parameters", ())
     ]
@@ -111,6 +112,7 @@ def _operation(
 
 
 def _successes(document: Schema, spec: Schema) -> list[Schema]:
+    """Return an operation's documented 2xx responses."""
     responses = spec.get("responses", {}).items()
     return [resolve(document, entry) for status, entry in responses if str(status).startswith("2")]
 
@@ -133,6 +135,7 @@ def properties_of(document: Schema, schema: Any, depth: int = 3) -> dict[str, An
 
 
 def _nested_field_names(document: Schema, schema: Any) -> Iterator[str]:
+    """Yield the property names of a schema and of its direct children."""
     for name, inner in properties_of(document, schema).items():
         yield name
         yield from properties_of(document, inner)
@@ -141,6 +144,7 @@ def _nested_field_names(document: Schema, schema: Any) -> Iterator[str]:
 def _add_links(
     document: Schema, found: Mapping[tuple[str, str], tuple[ApiOperation, Schema]]
 ) -> None:
+    """Record the document's OpenAPI links on the operations that they lead to."""
     by_id = {
         str(spec["operationId"]): entry for entry, spec in found.values() if "operationId" in spec
     }

@@ -25,9 +25,11 @@ def sample_pattern(pattern: str, variant: int, repeats: int = 1) -> str:
     groups: dict[int, str] = {}
 
     def sample(nodes: Any) -> str:
+        """Return a string that matches a sequence of parsed regular expression nodes."""
         return "".join(sample_node(str(code), argument) for code, argument in nodes)[:LENGTH_MAX]
 
     def sample_node(code: str, argument: Any) -> str:
+        """Return a string that matches one parsed regular expression node."""
         if code == "LITERAL":
             return chr(argument)
         if code in ("ANY", "NOT_LITERAL", "IN"):
@@ -51,6 +53,7 @@ def sample_pattern(pattern: str, variant: int, repeats: int = 1) -> str:
 
 
 def _allowed(code: str, argument: Any) -> str:
+    """Return some characters that a `.`, negated literal or character class matches."""
     if code != "IN":
         return _ALPHABET.replace(chr(argument), "") if code == "NOT_LITERAL" else _ALPHABET
     items = [(str(kind), value) for kind, value in argument]
@@ -65,6 +68,7 @@ def _allowed(code: str, argument: Any) -> str:
 
 
 def _contains(kind: str, value: Any, character: str) -> bool:
+    """Return whether one item of a character class matches a character."""
     if kind == "RANGE":
         return bool(value[0] <= ord(character) <= value[1])
     if kind == "CATEGORY":

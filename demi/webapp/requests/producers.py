@@ -45,7 +45,7 @@ class Producers:
         self._found: dict[tuple[str, str, int], list[ApiOperation]] = {}
 
     def may_be_identifier(self, name: str, json_type: object) -> bool:
-        """Could a body field with this name and type refer to something?"""
+        """Return whether a body field with this name and type could refer to a created object."""
         if json_type in ("integer", "string") and NAMED.search(name):
             return True
         last_word = re.split(r"_|(?=[A-Z])", name)[-1].lower()
@@ -63,6 +63,7 @@ class Producers:
         return self._found[name, path, turn]
 
     def _search(self, name: str, path: str, turn: int) -> list[ApiOperation]:
+        """Find the operations that may create the value for `name`, by path, name and fields."""
         in_path = "{" + name in path
         collection = path.partition("{" + name)[0].rstrip("/") if in_path else ""
         shape = path_shape(collection)
@@ -157,10 +158,11 @@ class Producers:
 
 
 def _creation_rank(post: ApiOperation) -> tuple[bool, bool]:
+    """Return the sort key that puts POSTs that look like creation first, and destructive ones last."""
     return DESTROYS.search(post.path.lower()) is not None, CREATES.search(post.last_segment) is None
 
 
 def _creates_below(post: ApiOperation, stem: str) -> bool:
-    """Is it like `POST /projects/{id}/checks` or `/projects/{id}/checks/add` for the stem `chec`?"""
+    """Return whether an operation creates things below a parent, like `POST /projects/{id}/checks`."""
     tail = post.path.lower().rpartition("}")[2] if "{" in post.path else ""
     return stem in tail and CREATES.search(post.last_segment) is not None

@@ -108,6 +108,7 @@ class ValueGenerator:
         return self._draw(schema, name, example, 0)
 
     def _draw(self, given: Any, name: str, example: Any, depth: int) -> Any:
+        """Generate a value for a schema, preferring its constants and examples."""
         self._size += 1
         schema = self._flatten(given, set())
         name = str(schema.get("x-id", name))
@@ -160,6 +161,7 @@ class ValueGenerator:
         return schema
 
     def _object(self, schema: Schema, example: Any, depth: int) -> dict[str, Any]:
+        """Generate an object with a schema's required properties and the wanted optional ones."""
         properties, shown = schema.get("properties", {}), example or {}
         required = schema.get("required", ())
         other = schema.get("additionalProperties", {})
@@ -184,6 +186,7 @@ class ValueGenerator:
         return found
 
     def _wants_optional(self, name: str, example: Any, depth: int) -> bool:
+        """Decide whether to include an optional property."""
         if self.optionals == Optionals.NONE or depth >= OPTIONAL_DEPTH_MAX:
             return False
         if self.optionals == Optionals.SOME:
@@ -191,6 +194,7 @@ class ValueGenerator:
         return not example or name in example
 
     def _array(self, schema: Schema, name: str, example: Any, depth: int) -> list[Any]:
+        """Generate a short array that satisfies a schema's length and uniqueness constraints."""
         prefix = schema.get("prefixItems", ())
         wanted = 0 if self.optionals == Optionals.NONE and depth > 1 else 1
         length = min(
@@ -214,6 +218,7 @@ class ValueGenerator:
         return found
 
     def _number(self, schema: Schema, name: str, examples: list[Any], whole: bool) -> int | float:
+        """Generate a number that satisfies a schema: an example, or one near the smallest allowed."""
         shown = [
             Fraction(str(entry))
             for entry in examples
@@ -232,6 +237,7 @@ class ValueGenerator:
         return int(picked) if picked.denominator == 1 else float(picked)
 
     def _text(self, schema: Schema, name: str, examples: list[Any]) -> str:
+        """Generate a string that satisfies a schema's format, length and pattern."""
         variant = self.random.randrange(2)
         if FIRST_PARTY.search(name) or SECOND_PARTY.search(name):  # the two parties must differ
             variant = int(self.swapped != (SECOND_PARTY.search(name) is not None))
@@ -250,6 +256,7 @@ class ValueGenerator:
 
 
 def _examples(schema: Schema) -> list[Any]:
+    """Return a schema's example, examples and default, which may include None."""
     listed = schema.get("examples")
     return [
         schema.get("example"),
@@ -259,6 +266,7 @@ def _examples(schema: Schema) -> list[Any]:
 
 
 def _first(values: list[Any], kind: type) -> Any:
+    """Return the first value of the given type, or None."""
     return next((value for value in values if isinstance(value, kind)), None)
 
 
@@ -272,6 +280,7 @@ _IMPLIED_TYPES = {
 
 
 def _type_of(schema: Schema, examples: list[Any]) -> str:
+    """Return a schema's JSON type, inferring it from its keywords or examples if it is not declared."""
     declared = schema.get("type")
     if isinstance(declared, list):
         return str(next((kind for kind in declared if kind != "null"), "null"))
@@ -314,18 +323,20 @@ def _merge(first: Schema, second: Schema) -> dict[str, Any]:
 
 
 def _is_unknown_reference(name: str, value: Any) -> bool:
-    """Is it the id of a row that no request creates? An invented one would only be refused."""
+    """Return whether a field is the id of a row that no request creates; an invented id would be refused."""
     inner = value[0] if isinstance(value, list) and value else value
     return re.search(r"(_id|[a-z]I[dD])s?$", name) is not None and not isinstance(inner, Identifier)
 
 
 def _make_distinct(value: Any, index: int) -> Any:
+    """Vary a number or string by `index`, so that the items of an array differ."""
     if type(value) in (int, float):
         return value + index
     return f"{index}{value[1:]}" if isinstance(value, str) else value
 
 
 def _fits_number(schema: Schema, value: Fraction, whole: bool) -> bool:
+    """Return whether a number satisfies a schema's bounds and `multipleOf`, and is whole if required."""
     return bool(
         schema.get("minimum", value) <= value <= schema.get("maximum", value)
         and schema.get("exclusiveMinimum", value - 1)
@@ -353,6 +364,7 @@ def _smallest(schema: Schema, whole: bool) -> Fraction:
 
 
 def _fits_text(schema: Schema, text: str) -> bool:
+    """Return whether a string satisfies a schema's length limits and pattern."""
     has_length = schema.get("minLength", 0) <= len(text) <= schema.get("maxLength", len(text))
     return bool(has_length) and re.search(schema.get("pattern", ""), text) is not None
 
