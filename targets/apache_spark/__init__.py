@@ -48,24 +48,30 @@ def _environment(node: str) -> dict[str, str]:
     }
 
 
-def _daemon(node: str, main_class: str, *arguments: str) -> Server:
-    command = ["java", "-Xmx256m", "-cp", f"{spark_home()}/jars/*", main_class, *arguments]
-    return Server(command, environment=_environment(node))
+def _java(main_class: str, *arguments: str) -> list[str]:
+    return ["java", "-Xmx256m", "-cp", f"{spark_home()}/jars/*", main_class, *arguments]
+
+
+def _after_master(command: Sequence[str]) -> list[str]:
+    """Delay a command until the master listens; a refused connection is retried only after 20 s."""
+    return ["sh", "-c", 'sleep 3; exec "$@"', "sh", *command]
 
 
 def _master() -> Server:
-    return _daemon("master", "org.apache.spark.deploy.master.Master", "--host", "{master}")
+    command = _java("org.apache.spark.deploy.master.Master", "--host", "{master}")
+    return Server(command, environment=_environment("master"))
 
 
 def _worker(node: str) -> Server:
     options = ["--port", "7078", "--cores", "1", "--memory", "512m", "--work-dir", "work"]
-    return _daemon(node, "org.apache.spark.deploy.worker.Worker", *options, _MASTER_URL)
+    command = _java("org.apache.spark.deploy.worker.Worker", *options, _MASTER_URL)
+    return Server(_after_master(command), environment=_environment(node))
 
 
 def _driver() -> Server:
     libraries = sorted(glob(f"{spark_home()}/python/lib/*.zip"))
     return Server(
-        [sys.executable, "-S", "driver.py", _MASTER_URL, "{driver}"],
+        _after_master([sys.executable, "-S", "driver.py", _MASTER_URL, "{driver}"]),
         environment={**_environment("driver"), "PYTHONPATH": ":".join(libraries), "TMPDIR": "."},
     )
 
@@ -79,7 +85,7 @@ target = processes(
         "driver": _driver,
     },
     timers="ordered",
-    prefix=[put("driver", "count", {"numbers": 10}), Wait(seconds=5)],
+    prefix=[put("driver", "count", {"numbers": 10}), Wait(seconds=15)],
     items=(1, 3),
     spacing=(0, 40),
     steps=1200,

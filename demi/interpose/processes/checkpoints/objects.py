@@ -34,6 +34,7 @@ _CONSTANTS = (
     PurePath,
     re.Pattern,
     struct.Struct,
+    types.GenericAlias,
     types.ModuleType,
     types.MappingProxyType,
     types.MethodDescriptorType,
