@@ -118,7 +118,7 @@ def write_finding(
     varied = {
         key: value
         for key, value in original.header.settings.items()
-        if value != subject.config.get(key)
+        if key in subject.config and value != subject.config[key]
     }
     if varied:
         text = " ".join(f"{key}={value}" for key, value in varied.items())
