@@ -1,13 +1,9 @@
-"""Breakpoints and watched bytes in all processes of a node that run one program.
+"""Set breakpoints and watchpoints in all processes of a node that run the same program.
 
-Servers fork, and a copy of a program has copies of its breakpoints; so the processes of one
-program are looked at together, each thread with the memory of its own process.
-
-A breakpoint is one changed byte; a watched place is a debug register of the processor, in each thread.
-
-Source: Intel's Software Developer's Manual, volume 3, "Debug Registers".
-
-Not here: what happens at a breakpoint (`program_visit.py`).
+Servers fork, and a child inherits its parent's breakpoints, so these processes are debugged together. A
+breakpoint replaces one byte of code. A watchpoint occupies a debug register in each thread; see "Debug
+Registers" in volume 3 of Intel's Software Developer's Manual. `program_visit.py` decides what happens
+when one is hit.
 """
 
 from __future__ import annotations
@@ -34,7 +30,7 @@ _ON_WRITE, _ON_ACCESS = 1, 3
 
 
 class WatchedBytes(NamedTuple):
-    """Up to eight bytes, at an address that their number divides.  reads: also who reads them."""
+    """An aligned range of 1, 2, 4 or 8 bytes. If `reads` is true, reading it also stops the thread."""
 
     address: int
     size: int
@@ -42,7 +38,7 @@ class WatchedBytes(NamedTuple):
 
 
 def watched_parts(address: int, size: int, reads: bool) -> list[WatchedBytes]:
-    """A place as what the processor can watch."""
+    """Split a range of memory into the aligned parts that the processor can watch."""
     parts, end = [], address + size
     while address < end:
         fitting = next(n for n in (8, 4, 2, 1) if address % n == 0 and address + n <= end)
@@ -63,7 +59,9 @@ class Cause(Enum):
 class TracedProgram:
     """The processes of a node that run one program.
 
-    path: of the program, "" until one was chosen.  points: addresses of breakpoints.
+    Attributes:
+        path: The program's path, or "" until `choose` has been called.
+        points: The addresses of the breakpoints.
     """
 
     def __init__(self, node: ProcessNode) -> None:
@@ -79,7 +77,7 @@ class TracedProgram:
         )
 
     def choose(self) -> None:
-        """The program that the node runs now, the first but for shells.  Raises TargetError without one."""
+        """Select the first program of the node that is not a shell. Raise TargetError if none runs."""
         running = {one: program_of(one) for one in self.node.processes}
         servers = [path for path in running.values() if os.path.basename(path) not in _SHELLS]
         if not running:
@@ -92,11 +90,11 @@ class TracedProgram:
 
     @property
     def processes(self) -> list[Process]:
-        """Those that run it and are alive."""
+        """The living processes that run the program."""
         return [one for one in self.node.processes if one in self._placed]
 
     def is_main(self, process: Process) -> bool:
-        """Is it the first one that runs the program?"""
+        """Return whether a process is the first that runs the program."""
         return next(iter(self.processes), None) is process
 
     @property
@@ -109,7 +107,7 @@ class TracedProgram:
     # ---- processes come and go
 
     def loaded(self, process: Process) -> None:
-        """A process is at the first instruction of a program."""
+        """Note that a process has loaded a program and is at its first instruction."""
         self._placed.pop(process, None)
         if self.path and program_of(process) == self.path:
             self._placed[process] = {}
@@ -117,7 +115,7 @@ class TracedProgram:
             self._watch(process)
 
     def born(self, thread: Thread) -> None:
-        """A copy of a process, or one more thread."""
+        """Note a new thread, which may be the first of a forked process."""
         process, parent = thread.process, thread.process.parent
         if process not in self._placed and parent in self._placed:
             self._placed[process] = self._placed[parent].copy()
@@ -130,7 +128,7 @@ class TracedProgram:
     # ---- breakpoints
 
     def place(self) -> None:
-        """Put breakpoints where they are not yet.  Where nothing is mapped, the next call tries again."""
+        """Insert the breakpoints that are missing. An unmapped address is tried again by the next call."""
         for process, placed in self._placed.items():
             for at in self.points - placed.keys():
                 try:
@@ -147,14 +145,14 @@ class TracedProgram:
                 process.write(at, placed.pop(at))
 
     def lift(self, process: Process) -> None:
-        """Take all breakpoints out of a process, until `place` is called."""
+        """Remove all breakpoints from a process, until `place` is called."""
         for at, before in self._placed.get(process, {}).items():
             process.write(at, before)
         if process in self._placed:
             self._placed[process] = {}
 
     def read(self, process: Process, at: int, size: int) -> bytes:
-        """Memory without breakpoints.  Raises OSError."""
+        """Read memory as it would be without breakpoints. Raises OSError."""
         found = bytearray(process.read(at, size))
         for point, before in self._placed.get(process, {}).items():
             if at <= point < at + len(found):
@@ -167,7 +165,7 @@ class TracedProgram:
         return bytes(found)
 
     def write(self, process: Process, at: int, data: bytes) -> None:
-        """Change memory, also below breakpoints.  Raises OSError."""
+        """Write memory, and keep the breakpoints in it. Raises OSError."""
         placed = self._placed.get(process, {})
         process.write(at, data)
         for point in placed:
@@ -176,7 +174,7 @@ class TracedProgram:
                 process.write(point, _TRAP)
 
     def pass_over(self, thread: Thread) -> int:
-        """A thread at a breakpoint makes the instruction that belongs there; the status of its next stop."""
+        """Execute the instruction under a thread's breakpoint, and return the status of its next stop."""
         process, at = thread.process, thread.machine.regs[RIP]
         before = self._placed[process].get(at)
         if before is None:
@@ -192,7 +190,7 @@ class TracedProgram:
     # ---- watched bytes
 
     def watch(self, parts: list[WatchedBytes]) -> bool:
-        """Watch these bytes, too.  False: the processor has no room for them."""
+        """Add watchpoints. Return False if the processor has too few debug registers left."""
         if len(self.watched) + len(parts) > _PLACES:
             return False
         self.watched += parts
@@ -201,7 +199,7 @@ class TracedProgram:
         return True
 
     def reads(self, address: int) -> bool:
-        """Is it also watched for who reads it?"""
+        """Return whether reads of an address are watched, too."""
         return any(one.reads for one in self.watched if one.address == address)
 
     def forget(self, parts: list[WatchedBytes]) -> None:
@@ -210,18 +208,18 @@ class TracedProgram:
             self._watch(process)
 
     def watch_reason(self, address: int) -> str:
-        """A stop at watched bytes, as gdb's protocol says it."""
+        """Return the reason of a stop at a watchpoint, in the syntax of gdb's protocol."""
         return f"{'a' if self.reads(address) else ''}watch:{address:x};"
 
     def look(self) -> None:
-        """Keep what the watched bytes are now: what demi gives a program is written by nobody."""
+        """Remember the watched values, so that bytes which demi has written do not count as a change."""
         for process in self.processes if self.watched else ():
             for part in self.watched:
                 with suppress(OSError):
                     self._values[process, part] = process.read(part.address, part.size)
 
     def written(self, process: Process, address: int) -> bool:
-        """A watched place was written, or read: is it another value now?"""
+        """Return whether a watched value has changed, after its watchpoint has been hit."""
         part = next(one for one in self.watched if one.address == address)
         before = self._values.get((process, part))
         now = self._values[process, part] = process.read(part.address, part.size)
@@ -229,11 +227,11 @@ class TracedProgram:
         return now != before
 
     def show_earlier(self, is_earlier: bool) -> None:
-        """Who goes back to a write wants to see what was there before it, and not what it has left."""
+        """Make `read` return the value from before the last write, as going backwards to it requires."""
         self._earlier = self._written if is_earlier else None
 
     def in_loader(self, process: Process, at: int) -> bool:
-        """Is it an address of the dynamic loader, where gdb has breakpoints of its own?"""
+        """Return whether an address is in the dynamic loader, where gdb sets breakpoints of its own."""
         return any(one.first <= at < one.last and "/ld-" in one.path for one in mapped(process.pid))
 
     def _watch(self, process: Process) -> None:
@@ -250,14 +248,14 @@ class TracedProgram:
                 done = done and _put_debug_register(thread, n, part.address)
             if switches and not (done and _put_debug_register(thread, _CONTROL, switches)):
                 raise TargetError(
-                    "this machine has no debug registers for programs: a variable cannot be watched",
+                    "this machine offers no debug registers, so a variable cannot be watched",
                     remedy="set breakpoints where it is written",
                 )
 
     # ---- stops
 
     def cause(self, thread: Thread) -> tuple[Cause, int]:
-        """Why a thread got SIGTRAP, and the address; behind a breakpoint it is put back to it."""
+        """Return why a thread got SIGTRAP, and the address. After a breakpoint, rewind the thread to it."""
         regs, info = thread.machine.regs, ctypes.create_string_buffer(128)
         libc().ptrace(GETSIGINFO, thread.machine.tid, None, ctypes.addressof(info))
         if int.from_bytes(info.raw[8:12], "little") == _BY_INSTRUCTION:
@@ -283,7 +281,7 @@ def _put_debug_register(thread: Thread, number: int, value: int) -> bool:
 
 
 def program_of(process: Process) -> str:
-    """The path of its program, as the process finds it; "" when it is gone."""
+    """Return the path of a process's program as that process sees it, or "" if it has ended."""
     try:
         return os.readlink(f"/proc/{process.pid}/exe")
     except OSError:

@@ -1,9 +1,8 @@
-"""A core file of a process that demi has stopped: its memory and the registers of its threads.
+"""Write a core file with the memory and the registers of a stopped process, without disturbing it.
 
-gdb, delve and py-spy read it, and the process stays as it is.  What is still as in its file is left out, but
-for the first page of each file, by which debuggers know it.
-
-Source: core(5), elf(5), and `struct elf_prstatus` of the kernel.
+gdb, delve and py-spy can read it. Unmodified parts of mapped files are left out, except for the first
+page of each, by which debuggers identify the file. The format is described in core(5), elf(5) and the
+kernel's `struct elf_prstatus`.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ _OF_KERNEL = "[vvar]", "[vvar_vclock]", "[vsyscall]"
 
 
 class _Part(NamedTuple):
-    """size: bytes that the file has of it."""
+    """A mapping, with the number of its bytes that the core file contains."""
 
     place: Mapping
     size: int

@@ -1,9 +1,8 @@
-"""An editor at a recorded run: VS Code and every other client of the Debug Adapter Protocol, by debugpy.
+"""Let VS Code or another client of the Debug Adapter Protocol debug a replay, through debugpy.
 
-Debugpy stops a program by waiting in it, and whatever waits in a node would be the node; so
-it waits while all substitutes sleep, and then the run goes on as recorded.
-
-The adapter listens on loopback only.  Not here: going back, which debugpy cannot (`visiting.py`).
+debugpy stops a program by blocking inside it, which the simulation would take for the node blocking. All
+interception is therefore suspended while it waits. The adapter listens only on loopback, and cannot go
+backwards.
 """
 
 from __future__ import annotations
@@ -32,9 +31,10 @@ _SETTINGS = {
 
 
 def attached(port: int, waiting: Callable[[], None]) -> None:
-    """Listen at a port of this machine until an editor has attached and set its breakpoints.
+    """Listen on a loopback port until an editor has attached and set its breakpoints.
 
-    waiting(): called when it listens.  Raises UsageError without debugpy, or where the port is taken.
+    `waiting` is called once the port is open. Raises UsageError if debugpy is missing or the port is
+    taken.
     """
     os.environ.update(_SETTINGS)
     try:
@@ -48,14 +48,14 @@ def attached(port: int, waiting: Callable[[], None]) -> None:
         debugpy.listen((LOOPBACK, port))
     except Exception as error:  # also what its own process could not do
         raise UsageError(
-            f"cannot listen at port {port}: {error}", remedy="choose another"
+            f"cannot listen on port {port}: {error}", remedy="choose another port"
         ) from None
     waiting()
     debugpy.wait_for_client()
 
 
 def leave_out_demi(debugger: Any) -> None:
-    """Whoever steps out of the program comes to its next lines, and not to what calls it."""
+    """Exclude demi's own code, so that stepping out of a handler leads to the program's next line."""
     make = import_module(
         "_pydevd_bundle.pydevd_filtering"
     ).ExcludeFilter  # (name, exclude, is a path)
@@ -66,7 +66,7 @@ def leave_out_demi(debugger: Any) -> None:
 
 
 def follow_in_editor(subject: Subject, trace: Trace, nodes: Inside, step: int) -> Replayed:
-    """Replay the trace for the editor that is attached; it stops first in this step, or at a breakpoint."""
+    """Replay a trace under the attached editor. It first stops in `step`, or at an earlier breakpoint."""
     pydevd: Any = import_module("pydevd")
     wait = pydevd.PyDB.do_wait_suspend
 

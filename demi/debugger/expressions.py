@@ -1,9 +1,7 @@
-"""The values of expressions over a whole recorded run, without a change to the program.
+"""Evaluate expressions at every step of a recorded run, without editing the program.
 
-What a trace shows of a node needs no program at all, and everything else is known as soon as
-the run happens again; so one list of words asks for both.
-
-An expression may change the program, and then the run is another one: whoever notices that asks `guilty`.
+Observed fields are read from the trace, and other expressions are evaluated during a replay. If an
+expression has side effects, the replay diverges, and `Watching.guilty` finds out which one it was.
 """
 
 from __future__ import annotations
@@ -25,13 +23,19 @@ from demi.trace.model import Trace
 VALUE_MAX = 60  # characters of a value
 FIELD_MAX = 40
 Field = tuple[str, str]
-"""A node and a field of what it shows."""
+"""The name of a node and one of its observed fields."""
 
 
 class NewValue(NamedTuple):
-    """A value changed.  step: 0 for the start.  field: where the word is one that the trace shows.
+    """A change of a watched value.
 
-    stack: the functions that wrote it, innermost first, where that is known.
+    Attributes:
+        step: The step, or 0 for the start of the run.
+        word: The expression.
+        value: Its new value, formatted.
+        event: The id of the step's event.
+        field: The node and the field, if the expression names an observed field.
+        stack: The functions that have written the value, innermost first, if they are known.
     """
 
     step: int
@@ -43,7 +47,7 @@ class NewValue(NamedTuple):
 
 
 class LineReached(NamedTuple):
-    """A step has reached a line.  values: of the expressions, at the line, before it runs."""
+    """A visit to a watched line, with the values of the expressions before that line runs."""
 
     step: int
     event: str
@@ -51,7 +55,7 @@ class LineReached(NamedTuple):
 
 
 def shown_fields(trace: Trace) -> dict[str, Field]:
-    """`n1.term` -> the node and the field, for all that the trace shows."""
+    """Map each observed field of a trace, written as `n1.term`, to its node and its name."""
     shown: dict[str, Field] = {}
     states = trace.header.boot.get("state", {})
     for node, fields in (*states.items(), *((e.name.node, e.delta) for e in trace.entries)):
@@ -61,17 +65,17 @@ def shown_fields(trace: Trace) -> dict[str, Field]:
 
 
 def compiled(word: str, where: str = "") -> CodeType:
-    """An expression.  Raises UsageError for what is none."""
+    """Compile an expression. Raises UsageError for a syntax error."""
     try:
         return compile(word, word, "eval")
     except SyntaxError as error:
-        raise UsageError(f"{word!r} is no expression: {error.msg}", where=where) from None
+        raise UsageError(f"{word!r} is not an expression: {error.msg}", where=where) from None
 
 
 class Watching:
-    """What is watched in a run.  words: names of fields that the trace shows, or expressions over nodes.
+    """The observed fields and expressions that are watched in a run.
 
-    expressions: those that need the program.  Raises UsageError for a word that can be neither.
+    `expressions` holds those that need a replay. Raises UsageError for one that mentions no node.
     """
 
     def __init__(self, trace: Trace, words: Sequence[str], where: str = "") -> None:
@@ -134,7 +138,9 @@ class Watching:
         return cut(value)
 
     def values(self, entries: Sequence[Any]) -> list[NewValue]:
-        """All that changed, in order.  entries: what happened.  Raises UsageError for a word without one."""
+        """Return all changes during the executed `entries`. Raise UsageError if an expression had no
+        value.
+        """
         for word in self.expressions:
             if word not in self._last:
                 raise self._unknown(word, self._errors.get(word, "its node is down"))
@@ -158,7 +164,7 @@ class Watching:
                     yield NewValue(step, word, value, entry.id, (node, field))
 
     def guilty(self, subject: Subject, nodes: Inside) -> str:
-        """The expression that changes the program: with it alone, the run is another one; "" for none."""
+        """Return the first expression that makes the replay diverge all by itself, or ""."""
         for word in self.expressions:
             if Watching(self._trace, [word]).run(subject, nodes).divergence is not None:
                 return word
@@ -166,7 +172,7 @@ class Watching:
 
 
 def cut(text: str) -> str:
-    """The beginning of a long value."""
+    """Shorten a long value to its beginning."""
     return text if len(text) <= VALUE_MAX else text[: VALUE_MAX - 1] + "…"
 
 
@@ -178,7 +184,7 @@ def reached(
     words: Sequence[str],
     tell: Callable[[LineReached], None],
 ) -> Replayed:
-    """Replay a trace and tell each time that a line is reached, with the values of expressions there."""
+    """Replay a trace, and call `tell` with the values of some expressions at each visit to a line."""
     codes = {word: compiled(word) for word in words}
     now, names = 0, subject.world.names
 

@@ -1,11 +1,11 @@
-"""How often a recorded run would have failed, had it gone on otherwise after each of its steps.
+"""Estimate, for each step of a failing run, how often other continuations from there fail too.
 
-What decided a failure is the step after which it was hard to avoid, and that can be asked:
-the run happens up to there, and then everything comes in a random order, many times.  Faults are left out of
-these futures, as the recorded crash would come in all of them, whatever happened before.
+The step after which the failure became hard to avoid is the one that decided it. To find it, the run is
+repeated up to a step and then continued many times in a random order. These *futures* have no faults,
+because a recorded crash would occur in all of them regardless of what came before.
 
-These are shares of random orders under the network model of the trace, and no probabilities of production.
-The largest of many differences is partly luck, so what is reported was sampled anew.
+The rates are shares of random orders under the trace's network model, not probabilities in production.
+The largest of many differences is partly luck, so a difference is sampled anew before it is reported.
 """
 
 from __future__ import annotations
@@ -30,18 +30,23 @@ from demi.scheduler.session import Session, SessionMark
 from demi.scheduler.strategies.base import Strategy, make_strategy
 from demi.trace.model import DECIDES, Trace
 
-FIRST, AGAIN = 24, 72  # futures of a place; those that confirm a jump, on each of its sides
-SLOW_FIRST, SLOW_AGAIN = 4, 8  # where one takes seconds; there, only places around faults are asked
-JUMP = 0.15  # a smaller change decides little, and 72 futures would not show it
-SHORT = 40  # steps of a trace in which every step is asked
-MORE = (30, 100)  # steps that a future may be longer than the trace, at least and at most
+FIRST, AGAIN = 24, 72
+"""How many futures are sampled for a step, and how many on each side of a jump to confirm it."""
+SLOW_FIRST, SLOW_AGAIN = 4, 8
+"""The same for targets whose runs take seconds. Only the steps around faults are sampled there."""
+JUMP = 0.15
+"""The smallest change of the failure rate that counts. 72 futures could not confirm a smaller one."""
+SHORT = 40
+"""In a trace of up to so many steps, every step is sampled."""
+MORE = (30, 100)
+"""The least and the most steps by which a future may be longer than the trace."""
 MIXED = {"mixed", "alternating", "phases", "swarm", "random", "srcdstfifo", "pct", "pos", "fifo"}
 _FAULTS = {*SERVICES, *PROCESSES} - {"interrupt"}
 
 
 @dataclass(frozen=True, slots=True)
 class DecidingStep:
-    """A step that changed how often the run fails.  step: from 1.  before, after: of new futures."""
+    """A step, counted from 1, that has changed the failure rate, with fresh samples before and after it."""
 
     step: int
     event: str
@@ -51,9 +56,14 @@ class DecidingStep:
 
 @dataclass(slots=True)
 class Futures:
-    """What was found.  rates: after each step that was asked, 0 for the start.  turns: in order.
+    """The results of the sampling.
 
-    longest: steps of a future at most.  runs: futures in all.  complete: the time was enough.
+    Attributes:
+        longest: The step limit of a future.
+        rates: The failure rate after each sampled step, with 0 for the start.
+        turns: The deciding steps, in order.
+        runs: The number of futures.
+        complete: Whether the time limit was sufficient.
     """
 
     longest: int
@@ -64,7 +74,7 @@ class Futures:
 
 
 def is_fault(item: object) -> bool:
-    """A crash, a lost message and the like; what repairs them is none."""
+    """Return whether an item is a fault, such as a crash or a lost message. A recovery is not."""
     if not isinstance(item, External):
         return False
     faults = (Kind.CRASH, Kind.CUT, Kind.DROP, Kind.DUPLICATE)
@@ -72,7 +82,7 @@ def is_fault(item: object) -> bool:
 
 
 class AsRecorded:
-    """Inputs come when they came in the record, or as soon as they can; `inner` chooses among the rest."""
+    """A strategy that executes each input as soon as it is enabled, and otherwise defers to `inner`."""
 
     offers = False
 
@@ -89,7 +99,7 @@ class AsRecorded:
 
 
 class Sampler:
-    """Futures of the beginnings of one run.  Raises DivergenceError when it does not repeat."""
+    """Samples futures of the prefixes of a run. Raises DivergenceError if the run does not replay."""
 
     def __init__(self, subject: Subject, trace: Trace) -> None:
         seen = replay(subject, trace)
@@ -108,7 +118,7 @@ class Sampler:
         return self.found.rates.get(at, Rate(0, 0))
 
     def sample(self, at: int, count: int) -> Rate:
-        """So many new futures of the moment behind step `at`; those of the end are known."""
+        """Run `count` new futures from the state after step `at`, and return their failure rate."""
         hits = sum(self._fails(at, self.rate(at).tries + one) for one in range(count))
         new, old = Rate(hits, count), self.rate(at)
         self.found.rates[at] = Rate(old.hits + hits, old.tries + count)
@@ -136,7 +146,7 @@ class Sampler:
         return found is not None and same_bug(found.fingerprint, self._wanted.fingerprint)
 
     def _reached(self, at: int) -> Session:
-        """The run behind step `at`: by a checkpoint, or from the beginning."""
+        """Return a session in the state after step `at`, restored from a checkpoint if there is one."""
         session = self._subject.session(self._trace.header.seed)
         if at in self._marks:
             session.back(self._marks[at])
@@ -153,7 +163,7 @@ class Sampler:
 def explain(
     subject: Subject, trace: Trace, seconds: float, tell: Callable[[Futures], object]
 ) -> Futures:
-    """How often the run fails after each step, and the steps that changed it.  seconds: at most, about."""
+    """Sample the failure rate after the steps for about `seconds`, and find the steps that change it."""
     sampler, end = Sampler(subject, trace), time.monotonic() + seconds
     found, length = sampler.found, len(trace)
     slow = subject.world.capabilities.how != "in process"
@@ -193,9 +203,9 @@ def explain(
 
 
 def _next_change(sampler: Sampler, asked: set[int]) -> int:
-    """The step not yet confirmed that seems to change most, by all futures so far; 0 for none.
+    """Return the unconfirmed step that seems to change the rate most, or 0.
 
-    What makes the failure certain counts however small its change is.
+    A step that makes the failure certain counts however small its change is.
     """
     changes = [(0.0, 0)]
     for at, behind in pairwise(sorted(sampler.found.rates)):
@@ -207,7 +217,7 @@ def _next_change(sampler: Sampler, asked: set[int]) -> int:
 
 
 def apart(one: Rate, other: Rate) -> bool:
-    """Do the intervals of two rates have nothing in common?"""
+    """Return whether the confidence intervals of two rates are disjoint."""
     (low, high), (lowest, highest) = one.interval, other.interval
     return high < lowest or highest < low
 
@@ -218,7 +228,7 @@ def _all(ask: Callable[[int, int], Rate], count: int, places: Iterable[int]) -> 
 
 
 def _halved(sampler: Sampler, ask: Callable[[int, int], Rate], count: int, length: int) -> None:
-    """Back from the end in doubling distances until the run hardly fails, then halve what differs most."""
+    """Sample backwards at doubling distances until the run rarely fails, then bisect the largest change."""
     back = 1
     while ask(max(0, length - back), count).tries and back < length:
         if _share(sampler.rate(length - back)) <= JUMP:
@@ -242,13 +252,13 @@ def _share(rate: Rate) -> float:
 
 
 def deciding(trace: Trace, found: Futures) -> list[DecidingStep]:
-    """The turns that say more than the trace: none where only its last two steps decided."""
+    """Return the deciding steps, unless they are only the last two, which the trace shows anyway."""
     early = any(one.step < len(trace) - 1 for one in found.turns)
     return found.turns if early else []
 
 
 def marked(trace: Trace, turns: Sequence[DecidingStep]) -> Trace:
-    """The trace, with the steps that decided its failure marked for `decided_by`."""
+    """Return the trace with its deciding steps marked, so that views can show them."""
     shares = {
         one.step: [round(100 * _share(rate)) for rate in (one.before, one.after)] for one in turns
     }

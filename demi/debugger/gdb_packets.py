@@ -1,9 +1,4 @@
-"""The packets of gdb's remote protocol on a socket.
-
-Source: Debugging with GDB, "The GDB Remote Serial Protocol".
-
-Not here: what the packets ask for (`gdb_server.py`).
-"""
+"""Send and receive the packets of gdb's remote serial protocol. `gdb_server.py` interprets them."""
 
 from __future__ import annotations
 
@@ -17,7 +12,7 @@ PACKET_MAX = 0x8000  # bytes
 
 
 class PacketSocket:
-    """Packets, one at a time."""
+    """A connection to gdb that transfers one packet at a time."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
@@ -25,7 +20,9 @@ class PacketSocket:
         self._acknowledges = True
 
     def receive(self) -> str:
-        """The next packet, its bytes as characters; INTERRUPT for Ctrl-C.  Raises VisitOver."""
+        """Return the next packet as Latin-1 text, or `INTERRUPT` for Ctrl-C. Raise VisitOver if gdb has
+        left.
+        """
         while True:
             start = self._read.find(b"$")
             if self._read[:1] == INTERRUPT.encode():
@@ -49,7 +46,7 @@ class PacketSocket:
         return found
 
     def send(self, text: str | bytes) -> None:
-        """Raises VisitOver."""
+        """Send a packet. Raise VisitOver if gdb has left."""
         data = text.encode("latin-1") if isinstance(text, str) else text
         self._put(b"$" + data + b"#%02x" % (sum(data) & 0xFF))
 
@@ -63,12 +60,12 @@ class PacketSocket:
         self._connection.close()
 
     def without_acknowledgement(self) -> None:
-        """From now on neither side confirms a packet."""
+        """Accept gdb's request that neither side acknowledges packets any more."""
         self.send("OK")
         self._acknowledges = False
 
     def is_interrupted(self) -> bool:
-        """Has the user pressed Ctrl-C while the program runs?"""
+        """Return whether the user has pressed Ctrl-C while the program was running."""
         try:
             came = self._connection.recv(PACKET_MAX, socket.MSG_DONTWAIT)
         except BlockingIOError:
@@ -84,5 +81,5 @@ class PacketSocket:
 
 
 def escaped(data: bytes) -> bytes:
-    """Bytes that may stand in a packet."""
+    """Escape the bytes that have a meaning inside a packet."""
     return b"".join(bytes([0x7D, c ^ 0x20]) if c in _ESCAPED else bytes([c]) for c in data)

@@ -1,12 +1,8 @@
-"""What gdb asks of a stopped program, answered: threads, registers, memory, breakpoints; and its orders.
+"""Answer gdb's requests for the threads, registers, memory and breakpoints of a stopped program.
 
-All processes of a program are shown as threads of one, and a thread brings the memory of its
-own process; so one gdb sees a server with all its workers.
-
-Threads have the numbers that programs see, and addresses are the same in every run; so gdb does not notice
-that the run behind it was made again.
-
-Not here: the wire (`gdb_packets.py`), carrying the orders out (`program_visit.py`).
+All processes of a program appear as threads of a single one, each with the memory of its own process, so
+one gdb sees a server with all its workers. Thread ids and addresses are the same in every replay, so gdb
+does not notice when the run is restarted in order to go backwards.
 """
 
 from __future__ import annotations
@@ -30,7 +26,7 @@ _NUMBERS: dict[int, int] = {
     signal.SIGUSR2: 31,
     signal.SIGSYS: 12,
 }
-"""gdb numbers signals as its first machines did."""
+"""The signals for which gdb's protocol has other numbers than Linux."""
 _OK, _ERROR = "OK", "E01"
 _SUPPORTED = (
     f"PacketSize={PACKET_MAX - 1:x};qXfer:features:read+;qXfer:auxv:read+;qXfer:threads:read+;"
@@ -39,20 +35,20 @@ _SUPPORTED = (
 
 
 class Answers(Protocol):
-    """What is no matter of memory."""
+    """Handles the requests that concern the replay rather than the program's memory."""
 
     def put(self, thread: Thread, registers: bytes) -> str:
-        """gdb changes the registers of a thread; why not, or nothing."""
+        """Set a thread's registers. Return the reason if that is refused, or else ""."""
 
     def command(self, words: list[str]) -> str:
-        """The answer to `monitor WORDS`."""
+        """Return the reply to `monitor WORDS`."""
 
     def changes(self) -> None:
-        """gdb changes the memory of the program."""
+        """Note that gdb has modified the program's memory."""
 
 
 class GdbServer:
-    """One gdb.  connect(): starts it, and gives its connection, when the first stop is reached."""
+    """Serves one gdb. At the first stop it calls `connect`, which starts gdb and returns the connection."""
 
     def __init__(
         self, program: TracedProgram, answers: Answers, connect: Callable[[], PacketSocket]
@@ -66,74 +62,74 @@ class GdbServer:
         self._left = ""  # a packet that could not be answered where the thread is
 
     def tell(self, stopped: Stopped, text: str = "") -> ResumeCommand:
-        """Tell gdb of a stop, and answer it until the run goes on.  text: is printed before.
-
-        Raises VisitOver when it leaves.
+        """Report a stop, after printing `text`, and serve gdb until it resumes. Raise VisitOver if it
+        exits.
         """
         self._stopped, self._chosen = stopped, stopped.thread
         self._past, self._shown = [*stopped.past], None
         if stopped.shows:
             self._shown = self._past.pop()
-        said, self._left = self._left, ""
+        packet, self._left = self._left, ""
         if self._wire is None:
             self._wire = self._connect()
-        elif not said:
+        elif not packet:
             if text:
                 self._wire.send("O" + f"{text}\n".encode().hex())
             self._wire.send(self._reason())
         while True:
-            said = said or self._wire.receive()
-            if said == "QStartNoAckMode":
+            packet = packet or self._wire.receive()
+            if packet == "QStartNoAckMode":
                 self._wire.without_acknowledgement()
             else:
-                earlier = self._earlier(said) if self._past or self._shown else None
-                found = self._answer(said) if earlier is None else earlier
+                earlier = self._earlier(packet) if self._past or self._shown else None
+                found = self._answer(packet) if earlier is None else earlier
                 if isinstance(found, ResumeCommand):
                     return found
                 self._wire.send(found)
-                if said[:1] == "D" or said.startswith("vKill"):
+                if packet[:1] == "D" or packet.startswith("vKill"):
                     raise VisitOver
-            said = ""
+            packet = ""
 
-    def _earlier(self, said: str) -> str | ResumeCommand | None:
-        """Instructions back, without making the run again as long as nobody asks for more than is known.
+    def _earlier(self, packet: str) -> str | ResumeCommand | None:
+        """Answer for an earlier instruction from saved registers and stack, which avoids a replay.
 
-        None: the answer is the same as where the thread is.
+        Returns None if the answer is the same as at the thread's real position, and a command to replay
+        up to that instruction if the saved data does not suffice.
         """
-        if said == "bs" and self._past:
+        if packet == "bs" and self._past:
             self._shown = self._past.pop()
             self._stopped = Stopped(self._stopped.thread, signal.SIGTRAP)
             return self._reason()
         shown = self._shown
-        if shown is None or said[0] in "?HTzZDk" or said.startswith(("qC", "qXfer", "vKill")):
+        if shown is None or packet[0] in "?HTzZDk" or packet.startswith(("qC", "qXfer", "vKill")):
             return None
         is_own = self._chosen.process is self._stopped.thread.process
-        if said[0] == "g":
+        if packet[0] == "g":
             is_same = self._chosen is not self._stopped.thread
             return None if is_same else packed(shown.registers, shown.floats).hex()
-        if said[0] == "m":
-            at, size = (int(one, 16) for one in said[1:].split(","))
+        if packet[0] == "m":
+            at, size = (int(one, 16) for one in packet[1:].split(","))
             start = at - shown.below
             if is_own and start >= 0 and start + size <= len(shown.stack):
                 return shown.stack[start : start + size].hex()
             if self._is_constant(at, size):
                 return None
-        self._left = said
+        self._left = packet
         return ResumeCommand(there=shown.behind)
 
     def _is_constant(self, at: int, size: int) -> bool:
-        """Can the program not write there?"""
+        """Return whether a range of memory is read-only."""
         places = mapped(self._chosen.process.pid)
         return any(
             one.first <= at and at + size <= one.last and "w" not in one.rights for one in places
         )
 
     def is_interrupted(self) -> bool:
-        """Has the user pressed Ctrl-C while the run went on?  Raises VisitOver."""
+        """Return whether the user has pressed Ctrl-C meanwhile. Raise VisitOver if gdb has exited."""
         return self._wire is not None and self._wire.is_interrupted()
 
     def close(self) -> None:
-        """Nobody answers any more."""
+        """Close the connection."""
         if self._wire is not None:
             self._wire.close()
 
@@ -142,17 +138,17 @@ class GdbServer:
         number = _NUMBERS.get(number, number)
         return f"T{number:02x}{why}thread:{thread.number:x};"
 
-    def _answer(self, said: str) -> str | bytes | ResumeCommand:
-        word, rest = said[:1], said[1:]
+    def _answer(self, packet: str) -> str | bytes | ResumeCommand:
+        word, rest = packet[:1], packet[1:]
         if word in "vcsbDk" and word:
-            return self._order(said)
+            return self._order(packet)
         if word in "qQ":
-            return self._question(said)
+            return self._question(packet)
         if word in "mM":
             return self._memory(word, rest)
         if word in "zZ":
             return self._point(word == "Z", rest)
-        if said == "?":
+        if packet == "?":
             return self._reason()
         if word == "H":
             self._chosen = self._threads.get(_number(rest[1:]), self._stopped.thread)
@@ -167,35 +163,35 @@ class GdbServer:
         if word == "G":
             refused = self._answers.put(self._chosen, bytes.fromhex(rest))
             return f"E.{refused}" if refused else _OK
-        return _OK if said == INTERRUPT else ""
+        return _OK if packet == INTERRUPT else ""
 
     @property
     def _threads(self) -> dict[int, Thread]:
         return {thread.number: thread for thread in self._program.threads}
 
-    def _question(self, said: str) -> str | bytes:
-        if said.startswith("qSupported"):
+    def _question(self, packet: str) -> str | bytes:
+        if packet.startswith("qSupported"):
             return _SUPPORTED
-        if said.startswith("qXfer:"):
-            return self._transfer(said)
-        if said == "qC":
+        if packet.startswith("qXfer:"):
+            return self._transfer(packet)
+        if packet == "qC":
             return f"QC{self._stopped.thread.number:x}"
-        if said.startswith("qAttached"):
+        if packet.startswith("qAttached"):
             return "1"
-        if said.startswith("qGetTLSAddr:"):
-            number, offset, link = (int(one, 16) for one in said.partition(":")[2].split(","))
+        if packet.startswith("qGetTLSAddr:"):
+            number, offset, link = (int(one, 16) for one in packet.partition(":")[2].split(","))
             try:
                 return f"{address_of(self._threads[number], offset, link):x}"
             except (KeyError, OSError, ValueError):
                 return _ERROR
-        if said.startswith("qRcmd,"):
-            words = bytes.fromhex(said.partition(",")[2]).decode("utf-8", "replace").split()
+        if packet.startswith("qRcmd,"):
+            words = bytes.fromhex(packet.partition(",")[2]).decode("utf-8", "replace").split()
             return f"{self._answers.command(words)}\n".encode().hex()
         return ""
 
-    def _transfer(self, said: str) -> bytes:
-        """A part of something long: `qXfer:features:read:target.xml:0,fff`."""
-        _, kind, _, _, span = said.split(":", 4)
+    def _transfer(self, packet: str) -> bytes:
+        """Return a part of a long object, for a request such as `qXfer:features:read:target.xml:0,fff`."""
+        _, kind, _, _, span = packet.split(":", 4)
         start, size = (int(one, 16) for one in span.split(","))
         if kind == "features":
             data = description().encode()
@@ -229,7 +225,7 @@ class GdbServer:
         return _OK
 
     def _point(self, sets: bool, rest: str) -> str:
-        """Set or remove a breakpoint or watched bytes: `kind,address,size`."""
+        """Set or remove a breakpoint or watchpoint, given as `kind,address,size`."""
         kind, at, size = (int(one, 16) for one in rest.partition(";")[0].split(","))
         if kind in (0, 1):
             if sets:
@@ -246,19 +242,19 @@ class GdbServer:
             return _OK
         return _OK if self._program.watch(parts) else _ERROR
 
-    def _order(self, said: str) -> str | ResumeCommand:
-        if said == "vCont?":
+    def _order(self, packet: str) -> str | ResumeCommand:
+        if packet == "vCont?":
             return "vCont;c;C;s;S;r"
-        if said in ("bc", "bs"):
-            return ResumeCommand(back=True, instruction=said == "bs")
-        if said == "k":
+        if packet in ("bc", "bs"):
+            return ResumeCommand(back=True, instruction=packet == "bs")
+        if packet == "k":
             raise VisitOver
-        if said[0] == "D" or said.startswith("vKill"):
+        if packet[0] == "D" or packet.startswith("vKill"):
             return _OK
-        if not said.startswith("vCont;"):
+        if not packet.startswith("vCont;"):
             return ""
         passes, stepped, span = False, None, range(0)
-        for action in said.split(";")[1:]:
+        for action in packet.split(";")[1:]:
             how, _, whom = action.partition(":")
             passes = passes or how[0] in "CS"
             if how[0] in "sSr":
@@ -270,12 +266,12 @@ class GdbServer:
 
 
 def _number(text: str) -> int:
-    """Of a thread; 0 and -1 stand for any."""
+    """Parse a thread id. The result is 0 if it stands for any thread."""
     return 0 if text in ("", "-1") else int(text, 16)
 
 
 def _title(thread: Thread) -> str:
-    """What a process calls itself, as workers of a server do; a thread has a name of its own."""
+    """Return the title that a worker process has given itself, or else the thread's name."""
     folder = f"/proc/{thread.process.pid}"
     try:
         with open(f"{folder}/task/{thread.machine.tid}/comm", encoding="utf-8") as file:

@@ -1,4 +1,4 @@
-"""An HTTP request of somebody who looks at a system, sent from one of its asyncio nodes."""
+"""Send the HTTP request of `demi shell --ask` from one of a system's asyncio nodes."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ METHODS = "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"
 
 
 class HttpQuestion:
-    """`GET http://web:8000/cart`, with a body behind it if need be.  host: the node that is asked.
+    """A request written as `GET http://web:8000/cart`, optionally followed by a body.
 
-    status, body: the answer; a status of 0 while there is none.  Raises UsageError for another text.
+    `host` is the node that receives it. `status` and `body` hold the response; the status is 0 until
+    there is one, and -1 after an error. Raises UsageError for a text that is not a request.
     """
 
     def __init__(self, text: str) -> None:
@@ -26,7 +27,7 @@ class HttpQuestion:
         url = urlsplit(words[1]) if len(words) > 1 else urlsplit("")
         if url.scheme != "http" or not url.hostname:
             raise UsageError(
-                f"nodes in Python are asked by HTTP, and {text!r} is no request",
+                f"Python services are queried by HTTP, and {text!r} is not a request",
                 where="--ask", remedy="as in --ask 'GET http://web:8000/cart'",
             )  # fmt: skip
         self.host, self._port = url.hostname, url.port or 80
@@ -38,7 +39,7 @@ class HttpQuestion:
         self.status, self.body = 0, ""
 
     async def __call__(self, host: Any, args: Any) -> None:
-        """An input of an asyncio node."""
+        """Send the request and read the response. This runs as an input of an asyncio node."""
         try:
             reader, writer = await asyncio.open_connection(self.host, self._port)
             writer.write(self._sent)
@@ -74,11 +75,11 @@ def _is_complete(data: bytes) -> bool:
 
 
 class _Received:
-    """What `HTTPResponse` takes for a socket."""
+    """Presents received bytes to `HTTPResponse` as a socket."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
 
     def makefile(self, mode: str) -> io.BytesIO:
-        """All of it."""
+        """Return the bytes as a file."""
         return io.BytesIO(self._data)

@@ -1,9 +1,7 @@
-"""Programs of a recorded run under gdb: by hand, by commands, and for what demi itself wants to know.
+"""Run gdb on the programs of a recorded run: interactively, with given commands, or to get a stack.
 
-gdb waits two seconds for its first answer, so it is started when the moment is reached; from
-then on it may wait for as long as the run takes.
-
-Not here: stops and ways back (`program_visit.py`), the protocol (`gdb_server.py`).
+gdb waits only two seconds for its first reply, so it is started once the run has reached the first stop.
+`program_visit.py` moves through the run, and `gdb_server.py` speaks the protocol.
 """
 
 from __future__ import annotations
@@ -48,18 +46,18 @@ _SETTINGS = (
 )  # fmt: skip
 _REFUSED = "@demi break"  # is printed before what gdb says of it
 ASKED_WRITES, ASKED_STEP = "@demi watches", "@demi step "
-"""How `monitor watched` and `monitor told` answer a script of demi."""
+"""The replies to `monitor watched` and `monitor told`, which demi's own gdb scripts use."""
 _HINT = "continue and reverse-continue move in the recorded run; monitor at N leads to step N"
-_HELP = "monitor event: the step of the run; monitor at N: the next continue leads to step N"
+_HELP = "`monitor event` shows the current step; after `monitor at N`, continue goes to step N"
 
 
 def has_gdb() -> bool:
-    """Is it installed?"""
+    """Return whether gdb is installed."""
     return shutil.which("gdb") is not None
 
 
 def require_gdb() -> None:
-    """Raises UsageError where it is not installed."""
+    """Raise UsageError unless gdb is installed."""
     if not has_gdb():
         raise UsageError(
             "programs are debugged with gdb, which is not installed",
@@ -67,13 +65,13 @@ def require_gdb() -> None:
         )
 
 
-WITHOUT_SYMBOLS = "has no debug symbols, so its variables and lines have no names"
+WITHOUT_SYMBOLS = "has no debug symbols, so gdb cannot name its variables or lines"
 GET_SYMBOLS = "build it with -g, or install its -dbgsym package"
 _BUILD = re.compile(rb"\x04\0{3}\x14\0{3}\x03\0{3}GNU\0(.{20})", re.DOTALL)
 
 
 def has_symbols(program: str) -> bool:
-    """Does gdb find the variables and lines of a program, in it or where Debian installs them?"""
+    """Return whether a program has debug information, in itself or in Debian's folder for it."""
     with open(program, "rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as image:
         if image.find(b".debug_info\0") >= 0 or image.find(b".zdebug_info\0") >= 0:
             return True
@@ -83,10 +81,10 @@ def has_symbols(program: str) -> bool:
 
 
 class GdbVisit:
-    """One gdb and the run that it looks into.
+    """One gdb process and the replay that it debugs.
 
-    commands: what is typed first; script: the same in a file, which ends at the first error.
-    output: where a gdb prints that ends behind them; None: it has the terminal.
+    `commands` are executed first, and then `script`, which ends at its first error. If `output` is a
+    file, gdb prints to it and exits afterwards; otherwise it gets the terminal.
     """
 
     def __init__(
@@ -118,7 +116,7 @@ class GdbVisit:
         self._server = GdbServer(self.visit.program, self, self._start)
 
     def run(self, goal: ProgramMoment | InStep | None) -> int:
-        """Until gdb is left; its exit code."""
+        """Stop at a goal, serve gdb until it exits, and return its exit code."""
         before = signal.getsignal(signal.SIGINT)
         try:
             self.visit.run(goal)
@@ -148,7 +146,7 @@ class GdbVisit:
         return self._server.is_interrupted()
 
     def _start(self) -> PacketSocket:
-        """gdb on the program, connected."""
+        """Start gdb on the program, and return its connection."""
         path, program = os.path.join(self._folder, "gdb"), self.visit.program.path
         place = self._world.folder_of(self._node)
         words = ["gdb", "-q", *(["-nx", "-batch"] if self._is_batch else [])]
@@ -185,7 +183,7 @@ class GdbVisit:
         self.visit.changed = True
 
     def command(self, words: list[str]) -> str:
-        """`event`, `at N`; `watched ADDRESS SIZE`, for `writes`."""
+        """Return the reply to `monitor event`, `monitor at N`, or a command that `writes.py` uses."""
         match words:
             case ["event"]:
                 return self._event()
@@ -205,7 +203,7 @@ class GdbVisit:
         return title(self._trace, step) if step <= len(self._trace) else "the end of the run"
 
     def _watch(self, address: int, size: int) -> str:
-        """From the beginning, each write to these bytes stops the program."""
+        """Restart the run with a watchpoint on these bytes."""
         if not self.visit.program.watch(watched_parts(address, size, False)):
             return f"too large: {size} bytes"
         self.visit.only_writes = True
@@ -222,10 +220,10 @@ def debug(
     end: bool = False,
     lenient: bool = False,
 ) -> int:
-    """gdb on this terminal, at a step or (end) at the end of the run; its exit code.
+    """Open gdb in the terminal, at a step or, with `end`, at the end of the run. Return its exit code.
 
-    commands: are typed first.  lenient: leave out events that cannot happen.
-    Raises UsageError without gdb, TargetError where no program runs.
+    `commands` are executed first, and `lenient` skips events that cannot happen. Raises UsageError
+    without gdb, and TargetError if no program runs on the node.
     """
     require_gdb()
     goal = None if end else InStep(visit.step)
@@ -242,7 +240,7 @@ def asked(
     end: bool = False,
     lenient: bool = False,
 ) -> str:
-    """What gdb prints for these commands, or this script, at a step or at the end of the run."""
+    """Return what gdb prints for some commands or a script, at a step or at the end of the run."""
     require_gdb()
     goal = None if end else InStep(visit.step)
     with tempfile.TemporaryFile() as output:
@@ -253,7 +251,7 @@ def asked(
 
 
 def refused(subject: Subject, trace: Trace, visit: Visit, place: str) -> str:
-    """Why gdb cannot stop at a line or function of the program that runs then; "" where it can."""
+    """Return why gdb cannot set a breakpoint at a line or function, or "" if it can."""
     text = asked(subject, trace, visit, [f"echo {_REFUSED}\\n", f"break {place}"])
     said = text.partition(f"{_REFUSED}\n")[2].splitlines()
     is_set = any(line.startswith("Breakpoint 1 at ") for line in said)
@@ -265,15 +263,15 @@ _FRAME = re.compile(r"#\d+ +(?:0x\w+ in )?(.+?) \(.*?\)(?: (?:at|from) (\S+))?$"
 
 
 def frames_of(text: str) -> tuple[str, ...]:
-    """What gdb prints as a stack, as `function (file:line)`, the innermost first."""
+    """Parse gdb's backtrace into `function (file:line)` for each frame, innermost first."""
     found = [frame for line in text.splitlines() if (frame := _FRAME.match(line))]
     return tuple(f"{f[1]} ({os.path.basename(f[2])})" if f[2] else f[1] for f in found)
 
 
 def last_stack(subject: Subject, trace: Trace, node: str) -> tuple[str, ...]:
-    """Where the program of a node ended, or waits at the end of a run: the innermost function first.
+    """Return the stack, innermost first, with which a node's program has ended or waits in the end.
 
-    With gdb and debug symbols each has its file and line, else the file that it is in.
+    Frames have a file and a line if the program is Python, or if gdb finds debug information.
     """
     world = processes(subject.world)
     if world is not None and may_run_python(world, node):

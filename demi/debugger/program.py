@@ -1,7 +1,4 @@
-"""Which code is the program under test, for debuggers: the user's own files, or packages that a target names.
-
-Not here: whether it is a node that runs it (`demi/interpose/python/inspection.py`).
-"""
+"""Decide which files are the program under test, and resolve the lines that the user names in them."""
 
 from __future__ import annotations
 
@@ -22,8 +19,8 @@ from demi.scheduler.sources import is_installed, sources_of
 class ProgramFiles:
     """The files in which a debugger stops.
 
-    These are the user's own and those of packages that nodes run; or only those that the target names.
-    wide: all installed packages count, too.
+    These are the user's own files and the packages that nodes run, or only the code that the target
+    names. With `wide`, all installed packages count too.
     """
 
     def __init__(self, target: Target, nodes: Inside, wide: bool = False) -> None:
@@ -33,7 +30,7 @@ class ProgramFiles:
         self._known: dict[str, bool] = {}
 
     def has(self, file: str) -> bool:
-        """Is it one of them?  file: as code objects name it."""
+        """Return whether a file, named as in a code object, belongs to the program."""
         found = self._known.get(file)
         if found is None:
             found = self._known[file] = self._has(file)
@@ -49,9 +46,8 @@ class ProgramFiles:
         return self.wide or not is_installed(Path(file))
 
     def find(self, name: str) -> str:
-        """The path, as code objects have it, of a file that is named by its end.
-
-        Raises UsageError, with the nearest one.
+        """Return the path, as code objects have it, that ends in `name`. Raise UsageError if there is
+        none.
         """
         files = (
             *self._nodes.files(),
@@ -69,7 +65,7 @@ class ProgramFiles:
 
 
 def _folders(package: str) -> list[str]:
-    """Where a package is, each with a separator behind it; a module is its own file."""
+    """Return the folders of a package, each with a trailing separator, or the file of a module."""
     try:
         spec = find_spec(package.partition(".")[0])  # a part of one would import the rest
     except (ImportError, ValueError):
@@ -121,7 +117,7 @@ def split_breakpoint(place: str) -> tuple[str, int]:
 
 
 def _lines(code: CodeType) -> Iterable[int]:
-    """Of functions: what else stands in a module or class runs before the first step."""
+    """Yield the lines inside functions. All other code runs at import, before the first step."""
     for part in code.co_consts:
         if isinstance(part, CodeType):
             lines = {line for _, _, line in part.co_lines() if line}

@@ -1,14 +1,12 @@
-"""A recorded run in which somebody stops at moments of one program, forwards and backwards.
+"""Stop one native program at any moment of a replay, and move forwards and backwards from there.
 
-Runs repeat exactly, so to go back is to make the run again, and a moment is known by what
-cannot differ: how many system calls were answered before it, and what the program has in its registers and
-on its stack.  So breakpoints may come and go between two runs.  Going back takes two of them: one finds the
-last stop before this one, the next goes there.  A line back is found instruction by instruction, from the
-last system call on.
+Runs repeat exactly, so going back means replaying. A moment is identified by the number of system calls
+before it and by the thread's registers and stack, which stay the same when breakpoints are added or
+removed. Going back to the previous breakpoint takes two replays: one to find that stop, and one to reach
+it. The previous instruction is found by single-stepping from the last system call.
 
-`continue` lets the recorded run go on, with all other nodes; a stop is in the middle of a step.
-
-Not here: what gdb asks at a stop (`gdb_server.py`), breakpoints in memory (`breakpoints.py`).
+A stop lies in the middle of a step, and `continue` resumes the recorded run of all nodes. `gdb_server.py`
+serves gdb at a stop.
 """
 
 from __future__ import annotations
@@ -39,26 +37,30 @@ from demi.scheduler.replay import Replayed, replay
 from demi.trace.model import Trace
 
 _FAULTS = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGABRT})
-"""Told also where the program handles them."""
+"""The signals that cause a stop even if the program handles them."""
 _SAME = 0, 1, 2, 3, 4, 5, 7, 8, 9, 10, 12, 13, 14, RIP, RSP
-"""Registers that say where a thread is.  In others a system call leaves flags, and single steps are one."""
+"""The registers that identify a moment. The others differ after a system call or a single step."""
 _STACK = 512  # bytes
 _PAST_MAX = 2_000  # instructions
 _PAST_STACK, _BELOW = 4_096, 128  # bytes of the stack, and of its red zone
 _COUNTED_MAX = 200_000  # instructions since a system call: some seconds
 _CALLS_MAX = 8  # functions that gdb calls within one another
 _EXITS = "exit", "exit_group"
-_BLOCKED = "no single line leads back from here; reverse-continue does"
+_BLOCKED = "cannot step back across a system call; use reverse-continue"
 _STEPPED = signal.SIGTRAP << 8 | 0x7F  # the status of a thread behind one instruction
 _BEGIN, _END = "replaylog:begin;", "replaylog:end;"
 
 
 class ResumeCommand(NamedTuple):
-    """How the run goes on.  back: to the stop before this one; instruction: only by one instruction.
-    there: to the place of `Earlier` with this number, whose memory is asked for.
+    """How the run continues after a stop.
 
-    stepped: a thread that stops again behind its next instruction outside of span.  passes: the thread gets
-    the signal that it was stopped at.
+    Attributes:
+        back: Go to the previous stop.
+        instruction: Go back by only one instruction.
+        there: Go to the `Earlier` instruction with this count, because gdb needs its memory.
+        stepped: A thread to stop again after its next instruction outside of `span`.
+        span: The addresses that such a step runs through.
+        passes: Deliver the signal at which the thread has stopped.
     """
 
     back: bool = False
@@ -70,9 +72,10 @@ class ResumeCommand(NamedTuple):
 
 
 class Earlier(NamedTuple):
-    """What a thread was like before one of its last instructions.
+    """The state of a thread before one of its last instructions.
 
-    behind: how many it had made since its last system call.  stack: from `below` on.
+    `behind` is the number of instructions since its last system call, and `stack` starts at the address
+    `below`.
     """
 
     behind: int
@@ -83,10 +86,15 @@ class Earlier(NamedTuple):
 
 
 class Stopped(NamedTuple):
-    """Why gdb has the word.  number: of a signal, 0 for none; why: as the protocol says it.
+    """A stop to report to gdb.
 
-    past: of the thread, the last one last.  shows: the stop is at that one, and not where the thread is.
-    has_written: the place is the instruction before, as the processor tells of a write behind it.
+    Attributes:
+        thread: The thread that has stopped.
+        number: The signal, or 0.
+        why: The reason, in the syntax of gdb's protocol.
+        past: The thread's last instructions, oldest first.
+        shows: Report the last of those as the position, instead of the real one.
+        has_written: Report the previous instruction, since a watchpoint triggers after the write.
     """
 
     thread: Thread
@@ -98,8 +106,14 @@ class Stopped(NamedTuple):
 
 
 class ProgramMoment(NamedTuple):
-    """A place in a run.  step: the one that it is in; calls: answered before; state: a digest of the thread,
-    b"" for the rest before the step; nth: of moments that look the same.  address: of its instruction.
+    """A moment of a run.
+
+    Attributes:
+        step: The step that it lies in.
+        calls: The number of system calls before it.
+        state: A digest of the thread's registers and stack, or b"" for the moment before the step.
+        nth: Its number among the moments that agree in all of that.
+        address: The address of its instruction.
     """
 
     step: int
@@ -110,7 +124,7 @@ class ProgramMoment(NamedTuple):
 
 
 class InStep(NamedTuple):
-    """The first instruction that the program makes in a step; where it makes none, the rest behind it."""
+    """The first instruction that the program executes in a step, or the end of the step if there is none."""
 
     step: int
 
@@ -125,8 +139,9 @@ class LastBefore(NamedTuple):
 
 
 class Instruction(NamedTuple):
-    """The place of a thread so many instructions behind a system call.  behind: how many; None while it is
-    not known of `here`, whose instruction before is meant.
+    """The moment at which a thread has executed `behind` instructions since a system call.
+
+    If `behind` is None, this means the instruction before `here`, whose count is not known yet.
     """
 
     here: ProgramMoment
@@ -135,15 +150,15 @@ class Instruction(NamedTuple):
 
 
 class VisitOver(Exception):
-    """Nobody wants to see more of the run."""
+    """The user has ended the debugging session."""
 
 
 class _Again(Exception):
-    """The run has to be made again."""
+    """The replay must start over."""
 
 
 class _Called(NamedTuple):
-    """What a thread was like before gdb had it call a function."""
+    """The state of a thread before gdb made it call a function."""
 
     registers: bytes
     others: bytes
@@ -152,12 +167,20 @@ class _Called(NamedTuple):
 
 
 class ProgramVisit:
-    """Follows the trace for one node, and stops where `tell` wants to hear of it.
+    """Replays a trace, and stops the program of one node where the debugger wants to.
 
-    tell(stopped, text): has the word at a stop, and says how to go on.  interrupted(): does somebody want to
-    stop now?  lenient: leave out events that cannot happen.  step: the one that runs.
-    changed: was the program changed, so that the run may differ?
-    only_writes: of watched bytes, is told of, and the visit is over at the end of the run.
+    Args:
+        subject: The target.
+        trace: The run.
+        node: The node whose program is debugged.
+        tell: Is called at each stop with a message, and returns how to continue.
+        interrupted: Returns whether the user wants to stop now.
+        lenient: Skip events that cannot happen.
+
+    Attributes:
+        step: The current step.
+        changed: Whether the debugger has modified the program, so that the run may differ.
+        only_writes: Stop only at watchpoints, and end the session with the run.
     """
 
     only_writes = False
@@ -186,20 +209,20 @@ class ProgramVisit:
         self._here = ProgramMoment(0)
         self._seen: Counter[bytes] = Counter()
         self._seen_at = -1
-        self._first = self._told = 0
+        self._first = self._announced_step = 0
         self._hidden = 0  # a breakpoint that marks where somebody was
-        self._arriving = self._ending = self._seeks_end = self._is_kept = self._is_told = False
+        self._arriving = self._ending = self._seeks_end = self._is_kept = self._has_stopped = False
         self._is_blocked = False  # by a system call, on the way back by instructions
         self._stopped: Thread | None = None
         self._aside: Thread | None = None  # runs a function between two steps
         self._counting: Thread | None = None  # goes on instruction by instruction
         self._called: list[_Called] = []
-        self._order = ResumeCommand()
+        self._command = ResumeCommand()
 
     def run(self, goal: Goal | None) -> None:
-        """Begin there, and go on as told, until `tell` raises VisitOver.  None: the end of the run.
+        """Stop at a goal, or at the end of the run for None, and continue until `tell` raises VisitOver.
 
-        Raises TargetError where no program runs then.
+        Raises TargetError if no program runs at that moment.
         """
         self._goal = goal if goal is not None else ProgramMoment(len(self._trace) + 1)
         self._node.debugger = self
@@ -207,7 +230,7 @@ class ProgramVisit:
             while True:
                 self._begin()
                 try:
-                    self._over(replay(
+                    self._handle_end(replay(
                         self._subject, self._trace, before=self._before, after=self._after,
                         changed=lambda: self.changed or self._lenient,
                     ))  # fmt: skip
@@ -219,7 +242,7 @@ class ProgramVisit:
             self._node.debugger = self._kernel.watch = None
 
     def go_to(self, goal: Goal) -> None:
-        """Where the next order leads, whatever it is."""
+        """Make the next command that resumes the run lead to this goal."""
         self._goal = goal
 
     def _begin(self) -> None:
@@ -236,7 +259,7 @@ class ProgramVisit:
     def _before(self, step: int) -> None:
         self.step = step
         self._seen.clear()
-        if not self._is_told and self._node.processes:
+        if not self._has_stopped and self._node.processes:
             self.program.choose()
         self.program.place()  # where a library was mapped meanwhile
         self.program.look()
@@ -252,25 +275,27 @@ class ProgramVisit:
         elif isinstance(goal, LastBefore) and goal.here.step == step:
             self._turn_back()
         elif isinstance(goal, Instruction) and goal.here.step == step:
-            self._kernel.watch = self._asked
-            self._asked()
+            self._kernel.watch = self._after_system_call
+            self._after_system_call()
         elif goal == ProgramMoment(step):
-            self._rest(text=f"{self._name} is gone after this step" if self._seeks_end else "")
+            self._stop_between_steps(
+                text=f"{self._name} ends in this step" if self._seeks_end else ""
+            )
         elif goal == InStep(step):
             if self._trace.entries[step - 1].name.node == self._name:
                 self._single_steps(True)
             else:
-                self._rest()
+                self._stop_between_steps()
         elif goal is None and self._interrupted():
-            self._rest(signal.SIGINT)
+            self._stop_between_steps(signal.SIGINT)
 
     def _after(self, step: int) -> None:
         if self._arriving:
             self._single_steps(False)
-            self._rest(text=f"{self._name} made no instruction in this step")
+            self._stop_between_steps(text=f"{self._name} executes no instruction in this step")
 
-    def _over(self, done: Replayed) -> None:
-        """The run is at its end, or differs from the record."""
+    def _handle_end(self, done: Replayed) -> None:
+        """Handle the end of a replay, which may have diverged."""
         self.step = min(self.step + 1, len(self._trace) + 1)
         if isinstance(self._goal, LastBefore):
             self._turn_back()
@@ -283,7 +308,7 @@ class ProgramVisit:
             raise VisitOver
         text = self._verdict(done)
         while self._is_up():
-            self._rest(why=_END, text=text)
+            self._stop_between_steps(why=_END, text=text)
             text = ""
         if self._last is None:
             raise TargetError(
@@ -292,8 +317,8 @@ class ProgramVisit:
             )
         if self._seeks_end:
             raise TargetError(
-                "the run does not repeat: where its program ended is not found again",
-                remedy="demi check TARGET says why",
+                "the run does not repeat: the program does not end at the same point again",
+                remedy="run demi check TARGET to find out why",
             )
         self._goal, self._seeks_end = self._last, True
 
@@ -303,12 +328,14 @@ class ProgramVisit:
         if away is None:
             return f"the run has ended{f': {ended}' if seen else ''}"
         if not self.changed:
-            more = f"; it has ended with {ended}" if self._lenient else "; --lenient goes on"
-            return f"the run differs from the record: {away.title}{more}\n{away.causes}"
+            more = (
+                f"; it has ended with {ended}" if self._lenient else "; use --lenient to continue"
+            )
+            return f"the run differs from the recording: {away.title}{more}\n{away.causes}"
         recorded = known.fingerprint if known else "no violation"
         as_before = "as before" if ended == recorded else f"not {recorded}"
         return (
-            f"the program was changed, and the run is another one from {away.title};"
+            f"the program was changed, and the run differs from the recording at {away.title};"
             f" it has ended with {ended}, {as_before}"
         )
 
@@ -321,8 +348,8 @@ class ProgramVisit:
             if not thread.gone:
                 thread.machine.step_singly(on)
 
-    def _rest(self, number: int = 0, why: str = "", text: str = "") -> None:
-        """All nodes wait; the program is shown where it does."""
+    def _stop_between_steps(self, number: int = 0, why: str = "", text: str = "") -> None:
+        """Stop between two steps, and show the program where it waits."""
         if not self.program.processes:
             self.program.choose()
         thread = self.program.threads[0]
@@ -335,7 +362,7 @@ class ProgramVisit:
             self._run_aside(thread)
 
     def _run_aside(self, thread: Thread) -> None:
-        """A function runs while the node rests; then the thread waits as before."""
+        """Run a function that gdb calls between two steps. Afterwards the thread waits as before."""
         self._aside, traps = thread, self._kernel.traps
         thread.begun = False
         self._node.ready(thread)
@@ -345,15 +372,15 @@ class ProgramVisit:
     # ---- what the node tells
 
     def loaded(self, process: Process) -> None:
-        """A program is in memory: perhaps the one that is visited, again."""
-        if not self._is_told:
+        """Note that a process has loaded a program, which may be the debugged one starting again."""
+        if not self._has_stopped:
             self.program.choose()
         self.program.loaded(process)
         if self._arriving:
             self._single_steps(True)
 
     def born(self, thread: Thread, lent: bool) -> None:
-        """A copy of the program has its breakpoints, too; not while it has the memory of its parent."""
+        """Give a new process the breakpoints, unless it still borrows its parent's memory after `vfork`."""
         if lent:
             assert thread.process.parent is not None
             self.program.lift(thread.process.parent)
@@ -361,11 +388,11 @@ class ProgramVisit:
             self.program.born(thread)
 
     def returned(self, process: Process) -> None:
-        """The memory is its own again."""
+        """Restore the breakpoints of a process whose `vfork` child has released its memory."""
         self.program.place()
 
     def trapped(self, thread: Thread) -> int:
-        """Tell of it, or go on in silence; the status of the next stop of the thread."""
+        """Report or skip a SIGTRAP, and return the status of the thread's next stop."""
         machine, program = thread.machine, self.program
         if thread is self._counting:
             return self._count(thread)
@@ -381,10 +408,10 @@ class ProgramVisit:
             is_arrived = self._arriving
             if is_arrived:
                 self._single_steps(False)
-            elif thread is not self._order.stepped or self._goal is not None:
+            elif thread is not self._command.stepped or self._goal is not None:
                 machine.step_singly(False)
                 return machine.go_on()
-            elif at in self._order.span:
+            elif at in self._command.span:
                 return machine.go_on()
             self._here = self._moment(thread, is_seen=False)
             self._stop(Stopped(thread, 0 if is_arrived else signal.SIGTRAP))
@@ -406,7 +433,7 @@ class ProgramVisit:
         return self._resume(thread)
 
     def signalled(self, thread: Thread, number: int) -> int | None:
-        """A fault, a signal that ends the program, or the return of a function that gdb called."""
+        """Stop at a fault, at a fatal signal, or at the return of a function that gdb has called."""
         if not self.program.includes(thread.process):
             return None
         fatal = is_fatal(thread.masks(), number)
@@ -416,14 +443,14 @@ class ProgramVisit:
         if self._is_due(moment, is_nothing=True):
             self._here = moment
             self._stop(Stopped(thread, number))
-            if not self._order.passes:
+            if not self._command.passes:
                 return self._resume(thread)
         if fatal and self.program.is_main(thread.process):
             self._last = moment
         return None
 
     def ends(self, process: Process, status: int) -> None:
-        """The program ends by itself: who ended it is on the stack."""
+        """Stop at the program's exit, while its stack still shows what has caused that."""
         leaving = [
             thread for thread in process.threads.values()
             if not thread.gone and NAMES.get(thread.machine.regs[NR]) in _EXITS
@@ -439,8 +466,8 @@ class ProgramVisit:
 
     # ---- one instruction back
 
-    def _asked(self, *_: object) -> None:
-        """A system call was made: is it the last one before the instruction that is looked for?"""
+    def _after_system_call(self, *_: object) -> None:
+        """Begin single-stepping if this system call is the last one before the wanted instruction."""
         goal = self._goal
         if isinstance(goal, Instruction) and self._kernel.traps - self._first == goal.here.calls:
             self._kernel.watch = None
@@ -452,7 +479,7 @@ class ProgramVisit:
                 self.program.lift(process)
 
     def _count(self, thread: Thread) -> int:
-        """Go there from the end of the call; the status of the next stop."""
+        """Single-step to the wanted instruction, and return the status of the thread's next stop."""
         goal, machine, past = self._goal, thread.machine, deque[Earlier](maxlen=_PAST_MAX)
         assert isinstance(goal, Instruction)
         status, made = _STEPPED, 0
@@ -486,7 +513,9 @@ class ProgramVisit:
         return is_near and self._moment(thread, is_seen=False).state == here.state
 
     def _instruction_before(self, thread: Thread, counted: Instruction | None) -> Instruction:
-        """counted: where this stop is, if that is known."""
+        """Return the goal one instruction before this stop. `counted` is this stop's count, if it is
+        known.
+        """
         if counted is None or counted.behind is None:
             return Instruction(self._here, thread.number)
         return counted._replace(behind=counted.behind - 1)
@@ -507,9 +536,10 @@ class ProgramVisit:
         return ProgramMoment(self.step, calls, state, nth, regs[RIP])
 
     def _is_due(self, moment: ProgramMoment, *, is_nothing: bool = False) -> bool:
-        """Is a stop told?  Raises _Again behind the moment before which one was looked for.
+        """Return whether to report a stop. While searching backwards, raise _Again at the starting
+        moment.
 
-        is_nothing: nobody who goes back wants to stop there.
+        `is_nothing` marks a stop that is skipped when going backwards.
         """
         goal = self._goal
         if isinstance(goal, LastBefore):
@@ -521,7 +551,7 @@ class ProgramVisit:
         return goal is None or moment == goal
 
     def _turn_back(self) -> None:
-        """The last stop before a moment is known: go there; without one, to the beginning."""
+        """Restart the replay towards the last stop that was found, or towards the start if there is none."""
         self._goal = self._found or ProgramMoment(1)
         self._forget_mark()
         raise _Again
@@ -534,7 +564,7 @@ class ProgramVisit:
     # ---- stops
 
     def _stop(self, stopped: Stopped, text: str = "") -> None:
-        """Somebody has the word.  Raises _Again when they go to another moment."""
+        """Hand control to the debugger. Raise _Again if the user goes to an earlier moment."""
         at_start = self._goal == ProgramMoment(1) and not text
         counted, self._counted = self._counted, None
         self._goal, self._stopped = None, stopped.thread
@@ -543,20 +573,20 @@ class ProgramVisit:
         if at_start:
             stopped = stopped._replace(why=_BEGIN)
         lines = [text] if text else []
-        if not self._is_told and stopped.number not in (0, signal.SIGTRAP):
+        if not self._has_stopped and stopped.number not in (0, signal.SIGTRAP):
             lines.append(f"{self._name} gets {signal.Signals(stopped.number).name} here")
-        if self.step != self._told and self.step <= len(self._trace):
+        if self.step != self._announced_step and self.step <= len(self._trace):
             lines.insert(0, title(self._trace, self.step))
-        self._told, self._is_told = self.step, True
-        if self._order.stepped is not None and not self._order.stepped.gone:
-            self._order.stepped.machine.step_singly(False)
+        self._announced_step, self._has_stopped = self.step, True
+        if self._command.stepped is not None and not self._command.stepped.gone:
+            self._command.stepped.machine.step_singly(False)
         if self._is_blocked:
             stopped = stopped._replace(why=_BEGIN)
             lines.append(_BLOCKED)
         order = self._tell(stopped, "\n".join(lines))
         while order.instruction and not self._here.state:
             order = self._tell(Stopped(stopped.thread, 0, _BEGIN), _BLOCKED)
-        self._order, self._is_blocked = order, False
+        self._command, self._is_blocked = order, False
         self._stopped = None
         self.program.show_earlier(False)
         if order.there is not None and counted is not None:
@@ -572,7 +602,7 @@ class ProgramVisit:
             order.stepped.machine.step_singly(True)
 
     def _resume(self, thread: Thread) -> int:
-        """Behind a stop in its turn; the status of the next one."""
+        """Resume a thread after a stop, and return the status of its next one."""
         machine = thread.machine
         if thread is self._aside and not self._called:  # back in its call, which is made again
             regs = machine.regs
@@ -582,9 +612,9 @@ class ProgramVisit:
         return machine.go_on()
 
     def put(self, thread: Thread, registers: bytes) -> str:
-        """gdb changes registers, mostly to call a function, and gives them back then; why not, or nothing."""
+        """Set registers, as gdb does around a function call. Return the reason if refused, or else ""."""
         if thread is not self._stopped or self._ending:
-            return "functions can be called in the thread that stopped, while its program lives"
+            return "only the thread that has stopped can call a function, and not while it exits"
         if not self._is_kept:
             now = registers_of(thread), extended(thread), self._kernel.traps, self._here
             self._called.append(_Called(*now))

@@ -1,10 +1,11 @@
-"""pdb inside a step of a replay, with `back`, `at`, `event`, `node` and `thread`.
+"""Run pdb inside a step of a replay, with the extra commands `back`, `at`, `event`, `node` and `thread`.
 
-Runs repeat, so a line that was reached is a number, counted over the program's lines in its
-step, and going back to it is running there again.
+Because runs repeat, a moment is identified by its step and by the number of the program's lines that have
+run in that step. Going back means running up to that moment again.
 
-While somebody types, no substitute of demi is awake; for an expression, those of the node are.  Leaving pdb
-ends this process and never the program's thread, which would be a crash of its node.
+While the user types, all interception is suspended; to evaluate an expression, that of one node is
+restored. Quitting ends this process rather than the program's thread, which would count as a crash of its
+node.
 """
 
 from __future__ import annotations
@@ -25,14 +26,14 @@ from demi.interpose.python.inspection import Inside, Resting, asleep
 
 
 class LinePlace(NamedTuple):
-    """A line of the program in a run.  line: its number in the step, from 1; 0: before the step."""
+    """A moment of a run: before the `line`-th line that runs in a step, or before the step for 0."""
 
     step: int
     line: int
 
 
 class LineBefore(NamedTuple):
-    """A line that has run.  thread: number of the outermost frame of the program.  depth: of the stack."""
+    """A line that has run, with a number that identifies its thread, and the depth of its stack."""
 
     place: LinePlace
     thread: int
@@ -40,7 +41,10 @@ class LineBefore(NamedTuple):
 
 
 def line_before(past: Sequence[LineBefore]) -> LinePlace | None:
-    """Where `back` leads from the last of these: in its function or the caller; else, whatever ran before."""
+    """Return where `back` leads from the last line: to the previous one of its function or a caller.
+
+    If there is none, it leads to whichever line ran before.
+    """
     if len(past) < 2:
         return None
     here = past[-1]
@@ -54,9 +58,9 @@ PROMPT = "(demi) "
 
 
 class TypedLines:
-    """What is typed where nobody is at a keyboard: given commands; without any, standard input.
+    """The input of a debugger without a terminal: the `given` commands, or else standard input.
 
-    That is read byte by byte, since the next process reads on.
+    Standard input is read byte by byte, because the process of the next visit continues reading it.
     """
 
     def __init__(self, given: Sequence[str] | None, out: Any) -> None:
@@ -64,7 +68,7 @@ class TypedLines:
         self._out = out
 
     def readline(self) -> str:
-        """The next line, shown behind the prompt; "" at the end."""
+        """Return the next line, or "" at the end, and echo it after the prompt."""
         line = ""
         if self.given:
             line = self.given.pop(0) + "\n"
@@ -87,13 +91,27 @@ _NOWHERE = _elsewhere()  # a frame in which nothing ever runs: pdb stops "there"
 
 
 class StepDebugger(pdb.Pdb):
-    """title(): which event happens.  leave(): ends this process for good.  typed: all commands, or
-    None: somebody types.  out: the descriptor on which it prints.
+    """A pdb that steps only through the program's own code, across the steps of a replay.
 
-    go(place): ends it for another place, where this returns there is none.  back(place): for the one before.
-    restart(): for the first stop; `first`: where this visit has first stopped, and at which node.
-    lines: of the program that ran in this step so far.  past: all lines of the run, where `searching`.
-    armed: may it stop?  stopped: has it?  evaluated: was something evaluated at the prompt?
+    Args:
+        files: The files of the program.
+        nodes: Gives access to the nodes.
+        names: The names of the nodes.
+        title: Returns the description of the current step.
+        go: Ends this process in order to visit another moment. It returns if that does not exist.
+        back: Does the same for the moment before the given one.
+        restart: Does the same for the first stop.
+        leave: Ends the session.
+        typed: All commands, or None to read them from the user.
+        out: The descriptor to print to.
+
+    Attributes:
+        lines: How many lines of the program have run in this step.
+        searching: Whether the lines are being collected in `past`, in order to go back.
+        armed: Whether the debugger may stop.
+        stopped: Whether it has stopped at least once.
+        first: The moment and the node of its first stop.
+        evaluated: Whether the user has evaluated something, which may have changed the program.
     """
 
     def __init__(
@@ -121,7 +139,7 @@ class StepDebugger(pdb.Pdb):
         self._files, self._nodes, self._names = files, nodes, names
         self._title, self._go, self._back = title, go, back
         self._restart, self._leave = restart, leave
-        self._told = ""
+        self._announced = ""
         self._here = os.getcwd() + os.sep
         self._wanted = 0
         self.lines = 0
@@ -133,7 +151,7 @@ class StepDebugger(pdb.Pdb):
         self._count = 0
         self._step = 0
         self._node = 0
-        self._still: list[tuple[FrameType, int]] = []  # of a thread that waits
+        self._suspended_stack: list[tuple[FrameType, int]] = []  # of a thread that waits
         self._waiting: Sequence[Resting] = ()
         self.armed = False
         self.stopped = False
@@ -143,7 +161,7 @@ class StepDebugger(pdb.Pdb):
     # ---- steps
 
     def enter(self, step: int, node: int, wanted: int = 0) -> None:
-        """A step begins.  wanted: stop at this line of it."""
+        """Note that a step begins. If `wanted` is not 0, stop at that line of it."""
         self._step, self._node, self.lines = step, node, 0
         if wanted:
             self._wanted = wanted
@@ -152,10 +170,14 @@ class StepDebugger(pdb.Pdb):
             self.set_step()
 
     def trace_dispatch(self, frame: FrameType, event: str, arg: Any) -> Any:
-        """For `sys.settrace`: only the program's own code is stepped through, and its lines count."""
+        """Handle an event of `sys.settrace`. Only the program's own lines are counted and stepped through."""
         if not self._files.has(frame.f_code.co_filename) or not self._nodes.running():
             return None if event == "call" else self.trace_dispatch
-        if event == "return" and (self.searching or frame is self.stopframe) and not _waits(frame):
+        if (
+            event == "return"
+            and (self.searching or frame is self.stopframe)
+            and not _is_suspending(frame)
+        ):
             if self.searching:
                 self._lives.pop(id(frame), None)
             elif frame.f_code.co_flags & _CAN_WAIT:
@@ -180,22 +202,23 @@ class StepDebugger(pdb.Pdb):
         return self.trace_dispatch
 
     def _leave_coroutine(self, frame: FrameType) -> None:
-        """The function of `n`, `until` or `r` returns, and pdb would run on, as a coroutine may only wait.
+        """Choose the next stop when the coroutine of `n`, `until` or `r` returns.
 
-        The next stop is in whoever awaits it; for `r`, or without one, at this return.
+        pdb would take the return for a suspension and run on. The next stop is in the caller that awaits
+        it, or at the return itself for `r` and if there is no such caller.
         """
         stop: Any = self
         caller = None if stop.stoplineno == -1 else frame.f_back
         while caller is not None and not self._files.has(caller.f_code.co_filename):
-            caller = None if _is_demis(caller) else caller.f_back
+            caller = None if _is_demi_frame(caller) else caller.f_back
         if caller is not None and caller.f_trace is None:
             caller.f_trace = self.trace_dispatch
         stop._set_stopinfo(caller, None)
 
     def _stack_of(self, frame: FrameType | None) -> tuple[int, int]:
-        """The number of the outermost frame of the program, and how many there are."""
+        """Return a number that identifies the program's outermost frame, and the depth of its stack."""
         first, depth = 0, 0
-        while frame is not None and not _is_demis(frame):
+        while frame is not None and not _is_demi_frame(frame):
             if self._files.has(frame.f_code.co_filename):
                 first, depth = id(frame), depth + 1
             frame = frame.f_back
@@ -205,10 +228,10 @@ class StepDebugger(pdb.Pdb):
         return self._lives[first], depth
 
     def user_call(self, frame: FrameType, argument_list: Any) -> None:
-        """A call is no stop; the first line of the function is."""
+        """Do not stop at a call, but at the first line of the function."""
 
     def user_exception(self, frame: FrameType, exc_info: Any) -> None:
-        """The end of something awaited is an exception that nobody raised, and no stop."""
+        """Stop at an exception, except for the StopIteration by which an awaited coroutine ends."""
         if exc_info[0] not in (StopIteration, StopAsyncIteration) or exc_info[2] is not None:
             super().user_exception(frame, exc_info)
 
@@ -234,7 +257,7 @@ class StepDebugger(pdb.Pdb):
         self._leave()
 
     def do_EOF(self, arg: str) -> None:
-        """The end of what is typed."""
+        """End the session at the end of the input."""
         if self.use_rawinput:
             self.message("")
         self._leave()
@@ -247,20 +270,20 @@ class StepDebugger(pdb.Pdb):
         self.stopped = True
         with asleep():
             title = self._title()
-            if title != self._told:
-                self._told = title
+            if title != self._announced:
+                self._announced = title
                 self.message(title)
             try:
                 super().interaction(frame, *traceback or (None,))
             finally:
-                self._still = []
+                self._suspended_stack = []
 
     def get_stack(self, f: Any, t: Any) -> tuple[list[tuple[FrameType, int]], int]:
-        """The program's own frames."""
-        if self._still:
-            return self._still, len(self._still) - 1
+        """Return the program's own frames, and the index of the current one."""
+        if self._suspended_stack:
+            return self._suspended_stack, len(self._suspended_stack) - 1
         stack, at = super().get_stack(f, t)
-        inner = [number for number, one in enumerate(stack[:at]) if _is_demis(one[0])]
+        inner = [number for number, one in enumerate(stack[:at]) if _is_demi_frame(one[0])]
         above = inner[-1] + 1 if inner else 0  # whoever called demi is no part of the program
         kept = [one for one in stack[above:] if self._files.has(one[0].f_code.co_filename)] or stack
         places = [number for number, one in enumerate(kept) if one is stack[at]]
@@ -292,18 +315,18 @@ class StepDebugger(pdb.Pdb):
     # ---- elsewhere in the run
 
     def do_back(self, arg: str) -> None:
-        """back: to the line before this one in its function or the caller, also in an earlier step."""
+        """back: go to the previous line of this function or its caller, even in an earlier step."""
         self._back(LinePlace(self._step, self.lines))
 
     def do_at(self, arg: str) -> None:
-        """at N: to the first line of step N."""
+        """at N: go to the first line of step N."""
         if arg.isascii() and arg.isdigit() and int(arg[:18]):
             self._go(LinePlace(int(arg[:18]), 1))
         else:
-            self.error("at N: to the first line of step N")
+            self.error("usage: at N, where N is the number of a step")
 
     def do_restart(self, arg: str) -> None:
-        """restart: to the first stop."""
+        """restart: go to the first stop."""
         if arg:
             self.error("restart takes no arguments: the run is the recorded one")
         else:
@@ -312,44 +335,44 @@ class StepDebugger(pdb.Pdb):
     do_run = do_restart
 
     def do_jump(self, arg: str) -> Any:
-        """jump LINE: go on there, in this function; the run may be another one then."""
+        """jump LINE: continue at that line of this function. The run may then differ from the recording."""
         self.evaluated = True
         return super().do_jump(arg)
 
     do_j = do_jump
 
     def do_event(self, arg: str) -> None:
-        """event: which event happens."""
+        """event: show the event of the current step."""
         self.message(self._title())
 
     def do_node(self, arg: str) -> None:
-        """node NAME: the threads or tasks of a node, and where they wait."""
+        """node NAME: list the threads or tasks of a node, and where they wait."""
         if arg not in self._names:
             self.error(f"no node {arg!r}; {nearest(arg, self._names)}")
             return
         self._look(self._names.index(arg))
-        self.stack, last = self._still, len(self._still) - 1
-        self._still = []
+        self.stack, last = self._suspended_stack, len(self._suspended_stack) - 1
+        self._suspended_stack = []
         self._select_frame(last)
 
     def do_thread(self, arg: str) -> None:
-        """thread N: the frames of another thread or task of the node."""
+        """thread N: select another of the threads or tasks that `node` has listed."""
         if not (arg.isascii() and arg.isdigit() and int(arg[:9]) < len(self._waiting)):
-            self.error("thread N: one of those that `node NAME` lists")
+            self.error("usage: thread N, where N is a number that `node NAME` has listed")
             return
         self.stack = self._frames(self._waiting[int(arg)])
         self._select_frame(len(self.stack) - 1)
 
     def rest_at(self, node: int) -> None:
-        """Look at a node between two steps."""
+        """Open the prompt on a node between two steps."""
         self._node = node
-        self._told = self._title()
-        self.message("before " + self._told)
+        self._announced = self._title()
+        self.message("before " + self._announced)
         self._look(node)
         self.reset()
         self.armed = True
         self.interaction(None)
-        self._told = ""
+        self._announced = ""
 
     def _look(self, node: int) -> None:
         """List the threads of a node, and choose the frames of the first in the program's own code."""
@@ -370,32 +393,32 @@ class StepDebugger(pdb.Pdb):
                 self.message(f"{name} is down")
             frame = _frame_of({**_globals(found), "self": found, name: found})
             best = [(frame, frame.f_lineno)]
-        self._still = best
+        self._suspended_stack = best
 
     def _frames(self, one: Resting) -> list[tuple[FrameType, int]]:
         found = [(frame, frame.f_lineno) for frame in one.frames]
         return [pair for pair in found if self._files.has(pair[0].f_code.co_filename)] or found
 
 
-def _is_demis(frame: FrameType) -> bool:
-    """Is it demi that runs there, and no target of its own?"""
+def _is_demi_frame(frame: FrameType) -> bool:
+    """Return whether a frame runs demi's own code, not counting the bundled targets."""
     name = str(frame.f_globals.get("__name__"))
     return name.startswith("demi.") and not name.startswith("demi.targets.")
 
 
-def _waits(frame: FrameType) -> bool:
-    """Does a coroutine or generator leave its frame to come back?"""
+def _is_suspending(frame: FrameType) -> bool:
+    """Return whether a coroutine or generator is being suspended rather than returning."""
     return dis.opname[frame.f_code.co_code[frame.f_lasti]] == "YIELD_VALUE"
 
 
 def _globals(node: object) -> Mapping[str, Any]:
-    """Those of the module in which the class of a node is."""
+    """Return the globals of the module that defines a node's class."""
     module = sys.modules.get(type(node).__module__)
     return {} if module is None or isinstance(node, type(None)) else vars(module)
 
 
 def _frame_of(names: dict[str, Any] | None = None) -> FrameType:
-    """A frame that has these names."""
+    """Return a frame whose globals are these names."""
     if names is None:
         return sys._getframe()
     made = FunctionType(_frame_of.__code__, {**names, "sys": sys})

@@ -1,7 +1,7 @@
-"""All registers of a stopped thread, in the order in which gdb is told of them.
+"""Read and write the registers of a stopped thread, in the order that gdb expects.
 
-Source: Debugging with GDB, "Standard Target Features"; the kernel's `struct user_regs_struct` and
-`struct user_fpregs_struct`.
+See "Standard Target Features" in gdb's manual, and the kernel's `struct user_regs_struct` and `struct
+user_fpregs_struct`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from demi.interpose.processes.process import Thread
 from demi.interpose.processes.ptrace import NR, RIP, libc
 
 _GENERAL = 10, 5, 11, 12, 13, 14, 4, 19, 9, 8, 7, 6, 3, 2, 1, 0, 16
-"""rax rbx rcx rdx rsi rdi rbp rsp r8 to r15 rip, where `struct user_regs_struct` has them."""
+"""The indices of rax, rbx, rcx, rdx, rsi, rdi, rbp, rsp, r8 to r15 and rip in `user_regs_struct`."""
 _SHORT = 18, 17, 20, 23, 24, 25, 26  # eflags cs ss ds es fs gs
 _BASES = 21, 22  # of fs and gs
 _FLOATING, _EXTENDED = 2, 0x202  # sets of registers: NT_PRFPREG, NT_X86_XSTATE
@@ -48,7 +48,7 @@ _VECTOR_TYPE = (
 
 
 def description() -> str:
-    """The registers, in the order in which `registers_of` gives them."""
+    """Return gdb's target description, which lists the registers in the order of `registers_of`."""
 
     def rows(names: str, bits: int, kind: str, group: str = "") -> str:
         more = f' group="{group}"' if group else ""
@@ -82,14 +82,14 @@ def description() -> str:
 
 
 def registers_of(thread: Thread, back: int = 0) -> bytes:
-    """All registers of a stopped thread.  back: its place is so many bytes earlier."""
+    """Return all registers of a stopped thread, with its instruction pointer reduced by `back`."""
     regs = thread.machine.regs[:]
     regs[RIP] -= back
     return packed(regs, floats_of(thread))
 
 
 def floats_of(thread: Thread) -> bytes:
-    """The floating-point and vector registers, as `packed` takes them."""
+    """Return the floating-point and vector registers in the form that `packed` takes."""
     buffer = ctypes.create_string_buffer(_FLOATING_SIZE)
     libc().ptrace(_GETFPREGS, thread.machine.tid, None, ctypes.addressof(buffer))
     state = extended(thread)
@@ -116,7 +116,7 @@ def _full_tag_word(floats: bytes) -> int:
 
 
 def packed(regs: Sequence[int], floats: bytes) -> bytes:
-    """Registers as gdb is given them.  regs: the general ones, as the kernel has them."""
+    """Encode registers for gdb. `regs` holds the general ones in the kernel's order."""
     return b"".join(
         [
             *(int(regs[n]).to_bytes(8, "little") for n in _GENERAL),
@@ -134,7 +134,7 @@ def packed(regs: Sequence[int], floats: bytes) -> bytes:
 
 
 def put_registers(thread: Thread, data: bytes) -> None:
-    """Write them, in the same order."""
+    """Set a thread's registers from gdb's encoding."""
     regs, machine = thread.machine.regs, thread.machine
     for place, n in enumerate(_GENERAL):
         regs[n] = int.from_bytes(data[8 * place : 8 * place + 8], "little")
@@ -159,7 +159,7 @@ def put_registers(thread: Thread, data: bytes) -> None:
 
 
 def extended(thread: Thread) -> bytes:
-    """All that a called function may change besides the general registers; for `put_extended`."""
+    """Return the rest of the processor's state that a function call may change, for `put_extended`."""
     return register_set(thread, _EXTENDED)
 
 
@@ -168,7 +168,7 @@ def put_extended(thread: Thread, data: bytes) -> None:
 
 
 def register_set(thread: Thread, kind: int) -> bytes:
-    """A set of registers as the kernel gives it; none where it has no such set."""
+    """Return one of the kernel's register sets, which is empty if the kernel does not have it."""
     buffer = ctypes.create_string_buffer(_EXTENDED_MAX)
     size = _transfer(_GETREGSET, thread, kind, buffer, _EXTENDED_MAX)
     return buffer.raw[: max(0, size)]

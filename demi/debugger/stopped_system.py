@@ -1,9 +1,7 @@
-"""A system as it was after a step: its files, and for processes their memory and answers to new questions.
+"""Inspect a system as it was after a step: its files, its memory, and its responses to new queries.
 
-A replay that ends early leaves everything stopped in the middle of the run, so one may look,
-and may also let another future begin; the recorded run is made again when somebody wants it.
-
-Not here: debuggers that stop inside a step (`program_visit.py`).
+A replay that ends early leaves all nodes stopped in the middle of the run. A query continues from there,
+and so leaves the recorded run.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ EVENTS_MAX = 5_000  # of another future, in which a command does not end
 
 @dataclass(frozen=True, slots=True)
 class CoreFile:
-    """program: where debuggers find it.  size: bytes on the disk."""
+    """A written core file, with the path of its program, its number of threads and its bytes on disk."""
 
     path: Path
     program: str
@@ -47,10 +45,13 @@ class CoreFile:
 
 @dataclass(frozen=True, slots=True)
 class AskedCommand:
-    """What a question came to.  code: of a command that ended, or of an HTTP answer; None without an answer.
+    """The result of a query.
 
-    events: that happened meanwhile.  failures: of nodes, in these events.
-    released: how many of them were pending in the recorded run, and had to happen before the answer.
+    Attributes:
+        code: The exit code of the command or the HTTP status, or None without a response.
+        events: How many events have happened meanwhile.
+        failures: The failures of nodes in those events.
+        released: How many of them were pending in the recorded run, and had to precede the response.
     """
 
     code: int | None
@@ -64,7 +65,7 @@ class WithDisks(Protocol):
     """A world whose nodes have files in memory."""
 
     def disk_of(self, node: int) -> Disk | None:
-        """Those of a node; None where they are the real ones."""
+        """Return the disk of a node, or None if it uses real files."""
 
 
 @runtime_checkable
@@ -74,18 +75,18 @@ class WithInputs(Protocol):
     current: Step
 
     def add_input(self, label: str, call: Callable[[Any, Any], Any]) -> None:
-        """From now on there is this input, too."""
+        """Register a further input."""
 
 
 def _in_order(world: World) -> ProcessWorld | WithInputs | None:
-    """The world, if what it does next can be left to its ordinary order."""
+    """Return the world if it is of a kind that can answer queries, or else None."""
     return processes(world) or (world if isinstance(world, WithInputs) else None)
 
 
 class StoppedSystem:
-    """All nodes after a step, stopped; until the world is closed or reset.
+    """All nodes, stopped after a step until the world is closed or reset.
 
-    Raises DivergenceError where the run is not the recorded one up to there.
+    Raises DivergenceError if the replay differs from the recording before that step.
     """
 
     def __init__(self, subject: Subject, trace: Trace, step: int) -> None:
@@ -106,35 +107,39 @@ class StoppedSystem:
 
     @property
     def world(self) -> ProcessWorld:
-        """Raises TargetError where nodes are no processes."""
+        """The world of processes. Raises TargetError if the nodes are not processes."""
         world = processes(self._subject.world)
         if world is None:
             raise TargetError(
                 f"{self._subject.target.name} runs no processes, so only its files can be seen here",
-                remedy="demi debug and demi watch look into its nodes",
+                remedy="use demi debug or demi watch to inspect its nodes",
             )
         return world
 
     @property
     def asker(self) -> str:
-        """A node that runs nothing of its own, if there is one: commands come from there."""
+        """The node on which queries run by default: one without a program of its own, if there is one."""
         hosts = self.world.kernel.hosts
         return next((host.name for host in hosts if host.up and host.main is None), hosts[0].name)
 
     def copy_files(self, node: str, to: Path) -> None:
-        """What a node has written, and for a process its whole folder.  Raises TargetError without files."""
+        """Copy the files that a node has written, or a process's whole folder. Raises TargetError without
+        any.
+        """
         world, programs = self._subject.world, processes(self._subject.world)
         if programs is not None:
             shutil.copytree(programs.folder_of(node), to, symlinks=True)
             return
         disk = world.disk_of(world.names.index(node)) if isinstance(world, WithDisks) else None
         if disk is None:
-            raise TargetError(f"{node} has no files of its own", remedy="demi debug looks into it")
+            raise TargetError(
+                f"{node} has no files of its own", remedy="use demi debug to inspect it"
+            )
         to.mkdir()
         disk.save(str(to))
 
     def write_cores(self, node: str, folder: Path) -> list[CoreFile]:
-        """A core file of each process of a node.  Raises TargetError when none runs."""
+        """Write a core file for each process of a node. Raises TargetError if it has none."""
         host = self.world.kernel.hosts[self.world.index[node]]
         if not host.processes:
             raise TargetError(f"no program runs on {node} after this step")
@@ -149,10 +154,10 @@ class StoppedSystem:
         return made
 
     def ask(self, node: str, question: str, told: Callable[[str], object]) -> AskedCommand:
-        """Run a command on a node, beside what runs there, until it ends; told: each line that it prints.
+        """Run a command on a node until it ends, and call `told` with each line of its output.
 
-        For asyncio services it is a request: see `http_question.py`.  node: "" for one that fits.
-        The rest of the system is held still; see `_answer`.
+        For asyncio services the query is an HTTP request; see `http_question.py`. An empty `node` selects
+        a suitable one. The rest of the system is held still; see `_answer`.
         """
         if isinstance(self._subject.world, WithInputs):
             return self._request(self._subject.world, node, HttpQuestion(question), told)

@@ -1,9 +1,8 @@
-"""Where a variable is that each thread has for itself, such as `errno`.
+"""Find the address of a thread-local variable, such as `errno`, in a stopped process.
 
-The dynamic loader numbers the files that have such variables in the order in which it loaded
-them, and each thread has a table of its parts by that number; both are in the memory of the program.
-
-Source: Ulrich Drepper, "ELF Handling For Thread-Local Storage", 2013; glibc on x86-64.
+The dynamic loader numbers the files that have such variables in the order of loading, and each thread has
+a table of its blocks by that number. See Ulrich Drepper, "ELF Handling For Thread-Local Storage" (2013).
+This assumes glibc on x86-64.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ _LOCALS = 7  # PT_TLS
 
 
 def address_of(thread: Thread, offset: int, link: int) -> int:
-    """Of a variable of a loaded file.  link: its `link_map`.  Raises OSError or ValueError."""
+    """Return a variable's address, given the `link_map` of its file. Raises OSError or ValueError."""
     process = thread.process
     files = [link]
     while before := _link(process, files[0])[4]:
@@ -43,7 +42,7 @@ def _word(process: Process, at: int) -> int:
 
 
 def _has_locals(process: Process, dynamic: int) -> bool:
-    """Has the loaded file that this address belongs to variables of threads?"""
+    """Return whether the loaded file that contains an address has thread-local variables."""
     places = mapped(process.pid)
     path = next((one.path for one in places if one.first <= dynamic < one.last), "")
     start = next((one.first for one in places if path and one.path == path), 0)

@@ -1,8 +1,8 @@
-"""Python's trace functions in runs of nodes: in all threads of a program, and between no two steps.
+"""Install a trace function in all simulated threads, during steps but not between them.
 
-A thread of a node is a greenlet, whose functions began long before anybody looked, so each
-time that one goes on, its frames are told to trace.  From Python 3.12 on, code tells of its lines only if
-something traced when it was entered; so something traces from the beginning of a run, and does nothing.
+A simulated thread is a greenlet whose frames may be older than the tracer, so they are given the trace
+function whenever it resumes. From Python 3.12 on, code reports its lines only if a trace function was set
+when it was entered. An empty one is therefore active from the start of the run.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ Trace = Callable[[FrameType, str, Any], Any]
 
 
 def _nothing(frame: FrameType, event: str, arg: Any) -> None:
-    """Traces nothing."""
+    """Ignore a trace event."""
 
 
 class Tracing:
-    """owns: is this code of interest?  trace: a function as for `sys.settrace`.
+    """Applies `trace`, a function as for `sys.settrace`, to the code for which `owns` is true.
 
-    To be made before the run begins.
+    It must be created before the run begins.
     """
 
     def __init__(self, owns: Callable[[CodeType], bool], trace: Trace) -> None:
@@ -36,17 +36,17 @@ class Tracing:
         _settrace(_nothing)
 
     def begin(self) -> None:
-        """Of a step."""
+        """Start tracing at the beginning of a step."""
         self._on = True
         _settrace(self._trace)
 
     def rest(self) -> None:
-        """Between steps, demi works."""
+        """Stop tracing until the next step."""
         self._on = False
         _settrace(_nothing)
 
     def end(self) -> None:
-        """Of the run."""
+        """Remove all trace functions at the end of the run."""
         self._on = False
         greenlet.settrace(None)
         _settrace(None)
@@ -63,7 +63,7 @@ class Tracing:
 
 
 class LineTracing:
-    """Tells each time a line is reached.  file: whole path.  reached(frame): at the line, before it runs."""
+    """Calls `reached` with the frame whenever a node is about to run a line. `file` is a full path."""
 
     def __init__(
         self,

@@ -1,9 +1,8 @@
-"""Going from place to place in a run of Python nodes: each visit is a process, forked before the run.
+"""Move between the moments of a run of in-process Python nodes. `prompt.py` handles the commands.
 
-The target is built once, and its run costs next to nothing, so nothing is ever undone: a
-visit ends with the place that comes next, and whatever was changed or broken in it is gone.
-
-Not here: what is typed there (`prompt.py`).
+Each *visit* replays the run in a process that is forked after the target has been built. A visit ends by
+naming the moment to visit next, so nothing ever has to be undone, and whatever the user has changed is
+gone.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ HISTORY_MAX = 100  # lines of the prompt that the next visit knows
 
 
 class Breakpoint(msgspec.Struct, frozen=True):
-    """nth: stop there from this time on.  condition: an expression, "" for none."""
+    """A breakpoint that stops from its `nth` hit on, if its `condition` is empty or true."""
 
     file: str
     line: int
@@ -45,11 +44,20 @@ class Breakpoint(msgspec.Struct, frozen=True):
 
 
 class DebuggerVisit(msgspec.Struct, frozen=True, tag=True):
-    """What a visit begins with.  line: see `LinePlace`; None: from the beginning to a breakpoint.
+    """The instructions for one visit.
 
-    before: the line before that one, as `back` means it.  lenient: leave out what cannot happen.
-    wide: in installed packages as well.  typed: all that follows; None: somebody types.  history: of that.
-    out: the descriptor on which the prompt is.  first: where the first visit stopped, and at which node.
+    Attributes:
+        step: The step to stop in.
+        line: The line to stop at, as in `LinePlace`, or None to run to a breakpoint.
+        node: The node to inspect.
+        breakpoints: The user's breakpoints.
+        before: Stop at the line before that one, as `back` defines it.
+        lenient: Skip events that cannot happen.
+        wide: Also stop in installed packages.
+        typed: The remaining commands, or None to read them from the user.
+        history: The history of the prompt.
+        out: The descriptor to print to.
+        first: The moment and the node at which the first visit has stopped.
     """
 
     step: int
@@ -66,10 +74,15 @@ class DebuggerVisit(msgspec.Struct, frozen=True, tag=True):
 
 
 class VisitEnd(msgspec.Struct, frozen=True, tag=True):
-    """How the run went that somebody looked at.  left: before its end, and the rest says nothing.
+    """How a debugging session has ended.
 
-    violation: its fingerprint.  divergence: where it left the record.  changed: something was evaluated at
-    the prompt, which may have changed it.  absent: events that could not happen then.  stopped: did it?
+    Attributes:
+        left: The user has quit before the end of the run. The other fields then mean nothing.
+        violation: The fingerprint of the run's violation, or "".
+        divergence: Where the run has differed from the recording.
+        changed: The debugger may have changed the program, as by evaluating an expression.
+        absent: How many recorded events could not happen after that.
+        stopped: The debugger has stopped at least once.
     """
 
     left: bool = False
@@ -81,7 +94,7 @@ class VisitEnd(msgspec.Struct, frozen=True, tag=True):
 
 
 class VisitFailed(msgspec.Struct, frozen=True, tag=True):
-    """An error ended the visit: one that names its remedy, or a defect with its traceback."""
+    """An error that has ended a visit. It has a remedy, or a traceback if it is a defect of demi."""
 
     what: str
     where: str = ""
@@ -90,25 +103,27 @@ class VisitFailed(msgspec.Struct, frozen=True, tag=True):
     traceback: str = ""
 
 
-def debug(subject: Subject, trace: Trace, nodes: Inside, going: DebuggerVisit) -> VisitEnd:
-    """Until the user leaves, or goes on to the end of the run.
+def debug(subject: Subject, trace: Trace, nodes: Inside, visit: DebuggerVisit) -> VisitEnd:
+    """Make visits until the user quits or the run ends.
 
-    Raises TargetError for what the target did wrong there, RemoteError for a defect.
+    Raises TargetError for an error of the target, and RemoteError for a defect of demi.
     """
     while True:
-        said = _in_a_fork(lambda say, going=going: _Visiting(subject, trace, nodes, going, say))  # type: ignore[misc]
-        if isinstance(said, VisitEnd):
-            return said
-        going = said
+        result = _in_a_fork(
+            lambda end_visit, visit=visit: _Visiting(subject, trace, nodes, visit, end_visit)
+        )  # type: ignore[misc]
+        if isinstance(result, VisitEnd):
+            return result
+        visit = result
 
 
-Said = DebuggerVisit | VisitEnd | VisitFailed
-Say = Callable[[Said], NoReturn]
-"""Ends a visit with what comes next."""
+VisitResult = DebuggerVisit | VisitEnd | VisitFailed
+EndVisit = Callable[[VisitResult], NoReturn]
+"""Ends the process of a visit, and tells its parent what comes next."""
 
 
-def _in_a_fork(visiting: Callable[[Say], _Visiting]) -> DebuggerVisit | VisitEnd:
-    """What a visit came to.  It has the terminal, and Ctrl-C is its own, until it ends."""
+def _in_a_fork(visiting: Callable[[EndVisit], _Visiting]) -> DebuggerVisit | VisitEnd:
+    """Make a visit in a child process, which has the terminal and Ctrl-C, and return its result."""
     reader, writer = os.pipe()
     sys.stdout.flush()
     before = signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -118,17 +133,17 @@ def _in_a_fork(visiting: Callable[[Say], _Visiting]) -> DebuggerVisit | VisitEnd
         os.close(reader)
         os.close(writer)
 
-        def say(told: Said) -> NoReturn:
-            _write(above, msgspec.json.encode(told))
+        def end_visit(outcome: VisitResult) -> NoReturn:
+            _write(above, msgspec.json.encode(outcome))
             _exit(0)
 
         try:
             signal.signal(signal.SIGINT, signal.default_int_handler)
-            say(visiting(say).run())
+            end_visit(visiting(end_visit).run())
         except DemiError as error:
-            say(VisitFailed(error.what, error.where, error.remedy))
+            end_visit(VisitFailed(error.what, error.where, error.remedy))
         except BaseException as error:
-            say(
+            end_visit(
                 VisitFailed(
                     str(error), error=type(error).__name__, traceback=traceback.format_exc()
                 )
@@ -136,54 +151,59 @@ def _in_a_fork(visiting: Callable[[Say], _Visiting]) -> DebuggerVisit | VisitEnd
     os.close(writer)
     try:
         with os.fdopen(reader, "rb") as pipe:
-            said = pipe.read()
+            result = pipe.read()
         _, status = os.waitpid(child, 0)
     finally:
         signal.signal(signal.SIGINT, before)
-    if not said:
+    if not result:
         code = os.waitstatus_to_exitcode(status)
         raise TargetError(
-            f"the process that runs the program has ended: exit code {code}",
+            f"the process that runs the program has exited with code {code}",
             remedy="stop before that step, with --at",
         )
-    kind: type[Said] = Said  # type: ignore[assignment]
-    told = msgspec.json.decode(said, type=kind)
-    if not isinstance(told, VisitFailed):
-        return told
-    if told.traceback:
-        raise RemoteError(told.error, told.what, told.traceback)
-    raise TargetError(told.what, where=told.where, remedy=told.remedy)
+    kind: type[VisitResult] = VisitResult  # type: ignore[assignment]
+    outcome = msgspec.json.decode(result, type=kind)
+    if not isinstance(outcome, VisitFailed):
+        return outcome
+    if outcome.traceback:
+        raise RemoteError(outcome.error, outcome.what, outcome.traceback)
+    raise TargetError(outcome.what, where=outcome.where, remedy=outcome.remedy)
 
 
 class _Visiting:
-    """One visit."""
+    """One visit, in its own process."""
 
     def __init__(
-        self, subject: Subject, trace: Trace, nodes: Inside, going: DebuggerVisit, say: Say
+        self,
+        subject: Subject,
+        trace: Trace,
+        nodes: Inside,
+        visit: DebuggerVisit,
+        end_visit: EndVisit,
     ) -> None:
-        self._subject, self._trace, self._going, self._say = subject, trace, going, say
+        self._subject, self._trace, self._visit, self._end_visit = subject, trace, visit, end_visit
         self._now = 0
-        files = ProgramFiles(subject.target, nodes, going.wide)
+        files = ProgramFiles(subject.target, nodes, visit.wide)
         self._debugger = debugger = StepDebugger(
             files, nodes, subject.world.names, lambda: title(trace, self._now), self._go,
             lambda place: self._go(place, before=True), lambda: self._go(*self._first),
-            lambda: say(VisitEnd(left=True)), going.typed, going.out,
+            lambda: end_visit(VisitEnd(left=True)), visit.typed, visit.out,
         )  # fmt: skip
-        for one in going.breakpoints:
+        for one in visit.breakpoints:
             debugger.set_break(one.file, one.line, cond=one.condition or None)
             debugger.get_breaks(one.file, one.line)[-1].ignore = one.nth - 1
         debugger.reset()
         debugger.set_continue()
-        debugger.searching = going.before
-        debugger.armed = going.before or going.line is None  # on the way to a place, nothing stops
-        _remember(going.history)
+        debugger.searching = visit.before
+        debugger.armed = visit.before or visit.line is None  # on the way to a place, nothing stops
+        _remember(visit.history)
         self._tracing = Tracing(lambda code: files.has(code.co_filename), debugger.trace_dispatch)
 
     def run(self) -> VisitEnd:
         debugger = self._debugger
         seen = replay(
             self._subject, self._trace, before=self._before, after=self._after,
-            changed=lambda: self._going.lenient or debugger.evaluated,
+            changed=lambda: self._visit.lenient or debugger.evaluated,
         )  # fmt: skip
         self._tracing.end()
         found = seen.outcome.violation
@@ -196,35 +216,35 @@ class _Visiting:
         )
 
     def _before(self, step: int) -> None:
-        self._now, going, names = step, self._going, self._subject.world.names
-        here = step == going.step and not self._debugger.stopped
-        if here and going.line == 0 and going.before:
+        self._now, visit, names = step, self._visit, self._subject.world.names
+        here = step == visit.step and not self._debugger.stopped
+        if here and visit.line == 0 and visit.before:
             past = self._debugger.past
             self._go(past[-1].place if past else LinePlace(1, 1))
-        if here and going.line == 0:
-            node = names.index(going.node)
+        if here and visit.line == 0:
+            node = names.index(visit.node)
             self._debugger.enter(step, node)
             self._debugger.rest_at(node)
         whose = self._trace.entries[step - 1].name.node
         self._debugger.enter(
-            step, names.index(whose) if whose in names else -1, (here and going.line) or 0
+            step, names.index(whose) if whose in names else -1, (here and visit.line) or 0
         )
         if self._debugger.armed:
             self._tracing.begin()
 
     def _after(self, step: int) -> None:
         self._tracing.rest()
-        going = self._going
-        if step != going.step or self._debugger.stopped or going.line is None:
+        visit = self._visit
+        if step != visit.step or self._debugger.stopped or visit.line is None:
             return
-        if not going.wide and not self._subject.target.code:
-            self._say(msgspec.structs.replace(going, wide=True))
+        if not visit.wide and not self._subject.target.code:
+            self._end_visit(msgspec.structs.replace(visit, wide=True))
         else:  # nothing of the program runs in this step
-            self._say(msgspec.structs.replace(going, line=0, wide=False))
+            self._end_visit(msgspec.structs.replace(visit, line=0, wide=False))
 
     @property
     def _first(self) -> tuple[LinePlace, str]:
-        return self._going.first or self._debugger.first
+        return self._visit.first or self._debugger.first
 
     def _go(self, place: LinePlace, node: str = "", before: bool = False) -> None:
         if not 1 <= place.step <= len(self._trace):
@@ -236,10 +256,10 @@ class _Visiting:
             if one is not None
         )
         given = self._debugger.typed.given
-        self._say(
+        self._end_visit(
             msgspec.structs.replace(
-                self._going, step=place.step, line=place.line, breakpoints=points, before=before,
-                node=node or self._trace.entries[place.step - 1].name.node or self._going.node,
+                self._visit, step=place.step, line=place.line, breakpoints=points, before=before,
+                node=node or self._trace.entries[place.step - 1].name.node or self._visit.node,
                 first=self._first, typed=None if given is None else tuple(given), history=_history(),
             )
         )  # fmt: skip

@@ -1,7 +1,4 @@
-"""Where somebody looks into a recorded run: a step, and a node.
-
-Not here: getting there, which is a replay with `before` and `after` (`demi/scheduler/replay.py`).
-"""
+"""Resolve the step and the node that the user wants to inspect."""
 
 from __future__ import annotations
 
@@ -16,19 +13,23 @@ TEXT_MAX = 60  # cells of a message in the title of a step
 
 
 class Visit(NamedTuple):
-    """step: from 1; what is looked at happens in it, or is at rest before it.  node: by name."""
+    """A step, counted from 1, and the name of a node that runs in it or waits during it."""
 
     step: int
     node: str
 
 
 def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
-    """at: the number of a step or the id of its event; "" for the step that violates, or the last.
+    """Resolve the options `--at` and `--node`. Raise UsageError if the trace has no such step or node.
 
-    node: "" for the one that the step touches.  Raises UsageError for what the trace does not have.
+    `at` is a step's number or its event's id, and defaults to the violating or the last step. `node`
+    defaults to the node of that step.
     """
     if not len(trace):
-        raise UsageError("the trace has no step", remedy="its nodes fail when they start: run them")
+        raise UsageError(
+            "the trace has no step",
+            remedy="its nodes fail when they start; run their programs by hand",
+        )
     ids = [entry.id for entry in trace.entries]
     if not at:
         step = trace.violation.step + 1 if trace.violation else len(trace)
@@ -48,7 +49,7 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
 
 
 def title(trace: Trace, step: int) -> str:
-    """`step 11 of 12  n1>n2:ok#1  ok`."""
+    """Return the description of a step, such as `step 11 of 12  n1>n2:ok#1  ok`."""
     if not step:
         return "the start"
     entry = trace.entries[step - 1]

@@ -1,10 +1,8 @@
-"""Who wrote to a variable of a program, over a whole recorded run.
+"""List every write to a variable of a native program during a recorded run.
 
-The processor itself can watch eight bytes at no cost, and the run can be made again; so
-nothing needs to be recorded, and nobody has to know beforehand which variable will matter.
-
-gdb gives the address of the variable at the end of the run, its values as the type has them, and the stacks.
-What the kernel or demi write (the bytes of a `recv`) is no write of the program.
+The run is replayed under a hardware watchpoint, so nothing has to be recorded beforehand. gdb supplies
+the variable's address at the end of the run, formats its values, and gives the stacks. Bytes that the
+kernel or demi write, as for `recv`, do not count as writes.
 """
 
 from __future__ import annotations
@@ -43,7 +41,9 @@ _REFUSED = (
 
 
 class VariableWrite(NamedTuple):
-    """step: from 1; 0 for what was there before.  stack: `function (file:line)`, the innermost first."""
+    """A write in a step, or the initial value for step 0. `stack` has `function (file:line)`, innermost
+    first.
+    """
 
     step: int
     value: str
@@ -51,10 +51,10 @@ class VariableWrite(NamedTuple):
 
 
 def writes(subject: Subject, trace: Trace, node: str, variable: str) -> list[VariableWrite]:
-    """What the bytes of a variable were at the start, and each write to them.
+    """Return the initial value of a variable, and each write to it.
 
-    variable: a global one or a field of it, as in the source; or 0xADDRESS:SIZE, which needs no symbols.
-    Raises UsageError for one that the program does not have.
+    `variable` is a global variable or a field of one, or `0xADDRESS:SIZE`, which needs no symbols. Raises
+    UsageError if the program has no such variable.
     """
     by_address = _BY_ADDRESS.fullmatch(variable)
     if by_address is not None:
@@ -104,7 +104,7 @@ def _read(text: str) -> Iterator[VariableWrite]:
 
 
 def _refused(text: str, variable: str, node: str) -> UsageError:
-    """Why gdb could not name the place."""
+    """Return the error that explains why gdb could not resolve a variable."""
     lines = [line for line in text.splitlines() if line.startswith(_REFUSED)]
     if WITHOUT_SYMBOLS in text:
         return UsageError(

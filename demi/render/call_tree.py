@@ -1,12 +1,9 @@
-"""The calls of a recorded run, and their tree as rows: which request caused which, and what came of it.
+"""Reconstruct the calls of a recorded run, and draw them as a tree of which request caused which.
 
-A trace names the call of each message that arrived, and whatever a step sent, it sent for
-the call that it served; so a request that never arrived has its place in the tree as well: it is the first
-one among its siblings whose number is missing.
-
-The id of a call says its place (`web/1/2` is the second request that serving `web/1` sent); trees stand in
-the order in which they began.  The call that breaks an invariant says so, and those that led
-to it have its colour.  Not here: lanes (`__init__.py`), questions about calls (`demi/core/calls.py`)."""
+A call's id gives its position: `web/1/2` is the second request that was sent while serving `web/1`. A
+trace names the call only of messages that arrived, so a request that was lost gets the first number that
+is missing among its siblings. Trees are ordered by when they began.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +33,7 @@ _REQUEST = re.compile(r"[A-Z]{3,12} /|[A-Z]\w*/[A-Z]\w*$")  # of HTTP, of gRPC
 
 @dataclass(frozen=True, slots=True)
 class RecordedCall:
-    """A message of a call.  said: what it said, None where it never arrived."""
+    """A request or response. `said` is its content, or None if it never arrived."""
 
     label: str
     call: str
@@ -45,7 +42,7 @@ class RecordedCall:
 
 
 class NotRecordedError(TraceError):
-    """A question about calls needs what a message said, and the recording does not have it."""
+    """A query about calls needs the content of a message, which the recording lacks."""
 
 
 def _said(message: RecordedCall) -> Any:
@@ -56,7 +53,10 @@ def _said(message: RecordedCall) -> Any:
 
 
 class RecordedCalls(CallTree):
-    """The calls of a trace.  A moment is a position in what happened to messages; `step` gives its step."""
+    """The call tree of a trace.
+
+    A *moment* is a position in the list of everything that happened to messages, and `step` converts it.
+    """
 
     def __init__(self, trace: Trace) -> None:
         super().__init__(trace.header.nodes, _said)
@@ -77,11 +77,11 @@ class RecordedCalls(CallTree):
         self.now()
 
     def step(self, moment: int) -> int:
-        """The step of a moment, from 1; 0 for no moment."""
+        """Return the step of a moment, counted from 1, or 0 for the moment 0."""
         return self._steps[moment - 1] if moment else 0
 
     def cause(self, entry: Entry) -> Entry | None:
-        """The earlier event that caused one."""
+        """Return the earlier event that has caused this one, if any."""
         cause = self._entries.get(entry.cause)
         return cause if cause is not entry else None
 
@@ -109,7 +109,7 @@ class RecordedCalls(CallTree):
         self._steps.append(step)
 
     def _infer(self, event: str, serving: str) -> None:
-        """The call of a message that never arrived."""
+        """Assign a call to a message that never arrived."""
         try:
             name: EventName = parse_id(event)
         except TraceError:
@@ -125,7 +125,7 @@ class RecordedCalls(CallTree):
             self._inferred[event] = f"{serving}/{number}"
 
     def _serving(self, entry: Entry | None) -> str:
-        """The call for which a step worked; the name of its node where no call caused it."""
+        """Return the call that a step was serving, or the name of its node if an input caused it."""
         for _ in range(len(self._entries)):
             if entry is None:
                 return ""
@@ -139,7 +139,7 @@ class RecordedCalls(CallTree):
 
 
 def call_of(entry: Entry) -> str:
-    """The id of the call that a delivery belongs to; "" for none."""
+    """Return the id of the call that a delivery belongs to, or ""."""
     call = entry.msg.get("call") if isinstance(entry.msg, dict) else None
     whole = isinstance(call, str) and _ID.fullmatch(call) and entry.name.kind is Kind.DELIVER
     return str(call) if whole else ""
@@ -150,7 +150,7 @@ DEPTH_MAX = 12  # levels that are set in; deeper ones stay there
 
 
 class CallPicture:
-    """The calls of a trace, each before those that it caused, and which of them are to blame."""
+    """The calls of a trace in tree order, with those marked that the violation names."""
 
     def __init__(self, trace: Trace) -> None:
         self._tree = RecordedCalls(trace)
@@ -175,19 +175,19 @@ class CallPicture:
             }
 
     def asked(self, call: Call) -> list[int]:
-        """The steps at which its request arrived, from 1."""
+        """Return the steps, counted from 1, at which a call's request arrived."""
         return [self._tree.step(moment) for moment in call.served]
 
     def answered(self, call: Call) -> list[int]:
-        """The steps at which its answers arrived."""
+        """Return the steps at which a call's responses arrived."""
         return [self._tree.step(moment) for moment, _ in call.answers]
 
     def begins(self, call: Call) -> int:
-        """The step at which its request arrived; one that never arrived has the step that sent it."""
+        """Return the step at which a request arrived or, if it never did, the step that sent it."""
         return next(iter(self.asked(call)), 0) or self._tree.step(call.sent) or 1
 
     def place(self, step: int) -> int:
-        """Which call a step belongs to: its own or that of a cause; without one, the last that was sent."""
+        """Return the index of the call that a step or its cause belongs to, or else of the last one sent."""
         places = {call.id: at for at, call in enumerate(self.calls)}
         entry = self._trace.entries[step - 1] if step else None
         while entry is not None:
@@ -198,7 +198,7 @@ class CallPicture:
         return max((one for one in sent if one[0] <= step), default=(0, 0))[1]
 
     def data(self, call: Call) -> dict[str, Any]:
-        """For programs."""
+        """Return a call as JSON data."""
         return {
             "id": call.id, "caller": call.caller, "callee": call.server, "label": call.label,
             "asked": self.asked(call), "faults": call.faults, "blamed": call.id in self._blamed,
@@ -206,7 +206,7 @@ class CallPicture:
         }  # fmt: skip
 
     def rows(self, cells: int, ascii: bool = False) -> list[Row]:
-        """A head and one row per call; no rows when there are no calls."""
+        """Return a heading and one row for each call, or nothing if there are no calls."""
         if not self.calls:
             return []
         steps = [(_numbers(self.asked(one)), _numbers(self.answered(one))) for one in self.calls]
@@ -235,7 +235,7 @@ class CallPicture:
         return strip.row(next(iter(self.asked(one)), 0))
 
     def status(self, one: Call) -> tuple[str, str]:
-        """How it ended, and the style of that."""
+        """Return the outcome of a call and the style in which to show it."""
         if one.id in self._blamed:
             return "VIOLATED", "bad"
         statuses = " ".join(str(status) for _, status in one.answers) or "no answer"
@@ -246,11 +246,12 @@ class CallPicture:
 
 
 def call_rows(trace: Trace, cells: int, *, ascii: bool = False) -> list[Row]:
-    """The tree of a trace, one row per call."""
+    """Return the call tree of a trace, with one row for each call."""
     return CallPicture(trace).rows(cells, ascii)
 
 
 def _place(call: Call) -> tuple[str, tuple[int, ...]]:
+    """Split the id of a call into its host and its numbers."""
     host, *numbers = call.id.split("/")
     return host, tuple(map(int, numbers))
 

@@ -1,15 +1,11 @@
-"""Text in cells: foreign text made harmless, rows with styles, marks, and the layout of a lane view.
+"""Lay out text in terminal cells: escaping, clipping, styled rows, and the columns of a lane view.
 
-After `safe`, every character is visible and has a width, so cells can be counted; and
-painting into cells instead of joining strings makes it impossible to exceed the width or to shift what
-stands to the right, whatever the text is.
+After `safe`, every character is visible and has a known width. Rows are painted into a fixed number of
+cells instead of being joined from strings, so no text can exceed the width or shift what follows it. They
+are never parsed as markup. Styles are names, to which `ansi` and the viewer each assign colours.
 
-What is visible, `demi/core/quoting.py` says.  Square brackets stay: rows are text and never parsed as markup.
-Styles are names; colours are chosen here for plain terminals (`ansi`) and by the viewer for itself.
-
-Every mark is one cell wide, so Unicode and ASCII draw the same picture.  Lanes get the gap that their labels
-want while the text keeps enough room; when both do not fit, labels move into the text and lanes shrink to
-marks, and at last the lanes go.
+Every symbol is one cell wide, so the Unicode and ASCII pictures have the same layout. When the terminal
+gets narrower, labels move from the lanes into the text beside them, and finally the lanes disappear.
 """
 
 from __future__ import annotations
@@ -31,7 +27,7 @@ from demi.history.operations import CLIENT_EVENT, sentence
 
 @dataclass(frozen=True, slots=True)
 class Glyphs:
-    """One set of marks; each field is one cell, but for `to` and `more`, which stand in text."""
+    """A set of symbols. Each is one cell wide, except `to` and `more`, which appear in running text."""
 
     lane: str = "│"
     down: str = "┊"
@@ -57,8 +53,8 @@ class Glyphs:
     more: str = "…"
     dot: str = "·"
     rule: str = "─"
-    flight: str = "┃"  # a message under way, on its sender's lane
-    same: str = "="  # says the same as the step that follows
+    flight: str = "┃"  # a message in flight, on its sender's lane
+    same: str = "="  # precedes the number of a step with an equal message
 
 
 UNICODE = Glyphs()
@@ -70,10 +66,10 @@ ASCII = Glyphs(
 )  # fmt: skip
 
 
-TEXT_MIN = 26  # cells of text beside wide lanes; less says nothing
-TEXT_MIN_NARROW = 34  # beside narrow lanes the text names the event too
+TEXT_MIN = 26  # the least width of the text beside wide lanes
+TEXT_MIN_NARROW = 34  # beside narrow lanes, the text must also name the event
 TEXT_FULL = 60
-"""Enough for most texts; lanes take what is beyond it, up to the names of their nodes."""
+"""The width that suffices for most texts. Lanes may use the rest, to show the names of their nodes."""
 GAP_MIN = 14  # below it most labels would be cut: `├─Append#1───▶`
 GAP_MAX = 30
 GAPS_NARROW = (4, 3, 2)
@@ -83,10 +79,15 @@ MARK_CELLS = 4  # what a mark needs beside its label: `◷ label` and two blanks
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """wide: labels stand on the lanes.  lanes: cell of each lane, none when there is no room.
+    """The horizontal positions of a lane view.
 
-    gutter: cells of the step number.  ends: for each lane the cell before which what stands to its
-    right must end.  side: first cell of the text.
+    Attributes:
+        cells: The total width.
+        gutter: The width of the step number.
+        lanes: The column of each lane. It is empty if there is no room for lanes.
+        ends: For each lane, the column before which its label must end.
+        side: The first column of the text beside the lanes.
+        wide: Whether labels are drawn on the lanes.
     """
 
     cells: int
@@ -100,11 +101,11 @@ class Layout:
 def plan(
     cells: int, names: Sequence[str], labels: Iterable[tuple[int, Sequence[str]]], last_step: int
 ) -> Layout:
-    """The layout of one lane per name in `cells` cells.
+    """Return the layout of one lane for each name within a width of `cells`.
 
-    labels: for each event the cells of its label and the nodes it is drawn on, one or two.
+    `labels` has the width of each event's label, and the one or two nodes on which it is drawn.
     """
-    wanted, mark = _wishes(names, labels)
+    wanted, mark = _wanted_widths(names, labels)
     gutter = 1 + max(4, len(str(last_step)))  # the mark of the violation, then the number
     room = cells - gutter - 1
     if not names:
@@ -121,8 +122,10 @@ def plan(
     return Layout(cells, gutter, (), (), gutter + 1, False)
 
 
-def _wishes(names: Sequence[str], labels: Iterable[tuple[int, Sequence[str]]]) -> tuple[int, int]:
-    """The gap between lanes, and the cells after the last one, at which every label has room."""
+def _wanted_widths(
+    names: Sequence[str], labels: Iterable[tuple[int, Sequence[str]]]
+) -> tuple[int, int]:
+    """Return the gap between lanes, and the width after the last, that every label would fit in."""
     column = {name: at for at, name in enumerate(names)}
     gap = tail = 0
     for cells, ends in labels:
@@ -148,7 +151,7 @@ PREFIX_MAX = 4  # cells in which the beginning of a name says more without a sig
 
 
 def short_names(names: Sequence[str], rooms: Sequence[int], more: str) -> list[str]:
-    """Lane titles that fit into their rooms: the names, or what is left without their common start."""
+    """Return lane titles that fit their widths, if necessary without the names' common prefix."""
     if all(map(_fits, names, rooms)):
         return list(names)
     common = 0
@@ -173,7 +176,7 @@ DEPTH_MAX = 4  # levels of a nested value that are shown
 
 @dataclass(frozen=True, slots=True)
 class Abbreviated:
-    """A long value by its brief form.  count: items of a list, 0 for another value."""
+    """The short form of a long value. `count` is the length of a list, and 0 for other values."""
 
     text: str
     count: int = 0
@@ -183,13 +186,13 @@ class Abbreviated:
 
 
 def safe(text: str, ascii_only: bool = False, scan: int = SCAN_MAX) -> str:
-    """`text` on one line, all of it visible; at most `scan` characters are read."""
+    """Return the first `scan` characters of a text on one line, with invisible ones escaped."""
     return visible(text[:scan], ascii_only)
 
 
 @lru_cache(maxsize=4096)
 def _clusters(text: str) -> tuple[tuple[str, int], ...]:
-    """What a terminal draws as one: a letter with its marks, an emoji of several; and the cells of each."""
+    """Split a text into grapheme clusters, such as a letter with its accents, each with its width."""
     found: list[str] = []
     for character in text:
         if found and (not cell_len(character) or found[-1].endswith("\u200d")):
@@ -200,12 +203,12 @@ def _clusters(text: str) -> tuple[tuple[str, int], ...]:
 
 
 def width(text: str) -> int:
-    """Cells that `text` takes."""
+    """Return the number of terminal cells that a text occupies."""
     return len(text) if text.isascii() else sum([cells for _, cells in _clusters(text)])
 
 
 def clip(text: str, cells: int, more: str) -> str:
-    """`text` in at most `cells` cells; `more` (one cell, or nothing) stands for what is missing."""
+    """Shorten a text to a width, ending it with `more`, which is empty or one cell wide."""
     if width(text) <= cells:
         return text
     if cells < 1:
@@ -220,9 +223,9 @@ def clip(text: str, cells: int, more: str) -> str:
 
 
 def clip_label(label: str, cells: int, more: str) -> str:
-    """`RequestVote#12` in few cells, keeping its number: `Reque…#12`; "" when that says nothing.
+    """Shorten a label but keep its number, as in `Reque…#12`. Return "" if too little would remain.
 
-    What stands behind a point is kept as well: `create_account.SELECT#1` becomes `crea…SELECT#1`.
+    The part after a dot is kept as well: `create_account.SELECT#1` becomes `crea…SELECT#1`.
     """
     if width(label) <= cells:
         return label
@@ -238,7 +241,7 @@ def clip_label(label: str, cells: int, more: str) -> str:
 
 
 def brief(value: Any, budget: int = 40, more: str = "…", ascii_only: bool = False) -> str:
-    """A JSON value for people, about `budget` characters: `{term: 2, log: [a, b]}`."""
+    """Format a JSON value in about `budget` characters, as in `{term: 2, log: [a, b]}`."""
     parts: list[str] = []
     _brief(value, parts, [budget], 0, more, ascii_only)
     return "".join(parts)
@@ -247,7 +250,7 @@ def brief(value: Any, budget: int = 40, more: str = "…", ascii_only: bool = Fa
 def _brief(
     value: Any, parts: list[str], left: list[int], depth: int, more: str, ascii_only: bool
 ) -> None:
-    """Append the text of `value`; `left` is what remains of the budget, shared by all levels."""
+    """Append the text of a value to `parts`. `left` holds the remaining budget, which all levels share."""
 
     def put(text: str) -> None:
         parts.append(text)
@@ -292,7 +295,7 @@ STYLES = {
 
 @dataclass(frozen=True, slots=True)
 class StyledSpan:
-    """Characters `start` to `end` (not included) of a row have a style."""
+    """The style of a row's characters from `start` up to, but not including, `end`."""
 
     start: int
     end: int
@@ -301,7 +304,7 @@ class StyledSpan:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One line of a picture.  step: the step it shows, from 1; 0 for a line that shows none."""
+    """One line of a picture. `step` is the step that it shows, counted from 1, or 0 for none."""
 
     text: str
     spans: tuple[StyledSpan, ...] = ()
@@ -309,12 +312,12 @@ class Row:
 
 
 def styled(text: str, style: str = "") -> Row:
-    """A row in one style."""
+    """Return a row that has one style throughout."""
     return Row(text, (StyledSpan(0, len(text), style),) if style and text else ())
 
 
 class Strip:
-    """`cells` cells to paint on; what does not fit is not painted."""
+    """A line of a fixed number of cells to paint on. What does not fit is dropped."""
 
     __slots__ = ("_cells", "_styles")
 
@@ -323,7 +326,7 @@ class Strip:
         self._styles = [""] * cells
 
     def put(self, at: int, text: str, style: str = "", end: int | None = None) -> int:
-        """Paint `text` from cell `at`, at most up to `end`; returns the cell after it."""
+        """Paint a text from column `at` on, but not beyond `end`. Return the column after it."""
         limit = len(self._cells) if end is None else min(end, len(self._cells))
         cells = self._cells
         for character, wide in zip(text, repeat(1)) if text.isascii() else _clusters(text):
@@ -338,11 +341,11 @@ class Strip:
         return at
 
     def is_free(self, first: int, end: int) -> bool:
-        """Is nothing painted from cell `first` up to `end`?"""
+        """Return whether the cells from `first` up to `end` are still blank."""
         return self._cells[first:end] == [" "] * (end - first)
 
     def _erase(self, at: int) -> None:
-        """Make room at a cell; half of a wide character takes the other half with it."""
+        """Prepare a cell for painting, by blanking the other half of a wide character in it."""
         cells = self._cells
         if cells[at] == "" and at > 0:
             cells[at - 1] = " "
@@ -350,7 +353,7 @@ class Strip:
             cells[at + 1] = " "
 
     def row(self, step: int = 0) -> Row:
-        """What was painted, without trailing blanks."""
+        """Return what has been painted, without trailing spaces."""
         text = "".join(self._cells).rstrip()
         spans: list[StyledSpan] = []
         position = 0
@@ -368,7 +371,7 @@ class Strip:
 
 
 def ansi(row: Row) -> str:
-    """A row for a terminal that takes colours."""
+    """Return a row with the escape codes of its colours."""
     parts, at = [], 0
     for span in row.spans:
         style = Style.parse(STYLES.get(span.style, "none"))
@@ -379,7 +382,7 @@ def ansi(row: Row) -> str:
 
 
 def as_text(row: Row) -> Text:
-    """A row for rich and Textual; its text is never parsed as markup."""
+    """Convert a row for rich and Textual, without parsing its text as markup."""
     text = Text(row.text, no_wrap=True, end="")
     for span in row.spans:
         text.stylize(Style.parse(STYLES.get(span.style, "none")), span.start, span.end)

@@ -1,9 +1,8 @@
-"""What a step changed, in words, and what differs between two traces.
+"""Describe what a step has changed, and how two traces differ.
 
-Two runs are aligned by the ids of their events alone: by the longest increasing subsequence of shared ids
-(Schensted 1961), n log n for any length.  A shared event off that sequence happened at another moment in the
-other run.  Counts and digests of the whole state (`en`, `st`) are not compared, since they differ after any
-removal.
+Two runs are aligned by the longest increasing subsequence of their shared event ids (Schensted 1961),
+which takes n log n time. A shared event outside that subsequence has moved. The counts and digests of the
+whole state (`en`, `st`) are not compared, because removing any event changes them.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from demi.trace.model import Entry, Trace
 
 
 def phrases(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]:
-    """Changes as text, short ones first: `role follower→leader`."""
+    """Return changes as phrases such as `role follower→leader`, those of scalars first."""
 
     def said(value: Any) -> str:
         return brief(value, VALUE_MAX, glyphs.more, plain)
@@ -54,7 +53,9 @@ def _is_client_bookkeeping(change: Change) -> bool:
 
 
 def _appended(old: Any, new: Any) -> list[Any]:
-    """What a list has behind all its earlier items: cut short, both would look the same."""
+    """Return the items that were appended to a list. Abbreviated, the old and the new list would look
+    alike.
+    """
     longer = isinstance(old, list) and isinstance(new, list) and old and new[: len(old)] == old
     return list(new[len(old) :]) if longer else []
 
@@ -65,9 +66,13 @@ SIDE_MAX = 60  # characters of one side of a difference
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """One row.  left, right: index of the event in each trace, None where it is not.
+    """One row of an alignment.
 
-    moved: the event is in the other trace too, at that index, but in another order.
+    Attributes:
+        id: The event's id.
+        left: Its index in the left trace, or None if it does not happen there at this point.
+        right: The same for the right trace.
+        moved: Its index in the other trace, if it happens there at another point.
     """
 
     id: str
@@ -77,12 +82,12 @@ class Pair:
 
 
 def align(left: Trace, right: Trace) -> list[Pair]:
-    """Every event of both traces in one order: shared ones once, the others where they happened."""
+    """Merge the events of two traces into one sequence, in which those that match appear once."""
     return align_ids([entry.id for entry in left.entries], [entry.id for entry in right.entries])
 
 
 def align_ids(left: Sequence[str], right: Sequence[str]) -> list[Pair]:
-    """`align` of two lists of event ids, each of which occurs once in a list."""
+    """Align two lists of event ids, neither of which has duplicates."""
     theirs = {event: at for at, event in enumerate(right)}
     ours = {event: at for at, event in enumerate(left)}
     shared = [(at, theirs[event]) for at, event in enumerate(left) if event in theirs]
@@ -103,7 +108,7 @@ def align_ids(left: Sequence[str], right: Sequence[str]) -> list[Pair]:
 
 
 def increasing(values: Sequence[int]) -> list[int]:
-    """Positions of a longest strictly increasing subsequence of distinct values."""
+    """Return the indices of a longest strictly increasing subsequence of distinct values."""
     tails: list[int] = []  # the smallest last value of a subsequence of each length
     ends: list[int] = []  # its position
     before: list[int] = []  # for each position, the one before it in the best subsequence there
@@ -124,7 +129,7 @@ def increasing(values: Sequence[int]) -> list[int]:
 
 
 def differences(left: Entry, right: Entry) -> list[str]:
-    """What differs between two records of one event: `delta {term: 1} -> {term: 2}`."""
+    """Return how two records of one event differ, as in `delta {term: 1} -> {term: 2}`."""
     return [
         f"{part} {_said(getattr(left, part))} -> {_said(getattr(right, part))}"
         for part in COMPARED
@@ -138,7 +143,7 @@ def _said(value: object) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Race:
-    """Two events of a node whose order differs; ids in the order of the first trace."""
+    """Two events of a node that two traces order differently. The ids are in the first trace's order."""
 
     node: str
     first: str
@@ -146,7 +151,7 @@ class Race:
 
 
 def races(left: Sequence[tuple[str, EventName]], right: Sequence[str]) -> list[Race]:
-    """Neighbours among the shared events of a node that stand in the other order on the right."""
+    """Return the adjacent shared events of each node that the right trace has in the opposite order."""
     place = {event: at for at, event in enumerate(right)}
     last: dict[str, str] = {}
     found = []

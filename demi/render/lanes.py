@@ -36,13 +36,16 @@ Parts = list[tuple[str, str]]
 """Texts beside the lanes, each with its style."""
 
 
-PAYLOAD_MAX = 80  # characters of a payload beside its arrow
+PAYLOAD_MAX = 80
+"""The most characters of a message that are shown beside its arrow."""
 
-COUNTED_MIN = 10  # steps that are left out; of fewer, the numbers of the others say enough
+COUNTED_MIN = 10
+"""Fewer hidden steps get no row that counts them, since the step numbers show the gap."""
 
 THREAD = "a thread "
 
-LOST_MAX = 2  # ids of lost messages named in one row
+LOST_MAX = 2
+"""The most ids of lost messages that one row names."""
 
 _STYLE = {Kind.DELIVER: "deliver", Kind.TIMER: "timer", Kind.INJECT: "input"}
 
@@ -56,7 +59,7 @@ def render(
     first: int | None = None,
     last: int | None = None,
 ) -> list[str]:
-    """`rows` as lines for a terminal of `cells` columns, with escape sequences only for colour."""
+    """Return `rows` as lines for a terminal of `cells` columns. Their only escape codes are colours."""
     picture = rows(trace, cells, ascii=ascii, first=first, last=last)
     return [ansi(row) if colour else row.text for row in picture]
 
@@ -69,9 +72,9 @@ def rows(
     first: int | None = None,
     last: int | None = None,
 ) -> list[Row]:
-    """The whole picture: heading, lanes of the steps `first` to `last` (both shown), ending.
+    """Return the whole picture: the heading, the steps from `first` to `last` inclusive, and the ending.
 
-    Without `first` and `last` it is the outline of the run.
+    Without `first` and `last`, the steps are those of the run's outline.
     """
     steps, cells = len(trace), max(1, cells)
     shown = outline(trace) if first is None and last is None else Outline()
@@ -84,7 +87,7 @@ def rows(
     apart = idle(trace.header.nodes, trace.entries, [trace.violation])
     painter = Painter(trace.header, steps, trace.violation, cells, glyphs, ascii, window, apart)
     return [
-        *heading(trace, cells, glyphs, ascii, (first, last), shown.told),
+        *heading(trace, cells, glyphs, ascii, (first, last), shown.description),
         painter.titles(),
         *_lanes(painter, trace, first, last, shown),
         *ending(trace, cells, glyphs, ascii, stories(trace, ascii) if last == steps else ()),
@@ -92,10 +95,7 @@ def rows(
 
 
 def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline) -> Iterator[Row]:
-    """The rows of the window; the steps outside are folded and counted.
-
-    A row that stands for others has the step of the first.
-    """
+    """Yield the rows from step `first` to `last`, with a counted fold for each run of hidden steps."""
     if first > 1 and len(trace):
         yield painter.left_out(min(first - 1, len(trace)), "earlier")
     story, hidden = story_of(trace), 0
@@ -118,17 +118,24 @@ def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline
 def idle(
     nodes: Iterable[str], entries: Iterable[Entry], violations: Iterable[Violation | None]
 ) -> frozenset[str]:
-    """The nodes that no event and no violation names."""
+    """Return the nodes that take part in no event and in no violation."""
     busy = {end for entry in entries for end in (*entry.touched, entry.name.peer)}
     guilty = {node for found in violations if found for node in found.detail.nodes}
     return frozenset(nodes) - busy - guilty
 
 
 class Painter:
-    """Paints single steps of one run, in any order, each with what is diff of it.
+    """Draws the steps of one run, one at a time and in any order.
 
-    steps: how many there are.  window: entries whose labels decide how wide lanes are.
-    idle: nodes that get no lane where the names of all have no room.
+    Args:
+        header: The header of the run.
+        steps: The number of its steps.
+        violation: Its violation, if any.
+        cells: The width of a row.
+        glyphs: The symbols to draw with.
+        plain: Escape all characters that are not ASCII.
+        window: The entries whose labels determine the width of the lanes.
+        idle: The nodes that lose their lanes if there is no room for all names.
     """
 
     def __init__(
@@ -162,7 +169,7 @@ class Painter:
     # ---- rows
 
     def titles(self) -> Row:
-        """The names of the nodes over their lanes."""
+        """Return the row with the names of the nodes above their lanes."""
         layout, strip = self.layout, Strip(self.layout.cells)
         strip.put(layout.gutter - 4, "step", "dim")
         for at, name in zip(layout.lanes, self._titles(list(self.lanes)), strict=True):
@@ -173,12 +180,12 @@ class Painter:
         return strip.row()
 
     def _titles(self, names: Sequence[str]) -> list[str]:
-        """The names as far as there is room for them; none where no lane has room."""
+        """Return the names, shortened to the width of their lanes; none if there are no lanes."""
         rooms = [end - at for at, end in zip(self.layout.lanes, self.layout.ends, strict=True)]
         return short_names(names, rooms, self.glyphs.more) if rooms else []
 
     def left_out(self, count: int, word: str) -> Row:
-        """The row in place of steps that are not shown."""
+        """Return the row that stands for some hidden steps."""
         dots = self.glyphs.dot * 3
         text = f"{dots} {count} {word} {'step' if count == 1 else 'steps'} {dots}"
         return Row(clip(text, self.layout.cells, self.glyphs.more))
@@ -192,9 +199,9 @@ class Painter:
         flight: str = "",
         repeated: str = "",
     ) -> Row:
-        """One step: its number, the lanes with its mark or arrow, what it says and changed.
+        """Return the row of a step: its number, its symbol or arrow, its content and its changes.
 
-        flight: the node on whose lane a message waits to be delivered.  repeated: see `Outline`.
+        `flight` is the node on whose lane a message in flight is marked. For `repeated`, see `Outline`.
         """
         layout = self.layout
         strip = Strip(layout.cells)
@@ -214,9 +221,10 @@ class Painter:
         return strip.row(step)
 
     def violated(self, fold: Fold) -> Row:
-        """The row below the violating step: marks on the nodes involved, and the invariant.
+        """Return the row below the violating step, which marks the nodes involved.
 
-        fold: after the step.  Beside each mark stand the values that the violation speaks of.
+        Beside each mark are the values that the violation mentions, taken from the state `fold` after the
+        step.
         """
         found = self.found
         assert found is not None
@@ -239,7 +247,7 @@ class Painter:
             strip.put(at, glyphs.down if node in now.down else alive, "lane")
 
     def _draw(self, strip: Strip, entry: Entry, name: EventName) -> str:
-        """Paint the event on the lanes; returns as much of its label as found room there."""
+        """Draw an event on the lanes, and return the part of its label that has fitted there."""
         ends = _ends(name)
         if not ends or any(end not in self.lanes for end in ends):
             return ""
@@ -261,7 +269,7 @@ class Painter:
     def _arrow(
         self, strip: Strip, start: int, end: int, line: tuple[str, str], label: str, style: str
     ) -> str:
-        """A line from lane to lane; `line` is its dash and its head."""
+        """Draw an arrow between two lanes. `line` holds the symbols for its shaft and its head."""
         low, high = min(start, end), max(start, end)
         dash, head = line
         strip.put(low + 1, dash * (high - low - 1), style)
@@ -303,7 +311,7 @@ class Painter:
     # ---- words
 
     def label(self, entry: Entry, name: EventName) -> str:
-        """What stands on the lanes: `Vote#2`, `election#1`, `crash`, `drop Vote#3`."""
+        """Return an event's label on the lanes, such as `Vote#2`, `election#1`, `crash` or `drop Vote#3`."""
         if name.kind in (Kind.DELIVER, Kind.TIMER, Kind.INJECT):
             return f"{safe(name.label, self.plain)}#{name.nth}"
         touched = entry.lost if name.kind == Kind.DROP else entry.out
@@ -313,7 +321,7 @@ class Painter:
         return word
 
     def _caption(self, entry: Entry, name: EventName) -> tuple[str, str]:
-        """What the text names when the lanes cannot: the label, or the id where no label fits."""
+        """Return the name of an event whose label does not fit on the lanes, with its style."""
         text = self.label(entry, name) if self.layout.wide else safe(entry.id, self.plain)
         return text, self._style(entry, name)
 
@@ -321,7 +329,7 @@ class Painter:
         return "lost" if entry.fell else _STYLE.get(name.kind, "fault")
 
     def parts(self, entry: Entry, name: EventName, diff: StepDiff) -> Parts:
-        """What is said beside the lanes, what matters most first."""
+        """Return the texts to show beside the lanes with their styles, the most important first."""
         parts: Parts = []
         if entry.decides:
             share = entry.decides.replace(UNICODE.to, self.glyphs.to)
@@ -357,14 +365,18 @@ class Painter:
         return parts + [(safe(line, self.plain), "dim") for line in describe_sender(entry)]
 
     def _rank(self, node: str, change: Change) -> int:
-        """Where there is little room: values that the violation names, then fields that its property read."""
+        """Rank a change: values that the violation mentions come first, then fields that its invariant
+        read.
+        """
         told = isinstance(change.new, str) or change.field in self._words
         if told and str(change.new) in self._words:
             return 0
         return 1 if f"{node}.{change.field}" in self._read else 2
 
     def _beside(self, strip: Strip, parts: Parts) -> None:
-        """What is too long moves into the last lane, where that is free and makes all of it fit."""
+        """Paint the texts beside the lanes. They start in the last lane if that is free and lets them all
+        fit.
+        """
         at, cells = self.layout.side, self.layout.cells
         first = self.layout.lanes[-1] + 2 if self.layout.wide else at
         needed = sum(width(text) + 2 for text, _ in parts) - 2
@@ -384,6 +396,6 @@ def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
 
 
 def _ends(name: EventName) -> tuple[str, ...]:
-    """The lanes that an event is drawn on: one for a mark, two for an arrow."""
+    """Return the nodes on which an event is drawn: one for a symbol, two for an arrow."""
     ends = (name.peer, name.node) if name.kind == Kind.DELIVER else name.nodes[:2]
     return ends[:1] if ends[:1] == ends[1:] else ends

@@ -1,15 +1,9 @@
-"""Which steps of a run a picture shows, and which of them stand for several.
+"""Choose the steps that a view shows at first, and fold the others.
 
-A reader needs a step for what comes of it, so steps of which nothing comes are one line
-where they repeat each other.  Where a few chosen events made a run fail, steps that only open or end a
-connection are left out, and of a long run idle timers, too.  If that is still too much, the chosen events,
-the requests that overlap, the changes that the violation speaks of, and the messages that led to them say it,
-with all that came of an input where that is little.
-
-*Repeated*: timers that fire again and again, or threads that start, with nothing else in between, without a
-change and without a message that arrives; two servers that poll in turn are one line, too.
-
-Not here: the trace, which keeps every step; how a line looks (`demi/render/lanes.py`).
+Timers that fire repeatedly without any effect, and threads that start one after the other, become one
+line. In a minimized run, steps that only open or close a connection are hidden. If more than a screen
+remains, the view keeps the minimizer's chosen events, the accesses to shared data that conflict, the
+changes that the violation mentions, and the messages that led to them.
 """
 
 from __future__ import annotations
@@ -30,12 +24,18 @@ from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
-SHOWN_MAX = 40  # steps: a screen
-WHOLE_MAX = 2 * SHOWN_MAX  # steps: a second screen is better than a guess at what matters
-REPEATED_MIN = 3  # steps that are worth a line of their own instead
-INTERRUPTIONS_MAX = 8  # preemptions and cancellations that a long run keeps
-NAMED_MAX = 2  # kinds of repeated steps that such a line names
-RESUMES = ":resume"  # ends the name of an event by which a thread goes on
+SHOWN_MAX = 40
+"""The steps that fit on one screen."""
+WHOLE_MAX = 2 * SHOWN_MAX
+"""Up to so many steps are all shown, since a second screen is better than a guess at what matters."""
+REPEATED_MIN = 3
+"""The fewest repeated steps that are folded into one line."""
+INTERRUPTIONS_MAX = 8
+"""The most preemptions and cancellations that are kept of a long run."""
+NAMED_MAX = 2
+"""The most kinds of repeated steps that such a line names."""
+RESUMES = ":resume"
+"""The suffix of the label of an event that resumes a thread."""
 
 OPENING = {
     CONNECT: (ACCEPTED, "hello"),
@@ -44,17 +44,20 @@ OPENING = {
     "startup": ("authentication",), "authentication": ("password",), "password": ("authentication",),
     "hello": ("login",), "login": ("password?", "ok login"), "password?": ("login",),
 }  # fmt: skip
-"""A message that opens a connection of TCP, PostgreSQL or MySQL -> those of its answers that do so, too."""
+"""For each message of a TCP, PostgreSQL or MySQL handshake, the replies that continue the handshake."""
 SETTINGS = frozenset(("settings", "settings ack"))  # frames that open a connection of HTTP/2
 ENDING = (*STREAM_ENDS, "terminate", "quit")
 
 
 class Outline(NamedTuple):
-    """steps: those to show, counted from 1; none where all are.
+    """The steps that a view shows.
 
-    repeated: for a step that stands for those behind it as well, what they do.
-    connections: all that is left out besides only opens or ends a connection.
-    by_conflict: the steps were chosen because they conflict on shared data or lead to such steps.
+    Attributes:
+        steps: The steps, counted from 1. It is empty if all are shown.
+        repeated: A description for each step that also stands for the similar ones after it.
+        connections: Whether all other hidden steps only open or close a connection.
+        by_conflict: Whether the steps were chosen because they conflict on shared data or lead to such
+            steps.
     """
 
     steps: frozenset[int] = frozenset()
@@ -63,12 +66,12 @@ class Outline(NamedTuple):
     by_conflict: bool = False
 
     @property
-    def told(self) -> str:
-        """What is left out, "" for nothing."""
-        said = ["without steps that only open or end a connection"] * self.connections
-        said += ["repeated steps in one line"] * bool(self.repeated)
-        if said:
-            return ", ".join(said)
+    def description(self) -> str:
+        """A phrase that says what is hidden, or "" if nothing is."""
+        phrases = ["without steps that only open or end a connection"] * self.connections
+        phrases += ["repeated steps in one line"] * bool(self.repeated)
+        if phrases:
+            return ", ".join(phrases)
         if self.by_conflict:
             return f"showing {len(self.steps)}, the others folded"
         others = "the others in the ordinary order"
@@ -77,7 +80,7 @@ class Outline(NamedTuple):
 
 def outline(trace: Trace) -> Outline:
     """Return the steps that a view shows at first."""
-    shown = _repeated(trace) if trace.chosen is None else _telling(trace, trace.chosen)
+    shown = _repeated(trace) if trace.chosen is None else _explaining(trace, trace.chosen)
     steps = shown.steps or frozenset(range(1, len(trace) + 1))
     racing = [site.statement for site in racing_statements(trace)]
     unrelated = unrelated_statements(trace, racing) & (steps - {len(trace)})
@@ -90,38 +93,39 @@ def count_shown(trace: Trace) -> int:
 
 
 def _repeated(trace: Trace) -> Outline:
+    """Return the outline that only folds repeated steps."""
     entries, found = trace.entries, trace.violation
     arrives = {entry.id for entry in entries}
     last = found.step if found is not None else -1
     steps, repeated, at = set(range(1, len(entries) + 1)), {}, 0
-    keys = ["" if i == last else _routine(one, arrives) for i, one in enumerate(entries)]
-    for done in _rows(keys):
+    keys = ["" if i == last else _routine_template(one, arrives) for i, one in enumerate(entries)]
+    for done in _group_routine(keys):
         count = done.total()
         if count >= REPEATED_MIN and "" not in done and min(done.values()) > (len(done) > 1):
             steps.difference_update(range(at + 2, at + count + 1))
-            said = [
+            phrases = [
                 key.format(count=number, times="once" if number == 1 else f"{number} times")
                 for key, number in [*done.items()][:NAMED_MAX]
             ]
             more = [f"{len(done) - NAMED_MAX} others"] if len(done) > NAMED_MAX else []
-            repeated[at + 1] = f"{safe(', '.join(said + more))}, to step {at + count}"
+            repeated[at + 1] = f"{safe(', '.join(phrases + more))}, to step {at + count}"
         at += count
     return Outline(frozenset(steps), repeated) if repeated else Outline()
 
 
-def _rows(keys: Iterable[str]) -> Iterator[Counter[str]]:
-    """Steps that follow each other and are alike; those that take turns are one row."""
+def _group_routine(keys: Iterable[str]) -> Iterator[Counter[str]]:
+    """Group consecutive equal keys. Routine steps that alternate form one group."""
     for routine, run in groupby(keys, key=bool):
         alike = [Counter(group) for _, group in groupby(run)]
         whole = sum(alike, Counter[str]())
         yield from [whole] if routine and len(whole) < len(alike) else alike
 
 
-def _routine(entry: Entry, arrives: set[str]) -> str:
-    """What several such steps in a row do, with a place for their number; "" for a step that matters."""
+def _routine_template(entry: Entry, arrives: set[str]) -> str:
+    """Return a template that describes several such steps in a row, or "" if the step has an effect."""
     if not entry.is_timer or entry.delta or entry.also or entry.fail or entry.log or entry.lost:
         return ""
-    if _goes_on(entry) or _is_interrupted(entry) or not arrives.isdisjoint(entry.out):
+    if _is_resumption(entry) or _is_interrupted(entry) or not arrives.isdisjoint(entry.out):
         return ""
     node, label = (
         part.replace("{", "{{").replace("}", "}}") for part in (entry.name.node, entry.name.label)
@@ -135,28 +139,39 @@ def _routine(entry: Entry, arrives: set[str]) -> str:
     )
 
 
-def _telling(trace: Trace, chosen: Sequence[str]) -> Outline:
-    """The steps that tell how the chosen events made a run fail."""
+def _explaining(trace: Trace, chosen: Sequence[str]) -> Outline:
+    """Return the outline that explains how the chosen events have led to the violation."""
     entries, found = trace.entries, trace.violation
     steps = {entry.id: step for step, entry in enumerate(entries, 1)}
     last = [min(found.step + 1, len(entries))] if found is not None else []
     needed = [*last, *(steps[one] for one in chosen if one in steps)]
-    quiet = _connections(entries).difference(needed)
+    quiet = _connection_steps(entries).difference(needed)
     if len(entries) <= SHOWN_MAX:
         whole = _repeated(trace)
         shown = frozenset(whole.steps or steps.values()) - quiet
         return Outline(shown, whole.repeated, connections=True) if quiet else whole
     arrives = set(steps)
-    quiet |= {step for step, one in enumerate(entries, 1) if _routine(one, arrives)} - {*needed}
+    quiet |= {step for step, one in enumerate(entries, 1) if _routine_template(one, arrives)} - {
+        *needed
+    }
     rest = frozenset(steps.values()) - quiet
     if len(rest) > SHOWN_MAX and (around := _around_conflicts(trace, steps, needed, quiet)):
         return Outline(around, by_conflict=True)
     if len(rest) <= WHOLE_MAX:
         return Outline(rest) if quiet else Outline()
-    work = [_work(entries, step) - quiet for step in needed if entries[step - 1].is_external]
-    races = _nearest([*_races(entries, steps, set().union(*work))])[: SHOWN_MAX // 2]
+    work = [
+        _effects_of_input(entries, step) - quiet for step in needed if entries[step - 1].is_external
+    ]
+    races = _interleave([*_around_preemptions(entries, steps, set().union(*work))])[
+        : SHOWN_MAX // 2
+    ]
     interrupted = [step for step, entry in enumerate(entries, 1) if _is_interrupted(entry)]
-    order = [*needed, *interrupted[-INTERRUPTIONS_MAX:], *races, *_leading(trace, steps, last)]
+    order = [
+        *needed,
+        *interrupted[-INTERRUPTIONS_MAX:],
+        *races,
+        *_leading_to_violation(trace, steps, last),
+    ]
     shown = frozenset([*dict.fromkeys(step for step in order if step not in quiet)][:SHOWN_MAX])
     for one in sorted(work, key=len):
         if len(one) <= SHOWN_MAX and len(shown | one) <= WHOLE_MAX:
@@ -189,7 +204,7 @@ def _around_conflicts(
     order = [
         *needed,
         *RaceFinder(entries, conversations).racing_steps(late),
-        *_nearest([*_races(entries, steps, set())])[: SHOWN_MAX // 4],
+        *_interleave([*_around_preemptions(entries, steps, set())])[: SHOWN_MAX // 4],
         *accesses,
         *neighbours,
         *judged[-INTERRUPTIONS_MAX:],
@@ -204,8 +219,8 @@ def _is_interrupted(entry: Entry) -> bool:
     return any(location.kind in (PREEMPTED, CANCELLED) for location in locations_in(entry.extra))
 
 
-def _connections(entries: Sequence[Entry]) -> set[int]:
-    """The steps that open or end a connection, and of which nothing else comes."""
+def _connection_steps(entries: Sequence[Entry]) -> set[int]:
+    """Return the steps that open or close a connection and have no other effect."""
     opening: dict[str, str] = {}  # id -> label
     found = set()
     for step, entry in enumerate(entries, 1):
@@ -219,29 +234,31 @@ def _connections(entries: Sequence[Entry]) -> set[int]:
         elif name.label not in ENDING or not all(map(ends_stream, entry.out)):
             continue
         stops = any(parse_id(timer).label == NEXT_TURN for timer in entry.armed)
-        said = entry.delta or entry.also or entry.log or entry.decides or _is_interrupted(entry)
-        if not (said or stops or entry.fail or entry.fell or losses(entry)):
+        has_effect = (
+            entry.delta or entry.also or entry.log or entry.decides or _is_interrupted(entry)
+        )
+        if not (has_effect or stops or entry.fail or entry.fell or losses(entry)):
             found.add(step)
     return found
 
 
-def _leading(trace: Trace, steps: Mapping[str, int], last: Sequence[int]) -> list[int]:
-    """The changes that the violation in `last` speaks of, the messages that led to them, other changes."""
+def _leading_to_violation(trace: Trace, steps: Mapping[str, int], last: Sequence[int]) -> list[int]:
+    """Return the changes of the violation's nodes, then the messages that led to them, then other changes."""
     entries, found = trace.entries, trace.violation
     guilty = found.detail.nodes if found else ()
     changed = [step for step, entry in enumerate(entries, 1) if entry.delta.keys() - {LAST_LINE}]
     ends = [step for step in changed if entries[step - 1].name.node in guilty]
     ends = sorted({*ends, *last}, reverse=True)
     chains = [_chain(entries, steps, end) for end in ends]
-    return [*ends, *_nearest(chains), *reversed(changed)]
+    return [*ends, *_interleave(chains), *reversed(changed)]
 
 
-def _races(
+def _around_preemptions(
     entries: Sequence[Entry], steps: Mapping[str, int], asked: Set[int]
 ) -> Iterator[list[int]]:
-    """Of each interruption: where it stops and goes on, what of `asked` comes between, and the answers."""
+    """Yield for each preemption its step, its resumption, the `asked` steps in between, and the responses."""
     for step, entry in enumerate(entries, 1):
-        if not _goes_on(entry) or entry.cause not in steps:
+        if not _is_resumption(entry) or entry.cause not in steps:
             continue
         stop = steps[entry.cause]
         between = [
@@ -256,29 +273,29 @@ def _races(
         yield [*dict.fromkeys([*race, *answers, *sent, *between])]
 
 
-def _goes_on(entry: Entry) -> bool:
-    """Does what was interrupted go on in this step?"""
+def _is_resumption(entry: Entry) -> bool:
+    """Return whether a step resumes something that was preempted."""
     return entry.is_timer and entry.name.label == NEXT_TURN
 
 
 def _call(entry: Entry) -> str:
-    """The id of the call that a message asks or answers; "" for none."""
+    """Return the id of the call that a request or response belongs to, or ""."""
     return str(entry.msg.get("call", "")) if isinstance(entry.msg, dict) else ""
 
 
-def _work(entries: Sequence[Entry], step: int) -> set[int]:
-    """An input and what came of it; of timers only those by which its node or a thread goes on."""
+def _effects_of_input(entries: Sequence[Entry], step: int) -> set[int]:
+    """Return an input and its effects. Timers count only on its own node, or if they resume a thread."""
     node, found = entries[step - 1].name.node, {entries[step - 1].id: step}
     for at, entry in enumerate(entries[step:], step + 1):
         if entry.cause in found and (
-            not entry.is_timer or entry.name.node == node or _goes_on(entry)
+            not entry.is_timer or entry.name.node == node or _is_resumption(entry)
         ):
             found[entry.id] = at
     return {*found.values()}
 
 
 def _chain(entries: Sequence[Entry], steps: Mapping[str, int], step: int) -> list[int]:
-    """The messages that led to a step, the last first, back to a timer or to the outside."""
+    """Return a step and the messages that led to it, last first, back to a timer or an input."""
     found: list[int] = []
     while (step and not found) or (step and step < found[-1]):
         found.append(step)
@@ -287,7 +304,7 @@ def _chain(entries: Sequence[Entry], steps: Mapping[str, int], step: int) -> lis
     return found
 
 
-def _nearest(chains: Sequence[Sequence[int]]) -> list[int]:
-    """The steps of all chains, those first that come first in theirs."""
+def _interleave(chains: Sequence[Sequence[int]]) -> list[int]:
+    """Interleave some chains: the first step of each, then the second of each, and so on."""
     longest = max(map(len, chains), default=0)
     return [chain[at] for at in range(longest) for chain in chains if at < len(chain)]

@@ -1,16 +1,8 @@
-"""What is told of a run besides its lanes: its end, and the values that matter.
+"""Write the text above and below the lanes: what ran, how it ended, and which values matter.
 
-*The text above and below the lanes*: what ran, how much, and how it ended; prose is folded at its own seams,
-so no terminal has to.
-
-*The values*: an invariant's own sentence says which fields matter (a value or a field's name stands in it as
-a word), so the steps that set those fields are the ones to read first.
-
-*The drawing* that a target made of its system at the violation is part of the trace, since only the target
-can draw it and only while it runs.  It is a stranger's text.
-
-Not here: lanes (`demi/render/lanes.py`), which steps they show (`outline.py`), calls (`call_tree.py`),
-why an event is needed (the certificate), a ticket (`demi/export/report.py`).
+A field matters if the violation's message contains its name or its value as a word. A target may also
+have drawn its system at the violation. That drawing is stored in the trace and is escaped like any other
+text from it.
 """
 
 from __future__ import annotations
@@ -32,13 +24,14 @@ _PLAIN = str.maketrans("─│▶◀▲▼✖↻●○·╳", "-|><^vX@*o.x")
 
 
 def drawing(trace: Trace) -> list[str]:
-    """Its lines; none where there is no drawing."""
+    """Return the lines of the target's drawing, if the trace has one."""
     found = trace.footer.extra.get(DRAWING) if trace.footer is not None else None
     lines = found[:LINES_MAX] if isinstance(found, list) else []
     return [safe(line) if isinstance(line, str) else "" for line in lines]
 
 
 def drawing_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool, indent: str) -> list[Row]:
+    """Return the drawing as rows, after an empty one."""
     rows = [Row("")]
     for line in drawing(trace):
         shown = safe(line.translate(_PLAIN), plain) if plain else line
@@ -59,9 +52,10 @@ def heading(
     shown: tuple[int, int],
     outlined: str = "",
 ) -> list[Row]:
-    """What ran, its models, its settings, its size, and the violation it ends in.
+    """Return the rows that say what ran, with which settings, and the violation with its cause.
 
-    shown: the first and the last step.  outlined: what is left out between them.
+    `shown` is the first and the last step that the view shows, and `outlined` says what it hides between
+    them.
     """
     header, steps = trace.header, len(trace)
     dot = f" {glyphs.dot} "
@@ -127,7 +121,7 @@ def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[R
 def ending(
     trace: Trace, cells: int, glyphs: Glyphs, plain: bool, stories: Iterable[str] = ()
 ) -> list[Row]:
-    """The verdict with its reason; for a violation its text, in full, and what it speaks of."""
+    """Return the rows with the verdict. For a violation they have its full text and the given `stories`."""
     footer, violation = trace.footer, trace.violation
     if footer is None:
         said = f"no verdict: the run was interrupted after {_count(len(trace), 'event')}"
@@ -158,6 +152,7 @@ def ending(
 
 
 def _verdict(trace: Trace, plain: bool) -> str:
+    """Return the line that names the violation and its step."""
     violation = trace.violation
     assert violation is not None
     where = f"at step {violation.step + 1}" if len(trace) else "while starting"
@@ -171,7 +166,7 @@ def _count(count: int, one: str, many: str = "") -> str:
 def _folded(
     parts: Iterable[str], between: str, cells: int, glyphs: Glyphs, style: str, indent: str = ""
 ) -> list[Row]:
-    """Parts joined by `between` into rows of at most `cells`; one that is too long is clipped."""
+    """Join parts with `between` and wrap them into rows. A single part that is too long is clipped."""
     lines: list[str] = []
     for part in parts:
         longer = f"{lines[-1]}{between}{part}" if lines else ""
@@ -188,19 +183,20 @@ STORY_STEPS_MAX = 100_000  # beyond, a picture on paper has lost its reader anyw
 FIELDS_MAX = 3  # values said of a node
 
 Look = Callable[[int], tuple[Entry, EventName, StepDiff]]
-"""A step, by its number from 1, with what is told of it."""
+"""Returns the entry, the parsed name and the changes of a step, counted from 1."""
 
 
 def guilty(found: Violation, seen: Observed, plain: bool = False) -> list[str]:
-    """The values of a node that the violation's text names: `leader`, `term 2`."""
+    """Return the values of a node that the violation's text mentions, such as `leader` and `term 2`."""
     return [_value(field, seen.fields[field], plain) for field in named(found, seen)]
 
 
 def named(found: Violation, seen: Observed) -> list[str]:
-    """The fields of a node that the violation's text speaks of, by value or by name.
+    """Return the fields of a node that the violation's text mentions by name or by value.
 
-    A name of several words (`port 3`) must stand there whole: its value (`down`) says too little.  It is
-    told only if it changed: a step is recorded with the node that it touched, and an input may touch more.
+    A name of several words, such as `port 3`, must appear whole, since its value `down` says too little.
+    Such a field counts only if it has changed, because an input may affect more nodes than its step
+    records.
     """
     message = found.detail.text[:WORDS_SCANNED]
     words = set(WORD.findall(message)) - set(found.detail.nodes)
@@ -223,9 +219,10 @@ def _value(field: str, value: Any, plain: bool) -> str:
 def story(
     found: Violation, node: str, seen: Observed, look: Look, plain: bool = False
 ) -> list[str]:
-    """Lines about one node: its values, the step that set the last of them, and what that repeats.
+    """Return lines with a node's mentioned values, the step that set the last, and whether that was a
+    duplicate.
 
-    seen: the node after the violating step.
+    `seen` is the node's state after the violating step.
     """
     fields = named(found, seen)
     since = max((seen.since.get(field, 0) for field in fields), default=0)
@@ -246,7 +243,7 @@ def story(
 
 
 def stories(trace: Trace, plain: bool = False) -> list[str]:
-    """The stories of all nodes that a trace's violation involves; none for a very long trace."""
+    """Return those lines for all nodes that a violation involves, unless the trace is very long."""
     found = trace.violation
     if found is None or len(trace) > STORY_STEPS_MAX:
         return []

@@ -1,15 +1,12 @@
-"""One model of the steps of a recorded run, for text, viewer, pages, exports, reports and comparisons.
+"""Reconstruct the state at any step of a recorded run, for all views, exports and comparisons.
 
-A trace stores only new values, so who shows `1→2` must remember `1`: a `Fold` goes from the start step by
-step, and knows which nodes are down, which links are cut, since when a field has its value, and which
-message says the same as the one before it on its link.  What it has is copied on write and bounded in size.
-A `Story` keeps a mark of it every few hundred steps, so any step of a run of any length is a short fold
-away.
+A trace stores only new values, so showing `1→2` requires remembering the 1. A `Fold` applies the steps
+one by one, and tracks the observed fields, the nodes that are down, the links that are cut, and repeated
+messages. Its data is copied on write and bounded in size. A `Story` keeps a checkpoint of it every 128
+steps, so that any step of a long run is quick to reach.
 
-A story of a file is read in slices (`advance`), which also say who sent a message, what a step led to, and
-what happened before what: `i` happens before `j` exactly when `j`'s clock at `i`'s home has reached `i`'s
-place there (`demi/trace/causality.py`).  Not here: words and pictures (`demi/render`), files
-(`demi/trace/reader.py`).
+A story of a file is read in slices by `advance`, which also builds the vector clocks that answer whether
+one step happened before another; see `demi/trace/causality.py`.
 """
 
 from __future__ import annotations
@@ -29,16 +26,17 @@ from demi.trace.model import Entry, RunHeader, Trace
 
 VALUE_MAX = 24  # characters of one value in a change
 ITEMS_MAX = 64
-"""Items and characters of one observed value that are kept; beyond, its brief form is."""
+"""A list with more items, or a value with more than `TEXT_MAX` characters, is kept in its short form."""
 TEXT_MAX = 2000
-HEARD_MAX = 512  # links and types of messages remembered per node; more is a flood nobody reads
+HEARD_MAX = 512
+"""How many pairs of a sender and a message type are remembered for each node."""
 LAST_LINE = "says"
 """The field in which a process without other fields shows its last line of output."""
 _LIFE = (Kind.START, Kind.RESTART, Kind.CRASH)
 
 
 def is_crash(name: EventName) -> bool:
-    """Does the event end a node?  A loss of power is an input."""
+    """Return whether an event brings a node down. This includes a power loss, which is an input."""
     return name.kind == Kind.CRASH or (name.kind == Kind.INJECT and name.label in CRASHES)
 
 
@@ -48,9 +46,13 @@ UNKNOWN: Any = object()
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A field got a value.  old: the one before, or UNKNOWN.  grown: new holds only what was appended.
+    """A new value of an observed field.
 
-    field: of another node than the step's own with the name of that node: `s3 port 2`.
+    Attributes:
+        field: The field. One of another node than the step's own is prefixed, as in `s3 port 2`.
+        old: The previous value, or `UNKNOWN`.
+        new: The new value.
+        grown: Whether `new` holds only the items that were appended.
     """
 
     field: str
@@ -61,9 +63,10 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class StepDiff:
-    """One step in its context.
+    """What a step has changed, and the situation in which it happened.
 
-    down, cut, paused: before the step.  repeats: the step whose message said the same on this link, or 0.
+    `down`, `cut` and `paused` describe the state before the step. `repeats` is the earlier step that
+    delivered an equal message on the same link, or 0.
     """
 
     changes: tuple[Change, ...] = ()
@@ -75,9 +78,12 @@ class StepDiff:
 
 @dataclass(slots=True)
 class Observed:
-    """One node.  fields: what it shows.  since: the step of each field's value.
+    """The observed state of one node.
 
-    heard: for a sender and type of message, the last step with its content's hash.
+    Attributes:
+        fields: The value of each field.
+        since: The step that set each field.
+        heard: For each sender and message type, the last step and the hash of its content.
     """
 
     fields: dict[str, Any] = field(default_factory=dict)
@@ -90,7 +96,7 @@ class Observed:
 
 @dataclass(frozen=True, slots=True)
 class FoldMark:
-    """A place to fold on from: everything after `steps` steps.  Its nodes are never written to."""
+    """An immutable checkpoint of a `Fold` after some steps."""
 
     steps: int
     nodes: Mapping[str, Observed]
@@ -100,7 +106,7 @@ class FoldMark:
 
 
 class Fold:
-    """The observed state, nodes down or paused, and links cut, step by step from the start or a mark."""
+    """The observed state, the nodes that are down or paused, and the cut links, updated step by step."""
 
     __slots__ = ("_nodes", "_owned", "cut", "down", "paused", "steps")
 
@@ -113,12 +119,12 @@ class Fold:
         self._owned: set[str] = set()
 
     def mark(self) -> FoldMark:
-        """Where it is now; what it holds is copied before it is next written to."""
+        """Return a checkpoint. The fold copies a node's state before it next modifies it."""
         self._owned.clear()
         return FoldMark(self.steps, dict(self._nodes), self.down, self.cut, self.paused)
 
     def node(self, name: str) -> Observed:
-        """What a node shows now; not to be written to."""
+        """Return the current state of a node, which the caller must not modify."""
         return self._nodes.get(name) or Observed()
 
     def _own(self, name: str) -> Observed:
@@ -128,6 +134,7 @@ class Fold:
         return self._nodes[name]
 
     def take(self, entry: Entry, name: EventName) -> StepDiff:
+        """Apply the next step, and return what it has changed."""
         self.steps += 1
         down, cut, paused = self.down, self.cut, self.paused
         word = name.label if name.kind == Kind.INJECT else ""
@@ -192,7 +199,7 @@ class Fold:
 
 
 def start(header: RunHeader, first: Iterable[Entry]) -> FoldMark:
-    """Before the first step.  first: entries up to where every node has started."""
+    """Return the checkpoint before step 1. `first` must reach to where every node has started."""
     nodes = {
         node: Observed({name: kept(value) for name, value in fields.items()})
         for node, fields in header.boot.get("state", {}).items()
@@ -201,7 +208,7 @@ def start(header: RunHeader, first: Iterable[Entry]) -> FoldMark:
 
 
 def kept(value: Any) -> Any:
-    """A value as it is, or its brief form when it is long: what is kept must be bounded."""
+    """Return a value, or its short form if it is large, so that memory stays bounded."""
     if value is None or isinstance(value, (bool, int, float)):
         return value
     left = [TEXT_MAX]
@@ -209,14 +216,17 @@ def kept(value: Any) -> Any:
         _weigh(value, left)
         if left[0] >= 0:
             return value
-    from demi.render.cells import Abbreviated, brief  # whose package shows what is told here
+    from demi.render.cells import (
+        Abbreviated,
+        brief,
+    )  # imported late, because rich is slow to import
 
     count = len(value) if isinstance(value, (list, tuple)) else 0
     return Abbreviated(brief(value, 4 * VALUE_MAX), count)
 
 
 def _weigh(value: Any, left: list[int]) -> None:
-    """Take the size of a value from what is left; stops when nothing is."""
+    """Subtract the size of a value from `left[0]`, and stop as soon as that is negative."""
     left[0] -= len(value) if isinstance(value, str) else 1
     if left[0] < 0 or not isinstance(value, (dict, list, tuple)):
         return
@@ -227,8 +237,11 @@ def _weigh(value: Any, left: list[int]) -> None:
 
 
 def _longer(old: Any, items: list[Any]) -> Any:
-    """A list with items appended; a long one only counts them."""
-    from demi.render.cells import Abbreviated, brief  # whose package shows what is told here
+    """Return a list with items appended. Of an abbreviated list, only the end and the count remain."""
+    from demi.render.cells import (
+        Abbreviated,
+        brief,
+    )  # imported late, because rich is slow to import
 
     if isinstance(old, Abbreviated):
         return Abbreviated(f"[… {brief(items, 2 * VALUE_MAX)[1:]}", old.count + len(items))
@@ -236,7 +249,7 @@ def _longer(old: Any, items: list[Any]) -> Any:
 
 
 def _grown(value: Any) -> list[Any] | None:
-    """The items of `{"+": [items]}`, None for another value."""
+    """Return the items of a delta `{"+": [items]}`, or None for any other value."""
     if isinstance(value, dict) and len(value) == 1 and isinstance(value.get("+"), list):
         items: list[Any] = value["+"]
         return items
@@ -244,7 +257,7 @@ def _grown(value: Any) -> list[Any] | None:
 
 
 def _unborn(entries: Iterable[Entry]) -> frozenset[str]:
-    """The nodes that are down at first: those whose life begins with a start or restart."""
+    """Return the nodes that are down at first, because their first event is a start or restart."""
     seen: set[str] = set()
     unborn: set[str] = set()
     for entry in entries:
@@ -260,7 +273,7 @@ def _unborn(entries: Iterable[Entry]) -> frozenset[str]:
 
 
 def why_lost(entry: Entry, name: EventName, diff: StepDiff) -> str:
-    """Why a message reached nobody, "" for one that arrived."""
+    """Return why a message was not received, or "" if it was."""
     if not entry.fell:
         return ""
     if name.node in diff.down:
@@ -273,12 +286,12 @@ STREAM_ENDS = (FIN, "eof", "closed")
 
 
 def ends_stream(event_id: str) -> bool:
-    """Is this the id of a message that ends a stream?"""
+    """Return whether an event id is that of a message which ends a stream."""
     return event_id.rpartition("#")[0].partition(":")[2] in STREAM_ENDS
 
 
 def losses(entry: Entry) -> tuple[str, ...]:
-    """The messages that a step lost.  The end of a stream is none where its reader closes before it."""
+    """Return the messages that a step has lost, not counting the end of a stream that its reader closed."""
     if not entry.lost or entry.is_external or entry.fail is not None:
         return entry.lost
     reader = f">{entry.name.node}:"
@@ -287,7 +300,7 @@ def losses(entry: Entry) -> tuple[str, ...]:
 
 MARK_EVERY = 128  # steps; a screen of 60 filtered rows folds 60 * 64 steps in about 20 ms
 BIRTHS_SCANNED = 2000  # steps in which every node has started
-TOLD_KEPT = 4096
+DIFFS_CACHED = 4096
 EFFECTS_MAX = 10_000  # of one step that are looked through; more is a flood
 EFFECTS_SHOWN = 100
 PENDING_MAX = 500_000  # messages and timers under way that are remembered; the oldest go first
@@ -305,11 +318,11 @@ class RecordedSteps(Protocol):
     def __len__(self) -> int: ...
 
     def entry(self, at: int) -> Entry:
-        """The event at index `at` from 0."""
+        """Return the event at an index, counted from 0."""
 
 
 class InMemory:
-    """A trace as its events."""
+    """Adapts a trace in memory to `RecordedSteps`."""
 
     def __init__(self, trace: Trace) -> None:
         self.header = trace.header
@@ -324,10 +337,7 @@ class InMemory:
 
 
 class Story(Generic[Source]):
-    """What is known of each step of a run.  Steps are counted from 1.
-
-    known: the steps that can be asked for: of a file, those that `advance` has read.
-    """
+    """Answers questions about the steps of a run, which are counted from 1."""
 
     def __init__(self, source: Source) -> None:
         self.source = source
@@ -338,7 +348,7 @@ class Story(Generic[Source]):
         self._marks: list[FoldMark] = [start(source.header, first)]
         self._fold = Fold(self._marks[0])
         self._cursor = Fold(self._marks[0])
-        self._told: OrderedDict[int, StepDiff] = OrderedDict()
+        self._diffs: OrderedDict[int, StepDiff] = OrderedDict()
         self._home = array("i")  # column of the node, -1 for none
         self._place = array("I")  # which event of its node, from 1
         self._previous = array("I")  # the step before on that node
@@ -356,16 +366,16 @@ class Story(Generic[Source]):
 
     @property
     def known(self) -> int:
-        """How many steps can be asked for."""
+        """The number of steps that can be queried. For a file, these are the ones that `advance` has read."""
         return len(self.source) if self._whole else self._fold.steps
 
     @property
     def complete(self) -> bool:
-        """Has every step its facts?"""
+        """Whether `advance` has processed every step."""
         return self._fold.steps >= len(self.source)
 
     def advance(self, steps: int) -> bool:
-        """Fold some more; True while something is left."""
+        """Process some more steps, and return whether any are left."""
         end = min(len(self.source), self._fold.steps + steps)
         for at in range(self._fold.steps, end):
             entry = self.source.entry(at)
@@ -421,29 +431,31 @@ class Story(Generic[Source]):
     # ---- questions
 
     def entry(self, step: int) -> Entry:
+        """Return the entry of a step."""
         return self.source.entry(step - 1)
 
     def look(self, step: int) -> tuple[Entry, EventName, StepDiff]:
+        """Return the entry of a step with its parsed name and its changes."""
         entry = self.entry(step)
         return entry, entry.name, self.diff(step)
 
     def diff(self, step: int) -> StepDiff:
-        """A step in its context; without one where nothing is known yet."""
-        found = self._told.get(step)
+        """Return the changes of a step. They are empty if it has not been read yet."""
+        found = self._diffs.get(step)
         if found is not None:
             return found
         if step > self.known:
             return StepDiff()
         fold = self.after(step - 1)
         entry = self.entry(step)
-        told = fold.take(entry, entry.name)
-        self._told[step] = told
-        if len(self._told) > TOLD_KEPT:
-            self._told.popitem(last=False)
-        return told
+        diff = fold.take(entry, entry.name)
+        self._diffs[step] = diff
+        if len(self._diffs) > DIFFS_CACHED:
+            self._diffs.popitem(last=False)
+        return diff
 
     def after(self, steps: int) -> Fold:
-        """The fold after so many steps (fewer where less is known); valid until the next question."""
+        """Return the state after some steps, or after all known ones. It is valid until the next query."""
         steps = min(steps, self.known)
         mark = self._marks[min(steps // MARK_EVERY, len(self._marks) - 1)]
         if not mark.steps <= self._cursor.steps <= steps:
@@ -456,11 +468,11 @@ class Story(Generic[Source]):
         return self._cursor
 
     def seen(self, node: str, steps: int) -> Observed:
-        """What a node shows after so many steps."""
+        """Return the observed state of a node after some steps."""
         return self.after(steps).node(node)
 
     def relation(self, one: int, other: int) -> str:
-        """How `other` stands to `one`: past, future, concurrent, self; "" where not known."""
+        """Return how `other` relates to `one`: "past", "future", "concurrent", "self", or "" if unknown."""
         if one == other:
             return "self"
         if max(one, other) * len(self._column) > len(self._clocks) or not one or not other:
@@ -476,19 +488,19 @@ class Story(Generic[Source]):
         return self._clocks[(other - 1) * len(self._column) + home] >= self._place[one - 1]
 
     def cause(self, step: int) -> int:
-        """The step that sent the message or armed the timer, 0 when there is none or it is unknown."""
+        """Return the step that sent this step's message or armed its timer, or 0 if none is known."""
         return self._source[step - 1] if 0 < step <= self.known else 0
 
     def previous(self, step: int) -> int:
-        """The step before on the same node, 0 for none."""
+        """Return the previous step on the same node, or 0."""
         return self._previous[step - 1] if 0 < step <= self.known else 0
 
     def next(self, step: int) -> int:
-        """The step behind on the same node, 0 for none."""
+        """Return the next step on the same node, or 0."""
         return self._following[step - 1] if 0 < step <= self.known else 0
 
     def effects(self, step: int) -> list[int]:
-        """The first steps that deliver what a step sent, or fire what it armed."""
+        """Return the first steps that deliver a message or fire a timer that this step has created."""
         found: list[int] = []
         at = self._effect[step - 1] if 0 < step <= self.known else 0
         while at and len(found) < EFFECTS_MAX:
@@ -497,7 +509,7 @@ class Story(Generic[Source]):
         return found[::-1][:EFFECTS_SHOWN]
 
     def __iter__(self) -> Iterator[tuple[Entry, EventName, StepDiff]]:
-        """The steps in order, each as `look` tells it."""
+        """Yield what `look` returns for each step in order."""
         fold = Fold(self._marks[0])
         for at in range(self.known):
             entry = self.source.entry(at)
@@ -506,5 +518,5 @@ class Story(Generic[Source]):
 
 
 def story_of(trace: Trace) -> Story[InMemory]:
-    """The story of a trace in memory."""
+    """Return the story of a trace in memory."""
     return Story(InMemory(trace))

@@ -295,7 +295,7 @@ class ViewerModel:
             return
         self.filter = OUTLINE
         self.show(FilteredRows(self.base, [step - 1 for step in sorted(self._shown.steps)]))
-        self.note = f"{self._shown.told}; z: all {self.steps}"
+        self.note = f"{self._shown.description}; z: all {self.steps}"
 
     def repeated(self, step: int) -> str:
         """Return the summary of the repeated steps that a step stands for in the outline, or ""."""

@@ -218,7 +218,7 @@ def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
                     "ended     as recorded: MoneyKept",
                 ],
             ),
-            (typed("import os; os.abort()"), 2, ["has ended: exit code -6"]),
+            (typed("import os; os.abort()"), 2, ["has exited with code -6"]),
             (["--set", "locks=right"], 4, ["; --lenient shows whether it"]),
         ],
     ),

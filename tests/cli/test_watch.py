@@ -94,7 +94,7 @@ def test_a_line_is_told_whenever_it_is_reached(demi: Demi, words, rows) -> None:
     ("words", "said"),
     [
         ((RAFT,), "nothing to watch"),
-        ((RAFT, "n1.votes["), "'n1.votes[' is no expression"),
+        ((RAFT, "n1.votes["), "'n1.votes[' is not an expression"),
         ((RAFT, "n1.nothing.more"), "AttributeError: 'RaftNode' object has no attribute"),
         ((RAFT, "--line", "nothing.py:82"), "the program has no file 'nothing.py'"),
         ((RAFT, "--line", "node.py"), "'node.py' is not a line of a file"),

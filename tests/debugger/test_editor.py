@@ -38,7 +38,7 @@ def test_an_editor_stops_at_the_step_and_at_its_breakpoints() -> None:
         port = taken.getsockname()[1]
         with debugged(port) as process:
             _, said = process.communicate(timeout=60)
-            assert process.returncode == 2 and f"cannot listen at port {port}" in said
+            assert process.returncode == 2 and f"cannot listen on port {port}" in said
     with debugged(port) as process:
         assert process.stdout is not None
         assert f"127.0.0.1:{port}" in process.stdout.readline()

@@ -211,7 +211,7 @@ def test_asyncio_services_are_asked_by_http(tmp_path: Path) -> None:
         assert (done.code, lines) == (201, ["2 POST /b?c=1 body"])
         assert stopped.ask("", "http://web:81/", lines.append).code is None
         assert lines[-1].startswith("ConnectionRefusedError")
-        for wrong, why in (("http://wbe/", "no node 'wbe'"), ("ls", "'ls' is no request")):
+        for wrong, why in (("http://wbe/", "no node 'wbe'"), ("ls", "'ls' is not a request")):
             with pytest.raises(UsageError, match=why):
                 stopped.ask("", wrong, lines.append)
 
