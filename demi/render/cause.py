@@ -403,6 +403,8 @@ def _statement_lines(
     result = f" -> {site.result}" if site.result else ""
     lines = [(f"{site.what}: {shorten_sql(site.statement)}{result}", "")]
     callers = [frame for frame in site.frames[1:] if frame.function != "<module>"]
+    if len(callers) > CALLERS_MAX and not callers[-1].external:
+        callers[CALLERS_MAX - 1] = callers[-1]  # the project's own line, above a library's
     lines += [_source_line("at", frame, files, shown) for frame in site.frames[:1]]
     return lines + [_source_line("from", frame, files, shown) for frame in callers[:CALLERS_MAX]]
 

@@ -94,11 +94,13 @@ class SourceFiles:
     def _without_plumbing(self, suspension: Suspension) -> Suspension:
         if suspension.kind != SENT:
             return suspension
-        named = ((point, *self._name(point.path)) for point in suspension.stack)
-        stack = (
-            point for point, name, external in named if not (external and _PLUMBING.match(name))
-        )
+        stack = (point for point in suspension.stack if not self._is_plumbing(point))
         return suspension._replace(stack=tuple(stack))
+
+    def _is_plumbing(self, point: CodePoint) -> bool:
+        name, external = self._name(point.path)
+        # The name of a Go function begins with the path of its module.
+        return external and bool(_PLUMBING.match(point.function if name.endswith(".go") else name))
 
     def _frames(self, suspension: Suspension) -> tuple[SourceLine, ...]:
         """Return the innermost frames, and the project's own innermost one wherever it is."""
