@@ -10,6 +10,7 @@ and that of frontrun its ten reproductions. Like frontrun, demi divides `+=` her
 from __future__ import annotations
 
 import argparse
+import compileall
 import os
 import re
 import resource
@@ -19,6 +20,8 @@ import tempfile
 from pathlib import Path
 
 from reported_bugs import install
+
+import demi
 
 PACKAGES = "frontrun==0.7.0 pydispatcher==2.0.7 pykka==4.5.0 cachetools==8.0.5 pybreaker==1.4.1"
 
@@ -128,6 +131,8 @@ def main() -> None:
     parser.add_argument("--packages", type=Path, default=Path.home() / ".cache" / "demi-reports")
     options = parser.parse_args()
     libraries = install(PACKAGES, options.packages.resolve())
+    # An installed package has its bytecode, but a checkout may be barred from caching it.
+    compileall.compile_dir(Path(demi.__file__).parent, quiet=1)
     for name, scenario in SCENARIOS.items():
         with tempfile.TemporaryDirectory() as temporary:
             folder = Path(temporary)

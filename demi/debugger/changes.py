@@ -274,7 +274,10 @@ def _preempted_during(trace: Trace) -> dict[int, set[tuple[int, str]]]:
         frames = [location.frames[0] for location, _ in waiting if location.node == entry.name.node]
         if frames:
             stops[step] = {(frame.line, frame.function) for frame in frames}
-        waiting += [(one, entry.armed) for one in locations if one.kind == PREEMPTED]
+        for location in locations:
+            if location.kind == PREEMPTED:
+                own = [timer for timer in entry.armed if f"!{location.task}:resume" in timer]
+                waiting.append((location, own or entry.armed))
     return stops
 
 

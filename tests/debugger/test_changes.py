@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+import demi
 from demi.debugger.changes import with_changing_lines
 from demi.engine.project import Project
 from demi.render.cause import find_cause
@@ -56,3 +57,33 @@ def test_an_overwrite_with_the_same_value_is_found():
             driver.take(driver.enabled[0])
         write = "self.value = value + 1"
         assert lines_of(subject, driver.trace()) == ["value = self.value", write, write]
+
+
+RACING = """
+import threading
+class Counter:
+    value = 0
+    def increment(self):
+        value = self.value
+        self.value = value + 1
+def main():
+    counter = Counter()
+    threads = [threading.Thread(target=counter.increment) for _ in range(2)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    assert counter.value == 2
+"""
+
+
+def test_a_preemption_is_followed_by_the_write_of_the_other_thread(tmp_path):
+    (tmp_path / "racing.py").write_text(RACING)
+    program = demi.Program(f"{tmp_path}/racing.py:main", switches=("racing",))
+    target = demi.programs("race", {"app": program}).target
+    with Subject(target, {}) as subject:
+        driver = Driver(subject)
+        driver.take("ext:interrupt(app)#1", {"at": "racing.Counter.increment+2"})
+        while driver.violation is None:
+            driver.take(max(driver.enabled, key=lambda event: event != "app!increment:resume#2"))
+        assert lines_of(subject, driver.trace()) == ["self.value = value + 1"] * 2
