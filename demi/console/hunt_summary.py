@@ -31,7 +31,7 @@ from demi.engine.hunt import (
 from demi.engine.prepare import PreparedHunt
 from demi.engine.search import HuntFinished
 from demi.fuzzer.bounds import describe_bounds, missing_settings
-from demi.fuzzer.diagnostics import Inconclusive
+from demi.fuzzer.diagnostics import TIMER, Inconclusive
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
 
@@ -309,7 +309,10 @@ def _wider_searches(
     missing = _missing_options(prepared, finished)
     yield from ([*base, *same, "--set", option, "-n", runs] for option in missing)
     can_be_free = can.timers != FREE_TIMERS and can.how not in _SHARED_CLOCK
-    if not missing and can_be_free and _is_open(prepared, "timers"):
+    has_timeouts = any(
+        kind == TIMER and not label.endswith(":resume") for kind, label in result.activity.possible
+    )
+    if not missing and can_be_free and has_timeouts and _is_open(prepared, "timers"):
         yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", runs]
     if was_cut_off(result):
         index = base.index("--steps") if "--steps" in base else len(base)

@@ -83,7 +83,7 @@ def answers(out):
             ),
             pytest.param(  # where breakpoints are on the way
                 RAFT,
-                ["--break", "node.py:82:8", *typed("p sender", "back", "event")],
+                ["--break", "node.py:78:8", *typed("p sender", "back", "event")],
                 [
                     *("on_message()", "'n1'", "on_message()"),
                     "step 12 of 22  n1>n3:RequestVote#1  {term: 2, candidate: n1,"
@@ -232,7 +232,7 @@ def test_what_it_says_at_the_end(demi, words, code, said):
 @pytest.mark.parametrize(
     ("place", "said"),
     [
-        ("node.py:79", "the nearest line that has is 80"),
+        ("node.py:75", "the nearest line that has is 76"),
         ("node.py:80:0", "'node.py:80:0' does not end in a count"),
         ("node.py", "'node.py' is not a line of a file"),
     ],

@@ -17,7 +17,9 @@ from demi.interpose.processes.process import Mapping, Process, Thread
 from demi.interpose.processes.ptrace import RBP
 
 FRAMES_MAX = 100
-_MAGICS = (b"\xf0\xff\xff\xff", b"\xf1\xff\xff\xff")  # Go 1.18 and Go 1.20
+_RECORD_BYTES = {b"\xf0\xff\xff\xff": 40, b"\xf1\xff\xff\xff": 44}
+"""The fixed size of a function's record, by the magic number of Go 1.18 and of Go 1.20."""
+_INLINE_TABLE = 2  # Among the tables that follow a record, this one marks inlined code.
 
 
 class _LineTable:
@@ -37,12 +39,30 @@ class _LineTable:
         index = bisect_right(self._starts, offset) - 1
         if not 0 <= index < len(self._records):
             return None
-        record = struct.unpack_from("<9I", self._data, self._functions + self._records[index])
-        start, name, _, _, _, file_values, line_values, _, unit = record
-        file_index = unit + self._value(file_values, offset - start)
-        (file,) = struct.unpack_from("<I", self._data, self._units + 4 * file_index)
-        line = self._value(line_values, offset - start)
-        return CodePoint(self._string(self._files + file), line, self._string(self._names + name))
+        position = self._functions + self._records[index]
+        start, name, _, _, _, files, lines, tables, unit = struct.unpack_from(
+            "<9I", self._data, position
+        )
+
+        def point(at: int) -> CodePoint:
+            (file,) = struct.unpack_from(
+                "<I", self._data, self._units + 4 * (unit + self._value(files, at))
+            )
+            function = self._string(self._names + name)
+            return CodePoint(self._string(self._files + file), self._value(lines, at), function)
+
+        found = point(offset - start)
+        if tables > _INLINE_TABLE:
+            position += _RECORD_BYTES[self._data[:4]] + 4 * _INLINE_TABLE
+            (inlined,) = struct.unpack_from("<I", self._data, position)
+            # An inlined body follows an instruction that bears the line of its call.
+            own = [
+                end - 1 for end, call in self._ranges(inlined) if call < 0 and end <= offset - start
+            ]
+            if inlined and own and self._value(inlined, offset - start) >= 0:
+                caller = point(own[-1])
+                return found if caller.path == found.path else caller
+        return found
 
     def spans(self) -> dict[str, tuple[int, int]]:
         """Return the link-time addresses at which each function begins and ends."""
@@ -65,20 +85,23 @@ class _LineTable:
                 yield value
                 value = shift = 0
 
-    def _value(self, table: int, offset: int) -> int:
-        """Look up an offset in pairs of a zigzag-encoded change and the size of code that it covers."""
+    def _ranges(self, table: int) -> Iterator[tuple[int, int]]:
+        """Yield the end offset and the value of each range, from pairs of a zigzag change and a size."""
         value, end, numbers = -1, 0, self._varints(self._values + table)
         for change, size in zip(numbers, numbers, strict=False):
+            if not table or (end and not change):
+                return
             value, end = value + (-(change & 1) ^ change >> 1), end + size
-            if offset < end:
-                break
-        return value
+            yield end, value
+
+    def _value(self, table: int, offset: int) -> int:
+        return next((value for end, value in self._ranges(table) if offset < end), -1)
 
 
 @lru_cache(4)
 def _line_table(elf: ElfFile) -> _LineTable | None:
     data = elf.section(".gopclntab")
-    if not data.startswith(_MAGICS):
+    if data[:4] not in _RECORD_BYTES:
         return None
     # Newer linkers leave the start of the code out of the header.
     return _LineTable(data, struct.unpack_from("<Q", data, 24)[0] or elf.section_address(".text"))

@@ -17,6 +17,7 @@ from demi.core.events import INTERRUPT, Event, Kind
 from demi.core.world import (
     POLL_PLACE,
     RUNNING_PLACE,
+    STATEMENTS,
     PlaceVisit,
     Step,
     SupportsPlaces,
@@ -66,7 +67,7 @@ class PlaceStats:
     """The kinds of steps that reach it, as an ordered set."""
     visits_per_step: int = 0
     conflicts: bool = False
-    """It uses something that two threads use and one of them writes."""
+    """It, or the statement before it, uses something that two threads use and one of them writes."""
     matters: bool = False
     """Its node has several threads, and it does more than read a file that nobody writes."""
 
@@ -148,12 +149,30 @@ class ShapeRecorder:
             written.update((visit.node, name) for name in visit.writes)
             for name in (*visit.reads, *visit.writes):
                 users[visit.node, name].add(visit.thread)
+        after_conflict: set[tuple[int, int]] = set()  # threads whose last statement has conflicted
         for visit in visits:
             place = self._shape.places.get(visit[:2])
             if place is not None and len(threads[visit.node]) > 1:
                 changing = written & {(visit.node, name) for name in (*visit.reads, *visit.writes)}
                 place.matters |= bool(changing) or not visit.only_reads
-                place.conflicts |= any(len(users[name]) > 1 for name in changing)
+                conflicts, thread = (
+                    any(len(users[name]) > 1 for name in changing),
+                    (visit.node, visit.thread),
+                )
+                # What a thread has just read goes stale before its next statement, whatever that is.
+                place.conflicts |= conflicts or thread in after_conflict
+                after_conflict.discard(thread)
+                if (
+                    conflicts
+                    and self._world.capabilities.turns == STATEMENTS
+                    and _names_state(visit)
+                ):
+                    after_conflict.add(thread)
+
+
+def _names_state(visit: PlaceVisit) -> bool:
+    """Return whether a visit is to a statement, rather than to a lock, whose release is a place anyway."""
+    return any(isinstance(name, str) for name in (*visit.reads, *visit.writes))
 
 
 def track_timers(timers: set[Event], step: Step) -> None:
