@@ -6,7 +6,9 @@ from typing import NamedTuple
 
 from demi.core.errors import UsageError, nearest
 from demi.core.quoting import spoken
+from demi.render.cause import racing_statements
 from demi.render.cells import brief
+from demi.trace.locations import locations_in
 from demi.trace.model import Trace
 
 TEXT_MAX = 60  # cells of a message in the title of a step
@@ -46,6 +48,20 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
             f"the trace has no node {node!r}", where="--node", remedy=nearest(node, names)
         )
     return Visit(step, node or trace.entries[step - 1].name.node)
+
+
+def racing_write(trace: Trace) -> str:
+    """Return the number of the step that first runs the racing write of a web application, or "".
+
+    The violating step of such a run only belongs to demi's client, where there is nothing to debug.
+    """
+    writes = [site.frames[0] for site in racing_statements(trace) if site.is_write and site.frames]
+    lines = {(frame.file, frame.line) for frame in writes}
+    for step, entry in enumerate(trace.entries, 1):
+        frames = (location.frames[0] for location in locations_in(entry.extra))
+        if any((frame.file, frame.line) in lines for frame in frames):
+            return str(step)
+    return ""
 
 
 def title(trace: Trace, step: int) -> str:

@@ -88,12 +88,12 @@ def debug(
     from demi.debugger.program import ProgramFiles, line_in, split_breakpoint
     from demi.debugger.visiting import Breakpoint, DebuggerVisit
     from demi.debugger.visiting import debug as visit_run
-    from demi.debugger.visits import visit_of
+    from demi.debugger.visits import racing_write, visit_of
     from demi.interpose.python.inspection import inside
 
     session: CommandSession = context.obj
     run = session.read(trace)
-    visit = visit_of(run, at, node)
+    visit = visit_of(run, at or racing_write(run), node)
     loaded, subject = session.recorded(run, target, list(set_ or []))
     job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
