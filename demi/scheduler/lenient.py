@@ -365,6 +365,10 @@ class FollowRecorded(Lenient):
     # the order of matching
 
     def _timer(self, want: RequestedEvent, choice: Event, enabled: Sequence[Event]) -> Event | None:
+        # Two waits at one place can be enabled together, and only their ids tell them apart.
+        named = self._namer.find(want.name) if self._namer is not None else None
+        if named is not None and named[:3] == choice[:3] and _is_enabled(named, enabled):
+            return named
         if choice[1:3] in self._slots or not want.arming:
             return super()._timer(want, choice, enabled)
         alike = self._kinds.get((choice[1], wait_kind(want.label)), ())

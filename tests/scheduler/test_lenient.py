@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import pytest
@@ -11,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from systems import LOCK_PROFILE, fault, inject, lock, program, relays, subject_of
 
+import demi
 from demi.core.events import Kind, Program, Wait
 from demi.fuzzer.plan import generate
 from demi.interpose.actors.node import Context, Node
@@ -19,6 +22,7 @@ from demi.scheduler.candidate import CandidateRecorder, Match, RequestedEvent
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.outcome import Observers
+from demi.scheduler.replay import Driver, follow
 from demi.scheduler.strategies.published import FifoOrder, RandomWalk
 
 NOTHING = Program()
@@ -281,3 +285,25 @@ def test_a_message_that_holds_no_number_matches_itself() -> None:
     assert (strategy.absent, got) == ([], whole)
     first, second = whole
     assert first.content != second.content
+
+
+def test_two_waits_at_one_place_are_told_apart_by_their_ids() -> None:
+    async def app(host):
+        host.state = SimpleNamespace(woken=())
+
+    target = demi.services("naps", {"app": app}, timers="free")
+
+    @target.input("app", name=["a", "b"])
+    async def nap(host, name):
+        await asyncio.sleep(1)
+        host.state.woken += (name,)
+
+    with Subject(target.target, dict(target.target.defaults)) as subject:
+        driver = Driver(subject)
+        driver.take("ext:nap(app)#1", {"name": "a"})
+        driver.take("ext:nap(app)#2", {"name": "b"})
+        assert len(driver.enabled) == 2
+        driver.take(driver.enabled[-1])
+        trace = driver.trace()
+        again, absent = follow(subject, trace)
+    assert not absent and again.entries[2].delta == trace.entries[2].delta

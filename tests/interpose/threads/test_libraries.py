@@ -306,3 +306,12 @@ def test_a_package_that_loads_its_sockets_later_is_copied_for_each_node() -> Non
     pytest.importorskip("anyio")
     names = ("anyio", "anyio._core._eventloop")
     assert _connecting({name: importlib.import_module(name) for name in names}) == {"anyio"}
+
+
+def test_trio_runs_in_a_threaded_program(tmp_path):
+    pytest.importorskip("trio")
+    source = "import trio\ndef main():\n    trio.run(trio.sleep, 1)\n    raise KeyError('slept')\n"
+    (tmp_path / "sleeper.py").write_text(source)
+    target = demi.programs("idle", {"idle": f"{tmp_path}/sleeper.py:main"})
+    (found,) = demi.fuzz(target, runs=1, seed=1, minimize=False).violations
+    assert found.violation.fingerprint.startswith("crash/KeyError")
