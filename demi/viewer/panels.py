@@ -98,6 +98,9 @@ def _ruled(title: str, room: int, glyphs: Glyphs) -> str:
 
 def folded(text: str, room: int, more: str, indent: str = "  ") -> list[str]:
     """Wrap text at spaces into rows of at most `room` cells, splitting words that are longer."""
+    if text.startswith(" ") and room > 20:
+        margin = " " * min(len(text) - len(text.lstrip(" ")), 8)
+        return [margin + row for row in folded(text.lstrip(" "), room - len(margin), more, indent)]
     rows: list[str] = []
     row = ""
     for word in text.split(" "):

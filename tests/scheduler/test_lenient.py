@@ -22,7 +22,8 @@ from demi.scheduler.candidate import CandidateRecorder, Match, RequestedEvent
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.outcome import Observers
-from demi.scheduler.replay import Driver, follow
+from demi.scheduler.replay import Driver
+from demi.scheduler.replay import follow as follow_trace
 from demi.scheduler.strategies.published import FifoOrder, RandomWalk
 
 NOTHING = Program()
@@ -305,5 +306,5 @@ def test_two_waits_at_one_place_are_told_apart_by_their_ids() -> None:
         assert len(driver.enabled) == 2
         driver.take(driver.enabled[-1])
         trace = driver.trace()
-        again, absent = follow(subject, trace)
+        again, absent = follow_trace(subject, trace)
     assert not absent and again.entries[2].delta == trace.entries[2].delta
