@@ -14,6 +14,7 @@ import signal
 import sys
 import traceback
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NoReturn
 
 import msgspec
@@ -109,9 +110,7 @@ def debug(subject: Subject, trace: Trace, nodes: Inside, visit: DebuggerVisit) -
     Raises TargetError for an error of the target, and RemoteError for a defect of demi.
     """
     while True:
-        result = _in_a_fork(
-            lambda end_visit, visit=visit: _Visiting(subject, trace, nodes, visit, end_visit)
-        )  # type: ignore[misc]
+        result = _in_a_fork(partial(_Visiting, subject, trace, nodes, visit))
         if isinstance(result, VisitEnd):
             return result
         visit = result

@@ -41,12 +41,14 @@ OPENING = {
     CONNECT: (ACCEPTED, "hello"),
     ACCEPTED: ("tls?", "gss?", "startup"),
     "gss?": ("no tls",), "tls?": ("no tls",), "no tls": ("tls?", "startup"),
+    "tls handshake": ("startup",), "tls ticket": ("startup",),
     "startup": ("authentication",), "authentication": ("password",), "password": ("authentication",),
     "hello": ("login",), "login": ("password?", "ok login"), "password?": ("login",),
 }  # fmt: skip
 """For each message of a TCP, PostgreSQL or MySQL handshake, the replies that continue the handshake."""
 SETTINGS = frozenset(("settings", "settings ack"))  # frames that open a connection of HTTP/2
-ENDING = (*STREAM_ENDS, "terminate", "quit")
+TLS_OPENING = ("tls", "tls handshake", "tls ticket")
+ENDING = (*STREAM_ENDS, "terminate", "quit", "tls close")
 
 
 class Outline(NamedTuple):
@@ -229,6 +231,7 @@ def _connection_steps(entries: Sequence[Entry]) -> set[int]:
             continue
         first = name.label == CONNECT and entry.msg is None
         first |= name.label == entry.msg and SETTINGS.issuperset(name.label.split("+"))
+        first |= name.label in TLS_OPENING
         if first or name.label in OPENING.get(opening.get(entry.cause, ""), ()):
             opening[entry.id] = name.label
         elif name.label not in ENDING or not all(map(ends_stream, entry.out)):
