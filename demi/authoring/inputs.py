@@ -259,9 +259,10 @@ def declared(
     label, place = name_of(function), place_of(function)
     if label == "<lambda>":
         raise TargetError(
-            "an input cannot be a lambda, because it is named after its function", where=place,
+            "an input cannot be a lambda, because it is named after its function",
+            where=place,
             remedy="write it with def",
-        )  # fmt: skip
+        )
     if label in taken:
         raise TargetError(
             f"an input or fault named {label!r} already exists", where=place, remedy="rename it"

@@ -106,8 +106,11 @@ class _Actors:
 
 
 HANDLERS = {
-    "on_start": "ctx", "on_message": "ctx, sender, msg", "on_timer": "ctx, name", "on_restart": "ctx"
-}  # fmt: skip
+    "on_start": "ctx",
+    "on_message": "ctx, sender, msg",
+    "on_timer": "ctx, name",
+    "on_restart": "ctx",
+}
 """The handlers that demi calls, with their parameters after `self`."""
 
 
@@ -254,10 +257,18 @@ def services(
             checks that the model allows what the real service does.
     """
     world: dict[str, Any] = {
-        "timers": timers, "codec": codec, "life": life, "packages": packages, "prepare": prepare,
-        "escapes": escapes, "step_seconds": step_seconds, "run_seconds": run_seconds, "threads": threads,
-        "clients": clients, "databases": databases,
-    }  # fmt: skip
+        "timers": timers,
+        "codec": codec,
+        "life": life,
+        "packages": packages,
+        "prepare": prepare,
+        "escapes": escapes,
+        "step_seconds": step_seconds,
+        "run_seconds": run_seconds,
+        "threads": threads,
+        "clients": clients,
+        "databases": databases,
+    }
     check_formats(framing, codec)
     world["framing"] = framing
     for service, model in (models or {}).items():
@@ -285,16 +296,22 @@ class _Services:
     unlisted: Sequence[str] = ()
 
     def __init__(
-        self, nodes: Mapping[str, Main], isolate: tuple[str, ...], options: dict[str, Any],
+        self,
+        nodes: Mapping[str, Main],
+        isolate: tuple[str, ...],
+        options: dict[str, Any],
         models: Mapping[str, ServiceModel],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.names: Sequence[str] = names_of(nodes, "an async function")
         self._models = models
         self._nodes = nodes
         self._calls: dict[str, InputCall | str] = {}
         self._observers: dict[str, Callable[[Any], Any]] = {}
-        named = [main.partition(":")[0].partition(".")[0] for main in nodes.values() if
-                 isinstance(main, str)]  # fmt: skip
+        named = [
+            main.partition(":")[0].partition(".")[0]
+            for main in nodes.values()
+            if isinstance(main, str)
+        ]
         self._isolate = tuple(dict.fromkeys((*isolate, *named)))
         self._options = options
 
@@ -305,9 +322,10 @@ class _Services:
             if isinstance(main, str):
                 if main.count(":") != 1:
                     raise TargetError(
-                        f"the service {name} is {main!r}", where=user_line(),
+                        f"the service {name} is {main!r}",
+                        where=user_line(),
                         remedy="give a string of the form module:function, or the async function itself",
-                    )  # fmt: skip
+                    )
                 self._calls[name] = main
             else:
                 self._calls[name] = bind(main or _waits, offered, f"the service {name},")

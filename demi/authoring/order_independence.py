@@ -115,9 +115,11 @@ def order_dependence(
     first, second = _minimize_orders(*found, result_of)
     at = next(i for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b)
     return Difference(
-        tuple(messages[i] for i in first), tuple(messages[i] for i in second), at,
+        tuple(messages[i] for i in first),
+        tuple(messages[i] for i in second),
+        at,
         (result_of(first), result_of(second)),
-    )  # fmt: skip
+    )
 
 
 def repeat_dependence(

@@ -211,6 +211,7 @@ class Screen(ProgressLine):
         self._send(msgspec.json.encode(now) + b"\n")
 
     def _send(self, line: bytes) -> None:
+        """Write a line to the screen's process, ignoring errors."""
         with contextlib.suppress(OSError):  # full: the screen hangs; closed: it was left
             os.write(self._pipe, line)
 

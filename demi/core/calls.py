@@ -225,10 +225,14 @@ class Calls:
         `Call.__getitem__`.
         """
         _parse_pattern(which)  # reject a malformed pattern even if there are no calls yet
-        return Calls([
-            call for call in self._calls
-            if self.named(call, which) and all(call[name] == value for name, value in values.items())
-        ])  # fmt: skip
+        return Calls(
+            [
+                call
+                for call in self._calls
+                if self.named(call, which)
+                and all(call[name] == value for name, value in values.items())
+            ]
+        )
 
     @staticmethod
     def named(call: Call, which: str) -> bool:
@@ -250,10 +254,13 @@ class Calls:
 
     def answered(self, *statuses: int) -> Calls:
         """Select the calls whose caller received a response, with one of these statuses if any are given."""
-        return Calls([
-            call for call in self._calls
-            if call.status and (not statuses or call.status in statuses)
-        ])  # fmt: skip
+        return Calls(
+            [
+                call
+                for call in self._calls
+                if call.status and (not statuses or call.status in statuses)
+            ]
+        )
 
     def done(self) -> Calls:
         """Select the calls to which the server sent a 2xx response, even if that response was lost."""
@@ -309,9 +316,10 @@ def _parse_pattern(which: str) -> tuple[str, str, re.Pattern[str] | None]:
             server = word
         else:
             raise TargetError(
-                f"{which!r} is not a valid pattern for calls", where=user_line(),
+                f"{which!r} is not a valid pattern for calls",
+                where=user_line(),
                 remedy="write server, method and path, or some of them, as in 'shop POST /buy'",
-            )  # fmt: skip
+            )
     return server, method, path
 
 
@@ -331,9 +339,11 @@ class CallTree(Calls):
     touched: Sequence[int] = ()
 
     def __init__(
-        self, names: Sequence[str], read: Read,
+        self,
+        names: Sequence[str],
+        read: Read,
         working: Callable[[int], Sequence[tuple[str, int]] | None] = lambda node: (),
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.working = working
         self.notes: list[tuple[str, int, int, Any]] = []
         self.names, self._read = names, read

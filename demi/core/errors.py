@@ -49,16 +49,25 @@ class Verdicts(StrEnum):
 
 
 _OUTCOME_BY_EXIT_CODE: dict[int, Verdicts] = {
-    ExitCode.OK: Verdicts.DONE, ExitCode.VIOLATION: Verdicts.VIOLATED, ExitCode.USAGE: Verdicts.ERROR,
-    ExitCode.INTERNAL: Verdicts.ERROR, ExitCode.DIVERGED: Verdicts.DIVERGED,
-    ExitCode.NOTHING: Verdicts.UNKNOWN, ExitCode.INTERRUPTED: Verdicts.INTERRUPTED,
-}  # fmt: skip
+    ExitCode.OK: Verdicts.DONE,
+    ExitCode.VIOLATION: Verdicts.VIOLATED,
+    ExitCode.USAGE: Verdicts.ERROR,
+    ExitCode.INTERNAL: Verdicts.ERROR,
+    ExitCode.DIVERGED: Verdicts.DIVERGED,
+    ExitCode.NOTHING: Verdicts.UNKNOWN,
+    ExitCode.INTERRUPTED: Verdicts.INTERRUPTED,
+}
 _OUTCOME_BY_VERDICT = {
-    "not found": Verdicts.NOT_FOUND, "not found within the budget": Verdicts.NOT_FOUND,
-    "violated": Verdicts.VIOLATED, "diverged": Verdicts.DIVERGED, "interrupted": Verdicts.INTERRUPTED,
-    "holds": Verdicts.HOLDS, "inductive": Verdicts.HOLDS, "possible": Verdicts.HOLDS,
+    "not found": Verdicts.NOT_FOUND,
+    "not found within the budget": Verdicts.NOT_FOUND,
+    "violated": Verdicts.VIOLATED,
+    "diverged": Verdicts.DIVERGED,
+    "interrupted": Verdicts.INTERRUPTED,
+    "holds": Verdicts.HOLDS,
+    "inductive": Verdicts.HOLDS,
+    "possible": Verdicts.HOLDS,
     "repeatable": Verdicts.HOLDS,
-}  # fmt: skip
+}
 
 
 def outcome_of(verdict: str, code: int, complete: bool = False) -> Verdicts:

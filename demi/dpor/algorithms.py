@@ -340,9 +340,14 @@ class StateSearch:
             if len(self.steps) >= FREEZE_EVERY:
                 gc.unfreeze()
         return States(
-            len(self.steps), self.transitions, self._depth, self.cut,
-            tuple(self.violations.values()), ended, time.monotonic() - started,
-        )  # fmt: skip
+            len(self.steps),
+            self.transitions,
+            self._depth,
+            self.cut,
+            tuple(self.violations.values()),
+            ended,
+            time.monotonic() - started,
+        )
 
     def _expand(self, index: int, saved: Mark, depth: int) -> None:
         """Take every enabled step from a state, recording new states and violations."""

@@ -103,9 +103,11 @@ class Gate:
             if kind in over:
                 self.bit.add(self._limits[kind][1])
                 self.over_budget.append(event)
-            elif kind == TIMER and self._per_node is not None and (
-                self._fired[event[1]] >= self._per_node
-            ):  # fmt: skip
+            elif (
+                kind == TIMER
+                and self._per_node is not None
+                and (self._fired[event[1]] >= self._per_node)
+            ):
                 self.bit.add("timers_per_node")
             else:
                 kept.append(event)

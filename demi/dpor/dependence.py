@@ -142,8 +142,14 @@ class Relation:
         self._view = 1 << (self._budget0 + 16)
         self._global = 1 << (self._budget0 + 17)
         self.plain = not (
-            self.tails or self.hook or self._links or budgets or watched or self._faults or self.clocked
-        ) and self.model in ("fifo", "bag", "causal")  # fmt: skip
+            self.tails
+            or self.hook
+            or self._links
+            or budgets
+            or watched
+            or self._faults
+            or self.clocked
+        ) and self.model in ("fifo", "bag", "causal")
         self.dynamic = self.tails or watched or self._faults or self.model == "mailbox"
         self._contents: dict[tuple[str, object], int] = {}
         self._known: list[tuple[str, object]] = []

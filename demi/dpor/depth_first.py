@@ -34,8 +34,16 @@ class SearchFrame:
     """
 
     __slots__ = (
-        "asleep", "doubts", "enabled", "event", "footprint", "planned", "saved", "todo", "tried"
-    )  # fmt: skip
+        "asleep",
+        "doubts",
+        "enabled",
+        "event",
+        "footprint",
+        "planned",
+        "saved",
+        "todo",
+        "tried",
+    )
 
     def __init__(
         self,

@@ -184,14 +184,33 @@ def explore(
     if bounds.interruptions is not None and not share:
         return over_shares(
             lambda share, seed, keep, seconds, resume: explore(
-                subject, program, algorithm=algorithm, bounds=bounds, max_executions=max_executions,
-                seconds=seconds, prefix=prefix, seed=seed, keep=keep, sound_for=sound_for,
-                use_commutes=use_commutes, first=first, on_leaf=on_leaf, on_begin=on_begin,
-                progress=progress, verify=verify, state_key=state_key, resume=resume, share=share,
+                subject,
+                program,
+                algorithm=algorithm,
+                bounds=bounds,
+                max_executions=max_executions,
+                seconds=seconds,
+                prefix=prefix,
+                seed=seed,
+                keep=keep,
+                sound_for=sound_for,
+                use_commutes=use_commutes,
+                first=first,
+                on_leaf=on_leaf,
+                on_begin=on_begin,
+                progress=progress,
+                verify=verify,
+                state_key=state_key,
+                resume=resume,
+                share=share,
             ),
-            shares(bounds.interruptions, len(subject.world.names)), seed, keep, seconds, resume,
+            shares(bounds.interruptions, len(subject.world.names)),
+            seed,
+            keep,
+            seconds,
+            resume,
             known_inputs(program, prefix),
-        )  # fmt: skip
+        )
     setup = Setup(
         subject, program, bounds, tuple(prefix), seed, sound_for == "global", use_commutes, share
     )
@@ -217,9 +236,14 @@ def explore(
         def tally() -> ExecutionTally:
             """Create the counters and limits for one attempt of the search."""
             return ExecutionTally(
-                max_executions=runs_max or max_executions, seconds=seconds_left(), keep=keep, on_leaf=on_leaf,
-                progress=progress, quit_blocked=quit_blocked, verify=verify,
-            )  # fmt: skip
+                max_executions=runs_max or max_executions,
+                seconds=seconds_left(),
+                keep=keep,
+                on_leaf=on_leaf,
+                progress=progress,
+                quit_blocked=quit_blocked,
+                verify=verify,
+            )
 
         return _search(setup, name, why, tally, first, on_begin, resume)
 
@@ -246,9 +270,14 @@ def space_has_loops(subject: Subject) -> bool:
 
 
 def _search(
-    setup: Setup, name: str, why: str, make_tally: Callable[[], ExecutionTally], first: First,
-    on_begin: Callable[[], None] | None, resume: Saved | None,
-) -> Result:  # fmt: skip
+    setup: Setup,
+    name: str,
+    why: str,
+    make_tally: Callable[[], ExecutionTally],
+    first: First,
+    on_begin: Callable[[], None] | None,
+    resume: Saved | None,
+) -> Result:
     """Run one DPOR search, restarting it if the algorithm or the dependence relation proves too narrow."""
     tails = resume is not None and bool(resume.get("tails"))
     while True:
@@ -311,20 +340,41 @@ def explore_processes(
     if bounds.interruptions is not None and not share:
         return over_shares(
             lambda share, seed, keep, seconds, resume: explore_processes(
-                make, program, workers=workers, bounds=bounds, prefix=prefix, seed=seed, keep=keep,
-                sound_for=sound_for, use_commutes=use_commutes, seconds=seconds, progress=progress,
-                resume=resume, share=share, elsewhere=elsewhere,
+                make,
+                program,
+                workers=workers,
+                bounds=bounds,
+                prefix=prefix,
+                seed=seed,
+                keep=keep,
+                sound_for=sound_for,
+                use_commutes=use_commutes,
+                seconds=seconds,
+                progress=progress,
+                resume=resume,
+                share=share,
+                elsewhere=elsewhere,
             ),
-            shares(bounds.interruptions, len(make().world.names)), seed, keep, seconds, resume,
+            shares(bounds.interruptions, len(make().world.names)),
+            seed,
+            keep,
+            seconds,
+            resume,
             known_inputs(program, prefix),
-        )  # fmt: skip
+        )
     if bounds.delays is not None:
         raise UsageError("a search with a bound on delays runs in a single process")
 
     setup_of = partial(
-        Setup, program=program, bounds=bounds, prefix=tuple(prefix), seed=seed,
-        watched=sound_for == "global", use_hook=use_commutes, interruptions=share,
-    )  # fmt: skip
+        Setup,
+        program=program,
+        bounds=bounds,
+        prefix=tuple(prefix),
+        seed=seed,
+        watched=sound_for == "global",
+        use_hook=use_commutes,
+        interruptions=share,
+    )
 
     tally = ExecutionTally()
     space = Space(setup_of(make()))
@@ -379,9 +429,15 @@ def over_shares(
 
 
 def _stateful(
-    setup: Setup, why: str, key: StateKey | None, keep: int, max_states: int, seconds: float,
-    progress: Report | None, resume: Saved | None,
-) -> Result:  # fmt: skip
+    setup: Setup,
+    why: str,
+    key: StateKey | None,
+    keep: int,
+    max_states: int,
+    seconds: float,
+    progress: Report | None,
+    resume: Saved | None,
+) -> Result:
     """Run a stateful search, restarting it if a node turns out to read its clock."""
     found: States | None = None
     while found is None:

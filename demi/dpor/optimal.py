@@ -252,9 +252,12 @@ class OptimalWalk:
         self._enter(asleep, branch.below, branch, broke)
 
     def _enter(
-        self, asleep: dict[Event, Footprint], tree: list[WakeupBranch], branch: WakeupBranch | None = None,
+        self,
+        asleep: dict[Event, Footprint],
+        tree: list[WakeupBranch],
+        branch: WakeupBranch | None = None,
         broke: frozenset[Event] = frozenset(),
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Push a node, and analyse its run if it is a leaf.
 
         It is pushed only once complete, in case of Ctrl-C.

@@ -168,9 +168,12 @@ def explore_task(
         return Part(ended=SearchEnd.SECONDS, left=[task])
     space = Space(setup, tails)
     tally = ExecutionTally(
-        max_executions=task.runs, keep=keep, seconds=seconds, verify=False,
+        max_executions=task.runs,
+        keep=keep,
+        seconds=seconds,
+        verify=False,
         on_leaf=(lambda one: part.ids.append(one.history.class_id())) if collect else None,
-    )  # fmt: skip
+    )
     walk = walk_source(space, tally)
     try:
         try:

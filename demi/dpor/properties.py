@@ -307,9 +307,11 @@ def put_into(world: ActorWorld, start: object, state: State) -> None:
 
 
 def _find_breaking_step(
-    session: Session, conjectures: Sequence[Conjecture], state: State,
+    session: Session,
+    conjectures: Sequence[Conjecture],
+    state: State,
     outside: Sequence[Sequence[External]],
-) -> Counterexample | None:  # fmt: skip
+) -> Counterexample | None:
     """Try every step from the session's current state, and return the first counterexample or None."""
     world, here = session.world, session.mark()
     inside = [(event,) for event in world.enabled()]

@@ -93,9 +93,11 @@ class ActorKey:
         portrait = subject.target.portrait(subject.config)
         free = world.capabilities.timers == "free"
         self.symmetric = (
-            portrait is not None and free and world.capabilities.network != "causal"
+            portrait is not None
+            and free
+            and world.capabilities.network != "causal"
             and all(isinstance(one, Symmetric) for one in subject.invariants)
-        )  # fmt: skip
+        )
         self._portrait = portrait
         self._space = space
         self._world = world
@@ -154,12 +156,17 @@ class ActorKey:
         """Return the whole state as nested numbers, so that equal states serialize to equal bytes."""
         numbers, space = self._numbers, self._space
         return (
-            nodes, [(dst, src, *[number for number, _ in packets]) for dst, src, packets in flight],
-            memory, numbers.of_text(canonical(parts.order)) if parts.order else 0,
-            sorted(parts.timers), sorted(parts.cut), self._externals(parts, {}),
+            nodes,
+            [(dst, src, *[number for number, _ in packets]) for dst, src, packets in flight],
+            memory,
+            numbers.of_text(canonical(parts.order)) if parts.order else 0,
+            sorted(parts.timers),
+            sorted(parts.cut),
+            self._externals(parts, {}),
             [round(clock, 9) for clock in parts.clocks],
-            space.gate.counters(self._same) if space.gate.active else (), space.violation is not None,
-        )  # fmt: skip
+            space.gate.counters(self._same) if space.gate.active else (),
+            space.violation is not None,
+        )
 
     def _renamed_state(
         self,
@@ -197,12 +204,17 @@ class ActorKey:
         for node, clock in enumerate(parts.clocks):
             clocks[where[node]] = round(clock, 9)
         return (
-            moved, sent, remembered, self._order(parts.order, where),
+            moved,
+            sent,
+            remembered,
+            self._order(parts.order, where),
             sorted([(where[node], *rest) for node, *rest in parts.timers]),
             sorted([(where[src], where[dst]) for src, dst in parts.cut]),
-            self._externals(parts, names), clocks,
-            space.gate.counters(where) if space.gate.active else (), space.violation is not None,
-        )  # fmt: skip
+            self._externals(parts, names),
+            clocks,
+            space.gate.counters(where) if space.gate.active else (),
+            space.violation is not None,
+        )
 
     # ---- the parts
 
@@ -226,12 +238,14 @@ class ActorKey:
 
     def _externals(self, parts: Anatomy, names: dict[str, str]) -> list[int]:
         """Return the sorted numbers of the pending external events, ignoring their sequence numbers."""
-        return sorted([
-            self._numbers.of_text(
-                renamed((one.kind, one.nodes, one.label, one.args, one.one_way), names)
-            )
-            for one in parts.open
-        ])  # fmt: skip
+        return sorted(
+            [
+                self._numbers.of_text(
+                    renamed((one.kind, one.nodes, one.label, one.args, one.one_way), names)
+                )
+                for one in parts.open
+            ]
+        )
 
     def _memory(self, invariant: int, where: Where) -> str:
         """Return the canonical text of an invariant's memory, with the nodes renamed."""

@@ -220,10 +220,17 @@ class ExecutionTally:
                 estimate = round((self.executions + self.cut) / share) if share > 0 else 0
                 self._progress(
                     SearchProgress(
-                        self.executions, self.blocked, space.total, now - self._started, share,
-                        estimate, 0, tuple(self.violations), self.cut,
+                        self.executions,
+                        self.blocked,
+                        space.total,
+                        now - self._started,
+                        share,
+                        estimate,
+                        0,
+                        tuple(self.violations),
+                        self.cut,
                     )
-                )  # fmt: skip
+                )
         if self._deadline is not None and now >= self._deadline:
             self.stop(SearchEnd.SECONDS)
 

@@ -19,9 +19,20 @@ _NONDETERMINISTIC_CALLS = {
 }  # fmt: skip
 _CONTAINERS = {"list", "dict", "set", "deque", "defaultdict", "Counter", "OrderedDict", "bytearray"}
 _MUTATING_METHODS = {
-    "append", "extend", "insert", "add", "update", "setdefault", "pop", "popleft", "popitem", "appendleft",
-    "remove", "discard", "clear",
-}  # fmt: skip
+    "append",
+    "extend",
+    "insert",
+    "add",
+    "update",
+    "setdefault",
+    "pop",
+    "popleft",
+    "popitem",
+    "appendleft",
+    "remove",
+    "discard",
+    "clear",
+}
 _REASONS = {
     "next": "uses a counter or iterator that is kept between runs?",
     "hash": "differs with the hash seed",

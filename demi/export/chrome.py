@@ -41,10 +41,15 @@ def _slice(step: ExportedStep, thread: dict[str, int], source: Source) -> dict[s
     if step.violates:
         args["violation"] = violated(source.trace)
     return {
-        "name": step.words, "cat": "violation" if step.violates else step.kind.name.lower(),
-        "ph": "X", "ts": (step.number - 1) * STEP_US, "dur": SLICE_US,
-        "pid": 1, "tid": thread[step.node], "args": args,
-    }  # fmt: skip
+        "name": step.words,
+        "cat": "violation" if step.violates else step.kind.name.lower(),
+        "ph": "X",
+        "ts": (step.number - 1) * STEP_US,
+        "dur": SLICE_US,
+        "pid": 1,
+        "tid": thread[step.node],
+        "args": args,
+    }
 
 
 def _flow(sent: ExportedStep, step: ExportedStep, thread: dict[str, int]) -> list[dict[str, Any]]:

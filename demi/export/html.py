@@ -90,10 +90,13 @@ def _page(parts: Mapping[str, str], data: Data) -> str:
     files = {"STYLE": ("colours.css", "style.css"), "SCRIPT": ("script.js",)}
     whole = {
         **parts,
-        **{key: "".join((PAGE / name).read_text("utf-8") for name in names) for key, names in files.items()},
+        **{
+            key: "".join((PAGE / name).read_text("utf-8") for name in names)
+            for key, names in files.items()
+        },
         "DATA": _script(data),
         "VERSION": markup(__version__),
-    }  # fmt: skip
+    }
     page = (PAGE / "page.html").read_text("utf-8")
     return re.sub(r"@@([A-Z]+)@@", lambda match: whole[match[1]], page)
 

@@ -73,13 +73,18 @@ def _step(
     """Return the span for one step, with links to its causes."""
     start, call = step.number * STEP_NS, call_of(entry)
     facts = {
-        "demi.id": step.id, "demi.kind": step.kind.name.lower(), "demi.sender": step.sender,
-        "demi.changes": "; ".join(step.changes), "demi.payload": step.payload,
+        "demi.id": step.id,
+        "demi.kind": step.kind.name.lower(),
+        "demi.sender": step.sender,
+        "demi.changes": "; ".join(step.changes),
+        "demi.payload": step.payload,
         "demi.message": json.dumps(entry.msg) if call else "",
         "demi.undelivered": [safe(one) for one in entry.out if one not in made],
-        "demi.lost": [safe(one) for one in entry.lost], "demi.fell": entry.fell,
-        "demi.trouble": step.trouble, "demi.why": step.why,
-    }  # fmt: skip
+        "demi.lost": [safe(one) for one in entry.lost],
+        "demi.fell": entry.fell,
+        "demi.trouble": step.trouble,
+        "demi.why": step.why,
+    }
     causes = {*step.causes, *(() if step.sent is None else (step.sent,))}
     span: Span = {
         "traceId": trace_id,
@@ -128,11 +133,15 @@ def _end(call: Call, trace_id: str, kind: int, status: int, start: int, end: int
     """Return the span for one end of a call; `status` is the HTTP status seen there, or 0 for none."""
     path, _, query = call.path.partition("?")
     facts = {
-        "demi.call": safe(call.id), "http.request.method": call.method, "url.path": safe(path),
+        "demi.call": safe(call.id),
+        "http.request.method": call.method,
+        "url.path": safe(path),
         "url.query": safe(query),
-        "server.address": call.server, "http.response.status_code": status,
-        "error.type": "" if status else "no answer", "demi.faults": call.faults,
-    }  # fmt: skip
+        "server.address": call.server,
+        "http.response.status_code": status,
+        "error.type": "" if status else "no answer",
+        "demi.faults": call.faults,
+    }
     span: Span = {
         "traceId": trace_id,
         "spanId": _id(trace_id, f"{call.id} {kind}"),

@@ -113,10 +113,13 @@ def _more(step: ExportedStep, message: Any) -> Data:
     more: Data = {
         name: value
         for name, value in {
-            "trouble": step.trouble, "changes": step.changes, "log": step.log, "why": step.why,
+            "trouble": step.trouble,
+            "changes": step.changes,
+            "log": step.log,
+            "why": step.why,
         }.items()
         if value
-    }  # fmt: skip
+    }
     if step.payload:
         more["payload"] = _value(message)
     return {"more": msgspec.Raw(msgspec.json.encode(more)) if more else None}

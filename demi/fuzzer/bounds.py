@@ -25,6 +25,7 @@ def describe_bounds(subject: Subject, plan: FuzzPlan) -> str:
 
 
 def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
+    """Describe how many preemptions a run can have and where, or return "" if it has none."""
     turns, most = subject.world.capabilities.turns, plan.profile.interruptions
     if not turns or not most:
         return ""
@@ -41,6 +42,7 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
 
 
 def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
+    """Describe by how much a timer can overtake a message, or return "" if there is no bound to report."""
     capabilities = subject.world.capabilities
     if not capabilities.exact or capabilities.timers == "free":
         return ""
@@ -53,6 +55,7 @@ def _timer_bound(subject: Subject, plan: FuzzPlan) -> str:
 
 
 def _races_timers(plan: FuzzPlan) -> bool:
+    """Return whether the search delays messages so that timers can overtake them."""
     return plan.profile.race_timers and plan.profile.interruptions > 0
 
 

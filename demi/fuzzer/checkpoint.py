@@ -16,7 +16,7 @@ _ERRORS = {kind.__name__: kind for kind in (ContractError, EscapeError, MissingE
 
 
 def to_data(result: HuntResult) -> dict[str, Any]:
-    """A settled result for a JSON file."""
+    """Convert the result of the finished runs of a search to JSON data."""
     activity = result.activity
     return {
         "runs": result.runs,
@@ -65,7 +65,7 @@ def to_data(result: HuntResult) -> dict[str, Any]:
 
 
 def from_data(data: Mapping[str, Any]) -> HuntResult:
-    """The same result.  Raises UsageError for data of another shape."""
+    """Rebuild a search result from `to_data`'s output. Raises UsageError if the data is malformed."""
     try:
         activity = data["activity"]
         return HuntResult(
@@ -104,7 +104,8 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
         )
     except (KeyError, TypeError, ValueError) as error:
         raise UsageError(
-            f"what was kept of the hunt is damaged: {type(error).__name__}", remedy="start it anew"
+            f"the saved state of the search is damaged: {type(error).__name__}",
+            remedy="start it anew",
         ) from None
 
 

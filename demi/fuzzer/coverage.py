@@ -23,11 +23,12 @@ NOTHING = (0,)  # 0, and the length of what is empty, which is unlike any other 
 
 
 class AbstractStates:
-    """The kinds of states that one run shows: the order of numbers and of lengths stands for themselves.
+    """Collects the abstract states that one run passes through.
 
-    Terms and logs grow for ever, so that every state is new; but terms 7, 7 and 3 are as 90, 90 and 12.  So
-    the kinds come to an end, and when no new one appears, more of the same runs show little.  Zero is always
-    among what is compared: a list that only one node has is empty, or it is not.
+    By default, numbers and lengths are replaced by their rank among the nodes, so terms 7, 7 and 3
+    count the same as 90, 90 and 12. This keeps the set finite, and when no new state appears, further
+    runs of the same kind are unlikely to find anything. Zero is always included in the ranking, so that
+    an empty list differs from a non-empty one.
     """
 
     def __init__(self, view: View, abstract: Callable[[View], object] | None) -> None:
@@ -42,11 +43,14 @@ class AbstractStates:
 
     @property
     def seen(self) -> Iterable[int]:
-        """Their digests."""
+        """The digests of the abstract states seen so far."""
         return self._known.values()
 
     def look(self) -> None:
-        """A step is over.  Of long runs not every state is looked at, since that takes as long as a step."""
+        """Record the abstract state after a step.
+
+        Long runs are only sampled, since this costs as much as a step.
+        """
         self._steps += 1
         if self._steps > EACH_STEP and self._steps % THINNED:
             return
@@ -66,17 +70,20 @@ class AbstractStates:
             )
 
     def _chosen(self, abstract: Callable[[View], object]) -> str:
-        """What the target says instead.  Raises TargetError for an object that differs in each run."""
+        """Return the state as the target's `abstract` function sees it.
+
+        Raises TargetError if it has an address.
+        """
         text = repr(abstract(self._view))
         if " at 0x" in text:
             raise TargetError(
-                f"the kind of a state cannot be {text}"[:200],
-                remedy="the function under abstract returns numbers, texts, or a tuple of them",
+                f"an abstract state must be the same in every run, but it is {text}"[:200],
+                remedy="make the `abstract` function return numbers, strings, or a tuple of them",
             )
         return text
 
     def _rank(self, node: int, fields: dict[str, Any]) -> None:
-        """Put the fields of a node in their order among those of all nodes."""
+        """Update the rank of each of a node's fields among the same fields of all nodes."""
         for name in {**self._sizes, **fields}:
             sizes = self._sizes.setdefault(name, [None] * len(self._nodes))
             size = _size(fields.get(name))
@@ -89,7 +96,10 @@ class AbstractStates:
 
 
 def _size(value: Any) -> object:
-    """What is compared, as a tuple; other values stand for themselves."""
+    """Return a number or a length as a 1-tuple to be ranked.
+
+    Other values are kept, or replaced by their type.
+    """
     if value is None or isinstance(value, str | bool):
         return value
     if isinstance(value, int | float):
@@ -101,9 +111,10 @@ SEEN_MAX = 2_000_000  # of each kind; then the count stays, and memory with it
 
 
 class Coverage:
-    """An Observer of many runs.  world: of the present one.
+    """An observer that counts distinct node states and classes of equivalent schedules over many runs.
 
-    classes, states: hashes of what was new since `taken`.
+    `world` is that of the current run. `classes` and `states` hold the hashes that are new since the
+    last call of `taken`.
     """
 
     def __init__(self, world: World) -> None:
@@ -118,7 +129,7 @@ class Coverage:
         self._nodes = [0] * len(self.world.names)
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        """Nothing: what happened is seen afterwards."""
+        """Do nothing, since the effects of an event are known only afterwards."""
 
     def after(self, step: Step) -> None:
         node = step.event[1]
@@ -131,7 +142,7 @@ class Coverage:
             self.states.append(seen)
 
     def _state(self, node: int) -> object:
-        """What a node shows, or the digest of its state when that cannot be hashed."""
+        """Return a node's observed state, or its digest if that state is not hashable."""
         shown = self.world.observe().state(node)
         try:
             hash(shown)
@@ -140,14 +151,14 @@ class Coverage:
         return shown
 
     def ended(self) -> None:
-        """A run is over."""
+        """Record the schedule class of the run that has just ended."""
         seen = hash(tuple(self._nodes))
         if seen not in self._known_classes and len(self._known_classes) < SEEN_MAX:
             self._known_classes.add(seen)
             self.classes.append(seen)
 
     def taken(self) -> tuple[list[int], list[int]]:
-        """(classes, states) that are new since this was last asked."""
+        """Return and clear the hashes of the schedule classes and states that are new since the last call."""
         new = self.classes, self.states
         self.classes, self.states = [], []
         return new

@@ -1,17 +1,17 @@
-"""Every combination of faults at the calls between services, up to a number of them.
+"""Try every combination of up to a given number of faults at the calls between services.
 
-After Filibuster (Meiklejohn et al., SoCC'21): a passing run says which calls there are, and each
-may fail in a few ways; a fault makes new calls (a retry, a fallback), which the run with that fault says, so
-the combinations are a tree that one run after another unfolds.
+This follows Filibuster (Meiklejohn et al., SoCC 2021). A passing run reveals the calls, each of which
+can fail in a few ways. A fault may cause new calls, such as a retry or a fallback, so the combinations
+form a tree that is discovered run by run.
 
-Two calls are alike if what can follow is the same: the same request at the same place of the tree, to whose
-ancestors all earlier requests ended in the same way, while all nodes are in the same state; then one of them
-is enough.  So a fault that a service hid from its caller is not combined with later ones again (dynamic
-reduction of Filibuster, with the state compared as well).  The state is what a service shows; where it shows
-nothing, it is all that came in and went out.
+Two calls are equivalent if they are the same request at the same position of the call tree, the earlier
+calls of their ancestors ended in the same way, and all nodes are in the same state. Only one of them is
+tried, so a fault that a service hides from its caller is not combined with later ones. This is
+Filibuster's dynamic reduction with an added comparison of states. A node's state is what it exposes to
+invariants or, if it exposes nothing, its digest.
 
-Except for the faults, events come in the ordinary order, and inputs one after another.  Not here: other
-orders (`demi fuzz`, `demi explore`).
+Apart from the faults, runs follow the default schedule with one input at a time. Other orders are left
+to `demi fuzz` and `demi explore`.
 """
 
 from __future__ import annotations
@@ -44,9 +44,10 @@ _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
 
 @dataclass(frozen=True, slots=True)
 class FaultPlace:
-    """A request of a run.  path: its causal id, such as `bob/1/2`: the second call of bob's first.
+    """A call between two services, at which a fault can be injected.
 
-    alike: what must be equal in two calls of which one is enough.
+    `path` is its causal id: `bob/1/2` is the second call caused by bob's first. Calls with equal
+    `alike` are equivalent, so only one of them is tried.
     """
 
     path: str
@@ -57,26 +58,30 @@ class FaultPlace:
 
     @property
     def text(self) -> str:
-        """`shop > bank POST /pay/1`."""
+        """The call for display, such as `shop > bank POST /pay/1`."""
         return f"{self.caller} > {self.server} {self.label}"
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """word: one of WORDS."""
+    """A fault at one call. `word` is the kind of fault, one of `WORDS`."""
 
     call: FaultPlace
     word: str
 
     @property
     def text(self) -> str:
-        """`shop > bank POST /pay/1 refuse`."""
+        """The fault for display, such as `shop > bank POST /pay/1 refuse`."""
         return f"{self.call.text} {self.word}"
 
 
 @dataclass(frozen=True, slots=True)
 class Tried:
-    """One run.  answers: path of a client's call -> what it got.  choices: the run again."""
+    """The outcome of one run with a combination of faults.
+
+    `answers` maps the path of each client call to its response. `choices` are the events that replay
+    the run.
+    """
 
     faults: tuple[Fault, ...]
     calls: tuple[FaultPlace, ...]
@@ -87,14 +92,14 @@ class Tried:
 
 @dataclass(slots=True)
 class FaultTally:
-    """alike: combinations that were left out, because one like them was tried.  left: for want of time."""
+    """The combinations that were not run: `alike` as equivalent to another, and `left` for lack of time."""
 
     alike: int = 0
     left: int = 0
 
 
 class _Injecting:
-    """A Strategy: the ordinary order, with faults at the calls of these paths."""
+    """A strategy that follows the default schedule and injects the given faults at their calls."""
 
     name = "faults"
     offers = False
@@ -132,7 +137,7 @@ class _Injecting:
         return enabled[outside]
 
     def _rests(self, timer: Event) -> bool:
-        """Have the servers only looked around for long?"""
+        """Return whether only timers have fired for so long that the system counts as idle."""
         due = due_of(self._world, timer)
         if not self._alone:
             self._since = due
@@ -140,7 +145,7 @@ class _Injecting:
         return self._alone > REST_STEPS and due - self._since > REST_SECONDS
 
     def _fault(self, event: Event) -> Event | None:
-        """The fault that is planned for the message that arrives next."""
+        """Return the event of the fault that is planned for this message, or None."""
         world = self._world
         packet = self._calling.packet(event)
         _, receiver, sender, _ = event
@@ -165,6 +170,7 @@ class _Injecting:
         return None
 
     def _note(self, packet: Any, sender: int, receiver: int) -> None:
+        """Record a request as a call at which a fault can be injected."""
         world, names = self._world, self._world.names
         states = [_state(world, node) for node in range(len(names))]
         alike = (*_reasons(self._calling.calls.now(), packet.call), *states, self._delays)
@@ -177,7 +183,9 @@ class _Injecting:
 
 
 def _reasons(calls: CallTree, path: str) -> Iterator[object]:
-    """A call and those that caused it, each with how the earlier ones of the same caller ended."""
+    """Yield a description of a call and of each of its ancestors, with the outcomes of their
+    earlier siblings.
+    """
     call = calls.find(path)
     while call is not None:
         earlier = [
@@ -190,24 +198,31 @@ def _reasons(calls: CallTree, path: str) -> Iterator[object]:
 
 
 def _state(world: World, node: int) -> str:
-    """What a service shows, or else all that it can be."""
+    """Return a node's observed state as a string, or its digest if it exposes no state."""
     seen = world.observe().state(node) if world.capabilities.turns == LOOP else None
     return repr(to_json(seen)) if seen else str(world.node_digest(node))
 
 
 def inject(
-    subject: Subject, program: Program, most: int, seconds: float, seed: int = 0,
+    subject: Subject,
+    program: Program,
+    most: int,
+    seconds: float,
+    seed: int = 0,
     progress: Callable[[int, int], None] | None = None,
-) -> tuple[list[Tried], FaultTally]:  # fmt: skip
-    """The run without faults, and all with up to `most` faults at its calls; fewest faults first.
+) -> tuple[list[Tried], FaultTally]:
+    """Run without faults and then with every combination of up to `most` faults, smallest first.
 
-    seconds: wall limit, 0 for none.
-    Raises TargetError for a world without calls between services.
+    Returns the runs and a tally of the skipped combinations. `seconds` limits the wall-clock time; 0
+    means no limit. Raises TargetError for a world without calls between services.
     """
     if not supports(subject.world, SupportsCalls):
         raise TargetError(
             f"{subject.target.name} has no calls that can fail",
-            remedy="faults at calls are for services, programs and processes that speak HTTP/1.1",
+            remedy=(
+                "faults can be injected only into calls between services, programs or processes "
+                "that use HTTP/1.1"
+            ),
         )
     deadline = time.monotonic() + seconds if seconds else float("inf")
     waiting: deque[tuple[Fault, ...]] = deque([()])
@@ -235,7 +250,7 @@ def inject(
 
 
 def _next(run: Tried) -> Iterator[Fault]:
-    """The faults that can be added: at the calls behind the last one."""
+    """Yield the faults that can be added to a run: those at calls after its last fault."""
     last = run.faults[-1].call.path if run.faults else None
     paths = [call.path for call in run.calls]
     begin = paths.index(last) + 1 if last in paths else 0
@@ -245,7 +260,9 @@ def _next(run: Tried) -> Iterator[Fault]:
 
 
 def ordinary(subject: Subject, program: Program, seed: int) -> RunStats:
-    """What happens in one run without faults, in the ordinary order; nothing in a world without calls."""
+    """Return the statistics of one fault-free run in the default schedule; empty if the world has
+    no calls.
+    """
     if calls_of(subject.world) is None:
         return RunStats()
     watch = ActivityWatch(subject, program)
@@ -254,6 +271,7 @@ def ordinary(subject: Subject, program: Program, seed: int) -> RunStats:
 
 
 def _run(subject: Subject, program: Program, faults: tuple[Fault, ...], seed: int) -> Tried:
+    """Execute one run with these faults, and return its outcome."""
     strategy, choices = _Injecting(faults), Choices(subject.world)
     outcome = execute(subject, strategy, seed, program=program, steps=STEPS, observer=choices)
     calls = tuple(strategy.calls.values())

@@ -38,11 +38,22 @@ class HangCheck(Protocol):
     """An invariant that waits for something: an `Obligation` of `demi.authoring`."""
 
     @property
-    def limit_seconds(self) -> float: ...
+    def limit_seconds(self) -> float:
+        """The virtual seconds after which an open obligation counts as a hang."""
+        ...
+
     @property
-    def limit_events(self) -> int: ...
-    def with_deferred_limit(self, seconds: float) -> Invariant: ...
-    def deferred_verdict(self, view: View, memory: Memory) -> Detail | None: ...
+    def limit_events(self) -> int:
+        """The number of events after which an open obligation counts as a hang."""
+        ...
+
+    def with_deferred_limit(self, seconds: float) -> Invariant:
+        """Return a copy of this invariant with a time limit that is checked only by `deferred_verdict`."""
+        ...
+
+    def deferred_verdict(self, view: View, memory: Memory) -> Detail | None:
+        """Return the violation if an obligation has been open beyond the deferred limit, or None."""
+        ...
 
 
 def is_hang_check(invariant: Invariant) -> bool:
@@ -104,6 +115,7 @@ def look_for_hang(
 
 
 def _deferred_violation(session: Session, checks: Mapping[int, HangCheck]) -> Violation | None:
+    """Return the violation of the first obligation that has exceeded its deferred limit, or None."""
     for index, check in checks.items():
         detail = check.deferred_verdict(session.view, session.memory[index])
         if detail is not None:
@@ -112,7 +124,10 @@ def _deferred_violation(session: Session, checks: Mapping[int, HangCheck]) -> Vi
 
 
 class _FairContinuation:
-    """Repairs all faults, then takes the longest-waiting message or thread, or the earliest timer."""
+    """A strategy that repairs all faults and then schedules fairly, to see if an obligation is ever met.
+
+    It takes the message or thread that has waited longest, or else the earliest timer.
+    """
 
     name = "fair"
     offers = False
@@ -152,6 +167,9 @@ class _FairContinuation:
         return min(others, key=self._first_seen.__getitem__, default=None)
 
     def _can_reach_limit(self, check: HangCheck) -> bool:
+        """Return whether continuing the run can still reach this obligation's limit within the step
+        budget.
+        """
         steps = self._session.steps - self._first_step
         seconds, limit = self._session.log.now() - self._start_time, check.limit_seconds
         if steps < 2 * check.limit_events:

@@ -40,9 +40,10 @@ TRIES = 5  # runs until one shows it again, where runs do not repeat exactly
 def record_run(
     subject: Subject, plan: FuzzPlan, number: int, look: Callable[[World], object] | None = None
 ) -> Trace:
-    """Execute one run of a hunt again, recorded, and replay it.  Raises DivergenceError if that differs.
+    """Repeat one run of a search with recording, check that it replays, and return its trace.
 
-    look: gets the world in which it was replayed, which is not the subject's where settings are drawn.
+    Raises DivergenceError if the replay differs. `look` is called with the world of the replay, which
+    is not the subject's own if the plan varies settings.
     """
     with drawn(subject, plan, number) as (own, its):
         recording = Recording(own)
@@ -127,7 +128,10 @@ def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
         raise DivergenceError(
             f"the run does not repeat: {found.violation.detail.text}, and not when it was recorded",
             where=f"seed {found.seed}",
-            remedy="does it need much memory, or does something else end processes here?",
+            remedy=(
+                "check whether it runs out of memory, or whether something else on this machine "
+                "kills processes"
+            ),
         )
     trace = decode([lines[0], *lines[2::2], lines[-1]], f"seed {found.seed}")
     last = trace.entries[-1]
@@ -139,7 +143,10 @@ def _record_end(subject: Subject, plan: FuzzPlan, found: FoundRun) -> Trace:
 
 
 class _Reporting(Recording):
-    """Sends each event before and after it happens, and an empty line when a run begins."""
+    """A recording that streams each event to a pipe, so that the trace survives the death of its process.
+
+    It sends each event before and after it happens, and an empty line when a run begins.
+    """
 
     def __init__(
         self, subject: Subject, pipe: Connection, plan: FuzzPlan, seeds: Iterator[int]
@@ -167,6 +174,7 @@ class _Reporting(Recording):
 
 
 def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, number: int) -> None:
+    """In a child process, repeat a run and stream its events to the parent."""
     begin_worker(parent)
     with drawn(Subject(subject.target, subject.config), plan, number) as (own, its):
         # It may be one of the survey's runs, whose seeds count from 0, that ends the process.

@@ -43,6 +43,7 @@ def shape_of(subject: Subject, plan: FuzzPlan, observer: Observer | None = None)
 
 
 def _survey(subject: Subject, plan: FuzzPlan, observer: Observer | None) -> RunShape:
+    """Make a few fault-free runs until they show nothing new, and return their shape."""
     world, shape = subject.world, RunShape()
     in_processes = world.capabilities.turns == CALLS
     max_runs = MAX_THREAD_RUNS

@@ -48,7 +48,7 @@ MAX_STALLED_TURN = 8
 
 
 class Tactic(Enum):
-    """What a run of threads or processes aims at."""
+    """The kind of disturbance that one run of threads or processes adds, such as a preemption or a delay."""
 
     NONE = auto()
     CONFLICT = auto()
@@ -156,6 +156,7 @@ class _Tactician:
         return WorkerSpreader(strategy, self._max_places, draws, self._numbers)
 
     def _has_targets(self, tactic: Tactic) -> bool:
+        """Return whether the target has any code location or step to which this tactic applies."""
         if tactic in (Tactic.CONFLICT, Tactic.PLACE):
             return bool(self._conflicts if tactic is Tactic.CONFLICT else self._places)
         return tactic in (Tactic.NONE, Tactic.COUNT) or bool(self._kinds_for(tactic))
@@ -171,6 +172,7 @@ class _Tactician:
         return [kind for kind, stats in racing if stats.loop_turns and kind[0] <= Kind.TIMER]
 
     def _apply(self, tactic: Tactic, strategy: Strategy) -> Strategy:
+        """Wrap a strategy in the one that carries out a tactic."""
         draws, numbers = self._draws, self._numbers
         if tactic is Tactic.COUNT:
             preempter = SystemCallPreempter if self._in_processes else CountingPreempter
@@ -223,6 +225,7 @@ class _Tactician:
             return strategy
 
         def is_fault(event: Event) -> bool:
+            """Return whether an event is a drawn fault other than an interruption."""
             external = world.external(event)
             is_aimed = external.label == INTERRUPT  # It waits for a request by itself.
             return is_drawn_fault(external) and not is_aimed

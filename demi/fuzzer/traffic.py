@@ -22,11 +22,12 @@ from demi.scheduler.session import Session
 from demi.scheduler.strategies.deviate import Deviate
 
 Link = tuple[str, str]
-"""(sender, receiver)."""
+"""A directed link, as the names of its sender and its receiver."""
 SCOUTS = 3
-"""Runs at most: what only a crash or a rare input causes shows in one of them, mostly.
+"""The most runs made to discover the links in use, including those that only a crash or a rare input uses.
 
-From the second on, one that shows nothing new is the last, as each takes as long as a run of the hunt."""
+They cost as much as runs of the search, so discovery stops once a later run finds no new link.
+"""
 
 
 def of_link(item: Item) -> TypeGuard[External]:
@@ -81,14 +82,15 @@ def links_in_use(subject: Subject, programs: Iterable[Program], steps: int) -> f
 
 
 def at_links(items: Iterable[Item], links: Collection[Link], follow: bool) -> list[Item]:
-    """The items, with the faults of any link at these links, in both directions.
+    """Return the items, with each fault that may hit any link moved to one of `links` or its reverse.
 
-    The place of a fault among them is where it was drawn among all links, so each is as likely as another.
+    The new link follows from the one that was drawn among all links, so that the choice stays uniform.
     """
     return [_at_link(item, links) if of_any_link(item, follow) else item for item in items]
 
 
 def _at_link(fault: External, links: Collection[Link]) -> External:
+    """Return a link fault moved to one of the links that carry messages, if there is any."""
     ways = _ways(fault.among, fault.kind in (Kind.CUT, Kind.HEAL) and not fault.one_way)
     used = [way for way in ways if way in links or way[::-1] in links]
     nodes = used[ways[fault.nodes] * len(used) // len(ways)] if used else fault.nodes

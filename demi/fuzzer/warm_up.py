@@ -53,7 +53,7 @@ _DIGITS = re.compile(r"[0-9a-f]*\d[0-9a-f]*")
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """How the runs of a search begin."""
+    """The start-up that all runs of a search share, and the inputs and waits that it consists of."""
 
     shared: SharedStart | None = None
     warm_up: tuple[Item, ...] = ()
@@ -98,6 +98,7 @@ def keeping_start_rule(world: World) -> Iterator[None]:
 
 
 def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observer | None) -> Start:
+    """Make a trial run to measure a system's start-up, and decide how much of it the runs will share."""
     world, profile = subject.world, subject.target.profile(subject.config)
     waits = [index for index, item in enumerate(profile.prefix) if isinstance(item, Wait)]
     stated = number(profile.prefix[: waits[-1] + 1]) if waits else ()

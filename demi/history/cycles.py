@@ -88,9 +88,12 @@ LEVELS: dict[str, tuple[str, ...]] = {
 """The cycles that each level forbids, most severe first. All levels forbid single-read anomalies."""
 COMMITTED, SNAPSHOT, STRICT = "read-committed", "snapshot-isolation", "strict-serializable"
 _KINDS = {
-    "G0": {WW, TO}, "G1c": {WW, WR, TO}, "G-single": {WW, WR, TO}, "G-nonadjacent": {WW, WR, TO},
+    "G0": {WW, TO},
+    "G1c": {WW, WR, TO},
+    "G-single": {WW, WR, TO},
+    "G-nonadjacent": {WW, WR, TO},
     "G2": {WW, WR, RW, TO},
-}  # fmt: skip
+}
 """The edges that each kind of cycle may use.
 
 G-single also has exactly one rw edge, and G-nonadjacent has any number of non-consecutive ones.

@@ -200,7 +200,15 @@ def pair(events: Sequence[ClientEvent]) -> list[Operation]:
             back = None if event.type == INFO else position
             result = event.value if event.type == OK else None
             found[index] = Operation(
-                begun.process, begun.f, begun.argument, result, event.type, begun.call, back,
-                begun.key, begun.at, event.at,
-            )  # fmt: skip
+                begun.process,
+                begun.f,
+                begun.argument,
+                result,
+                event.type,
+                begun.call,
+                back,
+                begun.key,
+                begun.at,
+                event.at,
+            )
     return found

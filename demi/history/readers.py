@@ -90,9 +90,13 @@ def _event_from_trace(event: Mapping[str, Any], node: str, line: int) -> ClientE
     """Convert a journal entry of a trace to a client event, naming the client after its node."""
     process = str(event["process"] or "")
     return ClientEvent(
-        node if process in ("", node) else f"{node}/{process}", str(event["type"]),
-        str(event["f"]), hashable(event["value"]), hashable(event["key"]), line,
-    )  # fmt: skip
+        node if process in ("", node) else f"{node}/{process}",
+        str(event["type"]),
+        str(event["f"]),
+        hashable(event["value"]),
+        hashable(event["key"]),
+        line,
+    )
 
 
 def has_keys(events: Sequence[ClientEvent]) -> bool:
@@ -210,9 +214,13 @@ def _event_from_mapping(data: Mapping[Any, Any], line_number: int) -> ClientEven
         )
     process = data.get("process")
     return ClientEvent(
-        "" if process is None else _normalize_name(process), str(data["type"]), str(f), value,
-        hashable(data.get("key")), line_number,
-    )  # fmt: skip
+        "" if process is None else _normalize_name(process),
+        str(data["type"]),
+        str(f),
+        value,
+        hashable(data.get("key")),
+        line_number,
+    )
 
 
 def _normalize_name(process: Any) -> str:

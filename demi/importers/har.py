@@ -128,10 +128,19 @@ def _span(entry: Mapping[str, Any], number: int) -> Span:
     facts = {"http.method": str(asked["method"]).upper(), "url.path": url.path or "/"}
     start, end = ((one - BEGIN) // timedelta(microseconds=1) * 1000 for one in (sent, answered))
     return Span(
-        ("", str(number)), None, url.netloc or "service", "", SERVER, start, end, f"request {number}",
-        facts | ({"http.status_code": status} if status > 0 else {}), status <= 0,
-        asked=_content(asked.get("postData")), answered=_content(said.get("content")),
-    )  # fmt: skip
+        ("", str(number)),
+        None,
+        url.netloc or "service",
+        "",
+        SERVER,
+        start,
+        end,
+        f"request {number}",
+        facts | ({"http.status_code": status} if status > 0 else {}),
+        status <= 0,
+        asked=_content(asked.get("postData")),
+        answered=_content(said.get("content")),
+    )
 
 
 BEGIN = datetime(1970, 1, 1, tzinfo=UTC)
@@ -167,7 +176,7 @@ def _times(entry: Mapping[str, Any], number: int) -> tuple[datetime, datetime]:
         raise TraceError(
             f"request {number} has no time, so its order relative to the others is unknown",
             remedy="each entry needs `startedDateTime` and `time`, as browsers and mitmproxy write them",
-        )  # fmt: skip
+        )
     sent = datetime.fromisoformat(begin)
     sent = sent if sent.tzinfo else sent.replace(tzinfo=UTC)
     coarse = re.search(r"\.\d{4}", begin) is None  # a beginning may have been cut to milliseconds
@@ -279,8 +288,12 @@ class _MadeUp:
         return next((place for answered, place in reversed(rows) if answered <= sent), None)
 
     def add(
-        self, request: Mapping[str, Any], answer: Any, headers: Mapping[str, str], answered: datetime
-    ) -> None:  # fmt: skip
+        self,
+        request: Mapping[str, Any],
+        answer: Any,
+        headers: Mapping[str, str],
+        answered: datetime,
+    ) -> None:
         """Record the identifiers that a response contains."""
         told = {name: headers[name] for name in ("set-cookie", "location") if name in headers}
         asked = [one for one in words(request["operation"])[1:] if one != "id"]

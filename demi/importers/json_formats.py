@@ -216,13 +216,18 @@ def _exported(spans: list[tuple[Span, Mapping[str, Any]]], notes: Notes) -> Impo
         fitting = fitting or [i for i in known if spans[i][0].facts.get("demi.kind") == "inject"]
         events.append(
             SeenMessage(
-                span.service, span.name, sender, max(fitting, default=None),
-                _message(facts), id=given if is_event_id(given) else "",
+                span.service,
+                span.name,
+                sender,
+                max(fitting, default=None),
+                _message(facts),
+                id=given if is_event_id(given) else "",
                 violation=next((one.removeprefix("VIOLATED ") for one in span.said if one), ""),
-                undelivered=_ids(facts, "demi.undelivered"), lost=_ids(facts, "demi.lost"),
+                undelivered=_ids(facts, "demi.undelivered"),
+                lost=_ids(facts, "demi.lost"),
                 fell=facts.get("demi.fell") is True,
             )
-        )  # fmt: skip
+        )
     return ImportedRecording(events, notes.told, notes.whole)
 
 
@@ -339,13 +344,15 @@ def read_chrome(text: str) -> ImportedRecording:
         cause, own = causes.get(at), str(args.get("id", ""))
         seen.append(
             SeenMessage(
-                nodes[at], str(one.get("name", "")),
+                nodes[at],
+                str(one.get("name", "")),
                 nodes[cause] if cause is not None and nodes[cause] != nodes[at] else "",
-                cause, args.get("payload") if is_event_id(own) else args or None,
+                cause,
+                args.get("payload") if is_event_id(own) else args or None,
                 id=own if is_event_id(own) else "",
                 violation=str(args.get("violation", "")).removeprefix("VIOLATED "),
             )
-        )  # fmt: skip
+        )
     return ImportedRecording(seen, notes.told, notes.whole)
 
 

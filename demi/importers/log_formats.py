@@ -283,9 +283,13 @@ def _ended(client: str, begun: Message, body: Message) -> dict[str, Any]:
 def _operation(client: str, begun: Message, kind: str, value: Any) -> dict[str, Any]:
     """Return the state change that appends one event to a client's history."""
     event = {
-        "process": client, "type": kind, "f": str(begun.get("type")), "value": value,
-        "key": begun.get("key"), "at": 0,
-    }  # fmt: skip
+        "process": client,
+        "type": kind,
+        "f": str(begun.get("type")),
+        "value": value,
+        "key": begun.get("key"),
+        "at": 0,
+    }
     return {"history": {"+": [event]}}
 
 

@@ -74,9 +74,10 @@ def _content(path: Path, text: str) -> Mapping[str, Any] | None:
         )
     if "swagger" in content:
         raise TraceError(
-            f"this is Swagger {content['swagger']}", where=str(path),
+            f"this is Swagger {content['swagger']}",
+            where=str(path),
             remedy="convert it to OpenAPI 3, for example with https://editor.swagger.io",
-        )  # fmt: skip
+        )
     return content
 
 

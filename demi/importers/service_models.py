@@ -70,9 +70,10 @@ def learn(service: str, traces: Sequence[Trace], apis: Sequence[Api], sources: s
     if not routes:
         known = f"it has calls of {', '.join(sorted(callees))}" if callees else "it has no calls"
         raise UsageError(
-            f"no response of {service!r} was recorded: {known}", where=sources,
+            f"no response of {service!r} was recorded: {known}",
+            where=sources,
             remedy="give --service the name of a node that receives calls",
-        )  # fmt: skip
+        )
     found = sorted(routes.values(), key=lambda route: route.name.count("*"))  # `/me` before `/*`
     notes = [f"# left out: {' '.join(note.split())}" for api in apis for note in api.notes]
     return "\n".join([*_module(service, found, sources), *(["\n"] if notes else []), *notes, ""])

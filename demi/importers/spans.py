@@ -24,9 +24,14 @@ _METHOD = ("http.request.method", "http.method")
 _PATH = ("url.path", "http.target", "http.route")
 _STATUS = ("http.response.status_code", "http.status_code")
 _PEER = (
-    "peer.service", "server.address", "net.peer.name", "db.system.name", "db.system",
-    "messaging.destination.name", "messaging.system",
-)  # fmt: skip
+    "peer.service",
+    "server.address",
+    "net.peer.name",
+    "db.system.name",
+    "db.system",
+    "messaging.destination.name",
+    "messaging.system",
+)
 MS = 1_000_000  # nanoseconds
 
 
@@ -236,9 +241,13 @@ class _Tree:
         status = span.status_for(one.parent if callee == span.service else None)
         lost = span.status if span.status != status else ""
         request = SeenMessage(
-            callee, span.label, caller, msg={"call": call, **span.asked}, log=span.said,
+            callee,
+            span.label,
+            caller,
+            msg={"call": call, **span.asked},
+            log=span.said,
             unheard=f"{lost} {span.label}" if lost else "",
-        )  # fmt: skip
+        )
         yield _Happening((start, 1, self._order), request, one.call, call)
         if status and span.kind not in (PRODUCER, CONSUMER):
             told = {"call": call, **span.answered}

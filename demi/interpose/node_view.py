@@ -29,9 +29,17 @@ class CachingView(View):
     """
 
     __slots__ = (
-        "_always", "_cache", "_enabled", "_fixed", "_immutable", "_moment", "_nodes", "_observe",
-        "names", "touched",
-    )  # fmt: skip
+        "_always",
+        "_cache",
+        "_enabled",
+        "_fixed",
+        "_immutable",
+        "_moment",
+        "_nodes",
+        "_observe",
+        "names",
+        "touched",
+    )
 
     def __init__(
         self,

@@ -136,9 +136,10 @@ class ServiceModel:
                 if found:
                     return found
                 raise TargetError(
-                    f"the model has no outcome for {call.label}", where=_place(handler),
+                    f"the model has no outcome for {call.label}",
+                    where=_place(handler),
                     remedy="yield at least one (status, body, next state)",
-                )  # fmt: skip
+                )
         return None
 
     def _checked(self, handler: Handler, state: Any, call: Call) -> list[ModelOutcome]:
@@ -224,9 +225,13 @@ class ModelCovers:
         return (calls.moment, configurations, opened), None
 
     def _after(
-        self, configurations: Iterable[Configuration], opened: Open, call: Call, calls: CallTree,
+        self,
+        configurations: Iterable[Configuration],
+        opened: Open,
+        call: Call,
+        calls: CallTree,
         answer: Any,
-    ) -> frozenset[Configuration]:  # fmt: skip
+    ) -> frozenset[Configuration]:
         """Return the configurations that are consistent with the response `answer` to `call`."""
         status, body = calls.answer_of(answer)
         left = set()
@@ -259,12 +264,14 @@ class ModelCovers:
         self, configurations: Iterable[Configuration], opened: Open, call: Call, calls: CallTree
     ) -> Detail:
         """Describe a response that the model does not allow, and what it allows instead."""
-        allowed = sorted({
-            f"{one[1]} {_shown(one[2])}".strip()
-            for _, done in self._reachable(configurations, opened, calls)
-            for one in done
-            if one[0] == call.id
-        })  # fmt: skip
+        allowed = sorted(
+            {
+                f"{one[1]} {_shown(one[2])}".strip()
+                for _, done in self._reachable(configurations, opened, calls)
+                for one in done
+                if one[0] == call.id
+            }
+        )
         status, body = calls.answer_of(call.reply)
         said = f"{status} {_shown(_text(body))}".strip()
         instead = f"allows {' or '.join(allowed)}" if allowed else "has no answer"

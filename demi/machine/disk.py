@@ -393,8 +393,14 @@ class Raw(io.RawIOBase):
     """
 
     def __init__(
-        self, disk: Disk, name: str, file: File, mode: str, opened: OpenFile | None = None, fd: int = -1
-    ) -> None:  # fmt: skip
+        self,
+        disk: Disk,
+        name: str,
+        file: File,
+        mode: str,
+        opened: OpenFile | None = None,
+        fd: int = -1,
+    ) -> None:
         super().__init__()
         self.disk = disk
         self.name = name
@@ -498,11 +504,15 @@ def buffered(
 
 
 FLAGS = {
-    "r": os.O_RDONLY, "r+": os.O_RDWR, "w": os.O_WRONLY | os.O_CREAT | os.O_TRUNC,
-    "w+": os.O_RDWR | os.O_CREAT | os.O_TRUNC, "a": os.O_WRONLY | os.O_CREAT | os.O_APPEND,
-    "a+": os.O_RDWR | os.O_CREAT | os.O_APPEND, "x": os.O_WRONLY | os.O_CREAT | os.O_EXCL,
+    "r": os.O_RDONLY,
+    "r+": os.O_RDWR,
+    "w": os.O_WRONLY | os.O_CREAT | os.O_TRUNC,
+    "w+": os.O_RDWR | os.O_CREAT | os.O_TRUNC,
+    "a": os.O_WRONLY | os.O_CREAT | os.O_APPEND,
+    "a+": os.O_RDWR | os.O_CREAT | os.O_APPEND,
+    "x": os.O_WRONLY | os.O_CREAT | os.O_EXCL,
     "x+": os.O_RDWR | os.O_CREAT | os.O_EXCL,
-}  # fmt: skip
+}
 
 
 def prepared(disk: Disk, name: str, mode: str) -> File:

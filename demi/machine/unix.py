@@ -105,9 +105,19 @@ class UnixSocket:
     """
 
     __slots__ = (
-        "backlog", "error", "gone", "kind", "local", "most", "names", "peer", "queue", "shut", "state",
+        "backlog",
+        "error",
+        "gone",
+        "kind",
+        "local",
+        "most",
+        "names",
+        "peer",
+        "queue",
+        "shut",
+        "state",
         "used",
-    )  # fmt: skip
+    )
 
     def __init__(self, names: dict[str, UnixSocket], kind: int) -> None:
         self.names, self.kind = names, kind

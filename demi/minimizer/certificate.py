@@ -199,9 +199,13 @@ def annotated(
         if bound.anchor == 0:
             extra[MINIMALITY] = WITHIN_BOUND
         extra[BOUND] = {
-            "events": bound.events, "anchor": bound.anchor, "states": bound.states,
-            "steps": bound.steps, "ordered": int(bound.ordered), LEFT_OUT: 1,
-        }  # fmt: skip
+            "events": bound.events,
+            "anchor": bound.anchor,
+            "states": bound.states,
+            "steps": bound.steps,
+            "ordered": int(bound.ordered),
+            LEFT_OUT: 1,
+        }
     footer = replace(trace.footer, extra=extra)
     entries = trace.entries
     if complete:
@@ -328,8 +332,11 @@ def explained(
     return {
         "races": [
             {
-                "node": race.node, "first": ids[race.first], "second": ids[race.second],
-                "result": race.result, "absent": race.absent,
+                "node": race.node,
+                "first": ids[race.first],
+                "second": ids[race.second],
+                "result": race.result,
+                "absent": race.absent,
             }
             for race in found
         ],
@@ -338,7 +345,7 @@ def explained(
             for node, chain in chains(run, homes)
         ],
         "text": lines,
-    }  # fmt: skip
+    }
 
 
 def explanation_lines(trace: Trace) -> list[str]:

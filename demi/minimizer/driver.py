@@ -123,10 +123,19 @@ def minimize(
     problem.subject = problem.home
     others = {name: _recorded(problem, run, trace) for name, run in sorted(problem.others.items())}
     return Report(
-        minimal, tuple(stages), problem.replays, problem.elapsed(), verified, interrupted, exhausted,
-        problem.reached, others, (problem.refusals, problem.refusal), problem.accepted,
+        minimal,
+        tuple(stages),
+        problem.replays,
+        problem.elapsed(),
+        verified,
+        interrupted,
+        exhausted,
+        problem.reached,
+        others,
+        (problem.refusals, problem.refusal),
+        problem.accepted,
         _earlier(trace, first),
-    )  # fmt: skip
+    )
 
 
 def _earlier(trace: Trace, first: ShorterRun) -> int:

@@ -254,9 +254,18 @@ def minimize_repeated(
         interrupted = True
     small, rate = _recorded(problem, trace)
     report = Report(
-        small, tuple(stages), problem.replays, problem.elapsed(), 0, interrupted, exhausted,
-        problem.reached, _others(problem, trace), (problem.refusals, problem.refusal), unread=unread,
-    )  # fmt: skip
+        small,
+        tuple(stages),
+        problem.replays,
+        problem.elapsed(),
+        0,
+        interrupted,
+        exhausted,
+        problem.reached,
+        _others(problem, trace),
+        (problem.refusals, problem.refusal),
+        unread=unread,
+    )
     return report, rate
 
 

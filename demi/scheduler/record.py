@@ -249,10 +249,22 @@ class Recorder:
         sink = self._sink
         sink(
             Entry(
-                event_id, cause, payload, out, armed, lost, enabled, digest, not step.received, fail, delta,
-                tuple(step.log) if step.log else (), external.group if external else "", extra,
+                event_id,
+                cause,
+                payload,
+                out,
+                armed,
+                lost,
+                enabled,
+                digest,
+                not step.received,
+                fail,
+                delta,
+                tuple(step.log) if step.log else (),
+                external.group if external else "",
+                extra,
             )
-        )  # fmt: skip
+        )
 
     def _extra_keys(self, step: Step, node: int) -> dict[str, Any]:
         """Return the entry's optional keys, which few steps have."""

@@ -164,8 +164,10 @@ def _imported_modules(file: Path) -> Iterator[str]:
         elif isinstance(node, ast.ImportFrom):
             module = "." * node.level + (node.module or "")
             yield module
-            yield from (f"{module.rstrip('.')}.{alias.name}" if node.module else module + alias.name
-                        for alias in node.names)  # fmt: skip
+            yield from (
+                f"{module.rstrip('.')}.{alias.name}" if node.module else module + alias.name
+                for alias in node.names
+            )
         elif isinstance(node, ast.Constant):
             if isinstance(node.value, str) and (main := _MAIN.fullmatch(node.value)):
                 yield main[1]

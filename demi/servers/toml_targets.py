@@ -62,7 +62,7 @@ _TOP = (
 _FUNCTIONS: Table = {
     one.__name__: one
     for one in (abs, all, any, bool, float, int, len, max, min, set, sorted, str, sum)
-}  # fmt: skip
+}
 
 
 def read_target(path: Path) -> TargetBuilder:

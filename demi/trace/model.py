@@ -455,9 +455,10 @@ def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
     counted = data.get("steps", steps)
     if counted != steps:
         raise TraceError(
-            f"the verdict counts {counted} events, the file has {steps}", where=where,
+            f"the verdict counts {counted} events, the file has {steps}",
+            where=where,
             remedy="lines are missing; record it again",
-        )  # fmt: skip
+        )
     raw = data.get("violation")
     violation = _read_violation(raw, steps, where) if raw else None
     extra = {k: v for k, v in data.items() if k not in FOOTER_KEYS}

@@ -332,9 +332,11 @@ class Viewer(Themed[int]):
             self.show()
             return
         answer = {
-            "search": self.model.search, "filter": self.model.set_filter, "goto": self.model.goto,
+            "search": self.model.search,
+            "filter": self.model.set_filter,
+            "goto": self.model.goto,
             "save": self.desk.keep,
-        }[event.what]  # fmt: skip
+        }[event.what]
         try:
             self._do(answer, event.text)
         except DemiError as error:

@@ -28,10 +28,13 @@ from demi.viewer.target_process import KnownBefore, Live, OtherRun
 STEPS_MAX = 400_000  # of both traces together: a few seconds and 100 MB; beyond, minimize first
 REMOVED, ADDED, MOVED, REVERSED = "-", "+", "<>", "!"  # with SAME and CHANGED all marks
 WORDS = {
-    SAME: "in both", CHANGED: "in both, with another effect", REMOVED: "only in the first",
-    ADDED: "only in the second", MOVED: "in both, at another moment",
+    SAME: "in both",
+    CHANGED: "in both, with another effect",
+    REMOVED: "only in the first",
+    ADDED: "only in the second",
+    MOVED: "in both, at another moment",
     REVERSED: "in both, in the other order at its node: a race with the other outcome",
-}  # fmt: skip
+}
 
 
 class Pairs:

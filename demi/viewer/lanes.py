@@ -114,10 +114,13 @@ class Markers:
 MARKS = Markers()
 MARKS_ASCII = Markers(itself=">", past="^", future="v", concurrent=".")
 LEGEND = (
-    ("itself", "selected"), ("cause", "its cause"), ("effect", "its effect"),
-    ("past", "happened before it"), ("future", "may depend on it"),
+    ("itself", "selected"),
+    ("cause", "its cause"),
+    ("effect", "its effect"),
+    ("past", "happened before it"),
+    ("future", "may depend on it"),
     ("concurrent", "concurrent with it"),
-)  # fmt: skip
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,13 +151,17 @@ class Picture:
         apart = idle(nodes, sample, found) if whole else frozenset[str]()
         self.painters = [
             Painter(
-                replace(source.header, nodes=nodes), last,
+                replace(source.header, nodes=nodes),
+                last,
                 source.footer.violation if source.footer and len(source) else None,
-                max(1, cells - self.margin), self.glyphs, model.plain, sample,
+                max(1, cells - self.margin),
+                self.glyphs,
+                model.plain,
+                sample,
                 apart,
             )
             for source in sources
-        ]  # fmt: skip
+        ]
 
     def titles(self) -> Row:
         """Return the header row: the node names, or the column titles of the request tree."""
@@ -224,8 +231,9 @@ class Picture:
         relation = "self" if selected else ""
         text = clip(
             self.marks.of(relation) + f"{spot.mark:<2}" + " " * (self._number + 1) + said,
-            self.cells, self.glyphs.more,
-        )  # fmt: skip
+            self.cells,
+            self.glyphs.more,
+        )
         return Highlight(Row(text, (StyledSpan(1, len(text), "dim"),)), relation)
 
     def _flight(self, step: int) -> str:

@@ -134,8 +134,13 @@ def sections(model: ViewerModel) -> list[Section]:
     if not step:
         return [Section("nothing", (("The trace has no step to show.", "dim"),))]
     makers: list[Callable[[ViewerModel, Entry], Section | None]] = [
-        _step, _state, _enabled, _invariants, _why, _log,
-    ]  # fmt: skip
+        _step,
+        _state,
+        _enabled,
+        _invariants,
+        _why,
+        _log,
+    ]
     if step == model.bad_step:
         makers.insert(0, _violation)
     else:

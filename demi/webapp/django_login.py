@@ -22,7 +22,7 @@ WsgiApp = Callable[[Any, Any], Iterable[bytes]]
 
 
 def is_django(app: Any) -> bool:
-    """Is it a Django application, possibly inside middleware?"""
+    """Return whether an application is a Django one, possibly wrapped in middleware."""
     return any(framework_of(inner) == "django.BaseHandler" for _, inner in find_applications(app))
 
 
@@ -30,6 +30,7 @@ def with_test_login(app: WsgiApp) -> WsgiApp:
     """Return a WSGI application that also serves `TEST_LOGIN_PATH`."""
 
     def serve(environ: Any, start_response: Any) -> Iterable[bytes]:
+        """Log in a test user at `TEST_LOGIN_PATH`, and pass all other requests to the application."""
         if environ["PATH_INFO"] != TEST_LOGIN_PATH:
             return app(environ, start_response)
         try:
@@ -108,6 +109,7 @@ def _log_in(request: Any) -> tuple[str, dict[str, str]]:
 
 
 def _create_user(model: Any, username: str, password: str) -> Any:
+    """Create or update an active Django superuser with this name and password, and return it."""
     email = f"{username}@example.com"
     login_field = model.USERNAME_FIELD
     name = email if "mail" in login_field else username

@@ -38,6 +38,7 @@ def evaluate_name(module: ModuleType, expression: str) -> Any:
     """
 
     def evaluate(node: ast.expr) -> Any:
+        """Evaluate a name, attribute access or call with literal arguments in the module."""
         if isinstance(node, ast.Call):
             options = {
                 str(keyword.arg): ast.literal_eval(keyword.value) for keyword in node.keywords
@@ -61,6 +62,7 @@ def evaluate_name(module: ModuleType, expression: str) -> Any:
 
 
 def _required_parameters(function: Any) -> list[str]:
+    """Return the names of a function's positional parameters that have no default."""
     try:
         parameters = inspect.signature(function).parameters.values()
     except (TypeError, ValueError):
@@ -108,12 +110,12 @@ def prepare_for_serving(app: Any) -> Any:
 
 
 def is_shell_hook(hook: str) -> bool:
-    """Is a `--setup` value a command, and neither an SQL file nor Python code?"""
+    """Return whether a `--setup` value is a shell command, and neither an SQL file nor Python code."""
     return not (is_sql_hook(hook) or _PYTHON_HOOK.fullmatch(hook))
 
 
 def is_sql_hook(hook: str) -> bool:
-    """Is a `--setup` value an SQL file?"""
+    """Return whether a `--setup` value is an SQL file."""
     return (
         hook.lower().endswith(".sql")
         and "<" not in hook

@@ -112,6 +112,7 @@ class Ordering:
         return [*sorted(catalog.writers, key=cost), *catalog.readers]
 
     def _generate(self) -> Iterator[Visit]:
+        """Yield the visits in order: each operation against itself, then conflicting pairs, then the rest."""
         likely: list[Pair] = []
         postponed: list[Visit] = []
         for operation in self.operations():
@@ -149,6 +150,7 @@ class Ordering:
         known = set(likely)
 
         def revisit_likely() -> Iterator[Visit]:
+            """Yield ever new variants of the pairs that are likely to conflict."""
             for variant in count(2, 2) if likely else ():
                 for pair in likely:
                     yield from (
@@ -156,6 +158,7 @@ class Ordering:
                     )
 
         def visit_others(variant: int) -> Iterator[Visit]:
+            """Return the visits of one variant for all pairs that are not likely to conflict."""
             pairs = (pair for pair in self._all_pairs() if pair not in known)
             return (Visit(pair, variant, SCHEDULES_PER_SCENARIO) for pair in pairs)
 
@@ -170,11 +173,12 @@ class Ordering:
             owed, self.pass_length = 0, self.pass_length or len(self._visits)
 
     def _accesses(self, operation: ApiOperation) -> list[Access]:
+        """Return the accesses to data tables that an operation made when it was probed."""
         accesses = self.prober.probe(operation).accesses
         return [access for access in accesses if self.prober.is_data(access.table)]
 
     def _is_opaque(self, operation: ApiOperation) -> bool:
-        """May it keep state where no statement shows it?"""
+        """Return whether an operation may keep state that no database statement shows."""
         probe = self.prober.probe(operation)
         if operation.method == "GET":
             return not self.catalog.has_tables and "{" in operation.path  # it may count visitors
@@ -183,6 +187,7 @@ class Ordering:
         )
 
     def _may_conflict(self, first: ApiOperation, second: ApiOperation) -> bool:
+        """Return whether two operations could race, judging by the tables that they access."""
         probe = self.prober.probe(first)
         if first is second and self._is_opaque(first):
             return not (probe.accesses and self.catalog.is_page(first))
@@ -192,6 +197,7 @@ class Ordering:
         )
 
     def _rank_conflicting_pairs(self) -> list[Pair]:
+        """Return the pairs of operations that share tables, the most conflicting first."""
         if not self.catalog.has_tables:
             return [pair for pair in self._all_pairs() if pair.relation != Relation.IDENTICAL]
         users: dict[str, list[ApiOperation]] = defaultdict(list)
@@ -243,6 +249,7 @@ class Ordering:
                         yield Pair(writer, other, Relation.DIFFERENT)
 
     def _pairs_of(self, first: ApiOperation, second: ApiOperation) -> Iterator[Pair]:
+        """Yield the ways to race two operations: identical requests, two users, or different values."""
         if first is not second:
             yield Pair(first, second, Relation.DIFFERENT)
             return

@@ -79,6 +79,7 @@ class Prober:
         self._logins: dict[LoginMethod, LoginResult] = {}
 
     def _run(self, scenario: Scenario) -> Observation:
+        """Run a scenario sequentially and count it, noting whether it used a database."""
         self.runs += 1
         observation = self.backend.observe(scenario)
         self.catalog.has_tables |= bool(observation.accesses)
@@ -98,11 +99,13 @@ class Prober:
         return next((result for result in results if result.refusal), LoginResult(None))
 
     def _try_login(self, method: LoginMethod) -> LoginResult:
+        """Return the cached result of trying a login method."""
         if method not in self._logins:
             self._logins[method] = self._check_login(method)
         return self._logins[method]
 
     def _check_login(self, method: LoginMethod) -> LoginResult:
+        """Try a login method, and check that it opens operations that otherwise refuse the client."""
         scenario = build_login(self.catalog, method)
         steps = [index for index, request in enumerate(scenario.first) if "page" not in request]
         if steps:
@@ -184,9 +187,11 @@ class Prober:
         return self.probes[operation]
 
     def _send(self, operation: ApiOperation, style: RequestStyle, variant: int = 0) -> Observation:
+        """Send one operation alone, in the given style, and return what happened."""
         return self._run(self._single(operation, style, variant))
 
     def _single(self, operation: ApiOperation, style: RequestStyle, variant: int) -> Scenario:
+        """Build the scenario that sends one operation alone in the given style."""
         styles = self.catalog.styles
         self.catalog.styles = {**styles, operation: style}
         try:
@@ -230,6 +235,7 @@ class Prober:
     def _correct(
         self, style: RequestStyle, scenario: Scenario, probe: Probe
     ) -> RequestStyle | None:
+        """Return a style corrected from the error of a failed probe, or None if it gives no hint."""
         if probe.outcome != Outcome.FAILED or style.fill or scenario.at_once[0]["method"] == "GET":
             return None
         missing = re.match(r"\w*KeyError: .*?('\w+')", probe.exception)
@@ -240,6 +246,7 @@ class Prober:
         )
 
     def _assess(self, observation: Observation, variant: int) -> Probe:
+        """Classify the observation of an operation as failed, accepted or wrote."""
         response = observation.response
         changed = {access.table for access in observation.accesses if access.changed_rows}
         if response.status in (401, 403, 404, 405):
@@ -258,7 +265,7 @@ class Prober:
         )
 
     def is_data(self, table: str) -> bool:
-        """Does a table hold more than sessions and records of visits?"""
+        """Return whether a table holds application data, and not only sessions or records of visits."""
         return table not in self._bookkeeping and _SESSION_TABLE.match(table) is None
 
     def _is_enough(self, operation: ApiOperation, probe: Probe) -> bool:
@@ -333,7 +340,7 @@ class Prober:
 
 
 def _is_alternative(method: LoginMethod, usual: LoginMethod) -> bool:
-    """Does it reach another login endpoint, or Basic authentication, with the same user?"""
+    """Return whether a login method uses another endpoint, or Basic authentication, for the same user."""
     is_same_user = method.register is usual.register and (usual.scheme == Scheme.TEST_USER) == (
         method.scheme == Scheme.TEST_USER
     )

@@ -74,6 +74,8 @@ def _applications(outer: Any) -> Iterator[tuple[str, str, Any]]:
 
 @dataclass(slots=True)
 class _DocumentBuilder:
+    """Collects the paths and components of all mounted applications into one OpenAPI document."""
+
     paths: dict[str, dict[str, Any]] = field(default_factory=dict)
     parts: dict[str, Any] = field(default_factory=dict)
     """The components of each merged document, kept apart because their names may clash."""
@@ -83,6 +85,7 @@ class _DocumentBuilder:
     source: str = ""
 
     def add(self, app: Any, prefix: str, host: str) -> None:
+        """Add an application's documented operations, and infer those of its undocumented routes."""
         for document in _own_documents(app):
             self._merge(document, prefix, host)
         self.extensions |= _extensions(app)
@@ -97,11 +100,13 @@ class _DocumentBuilder:
     def _add_operation(
         self, path: str, method: str, operation: Mapping[str, Any], host: str
     ) -> None:
+        """Add an operation unless the path already has one for this method."""
         self.paths.setdefault(path, {}).setdefault(
             method, {**operation, **({HOST: host} if host else {})}
         )
 
     def _merge(self, document: Mapping[str, Any], prefix: str, host: str) -> None:
+        """Add the operations of an OpenAPI document under a path prefix, keeping its components separate."""
         key = str(len(self.parts))
         text = json.dumps(document, default=str).replace('"#/components/', f'"#/x-files/{key}/')
         moved = json.loads(text)
@@ -114,6 +119,7 @@ class _DocumentBuilder:
                     self._add_operation(prefix + path, method, {**inherited, **operation}, host)
 
     def _infer(self, route: Route, prefix: str) -> dict[str, Any]:
+        """Return an OpenAPI operation for a route, inferred from the source code of its handler."""
         self.source = self.source or application_source(route.view_class or route.handler)
         found = RequestFields(self.source)
         with suppress(Exception):  # the fields read so far are better than no operation
@@ -138,6 +144,7 @@ class _DocumentBuilder:
 
 
 def _own_documents(app: Any) -> Iterator[Mapping[str, Any]]:
+    """Yield the OpenAPI documents that a FastAPI or Litestar application generates for itself."""
     if framework_of(app) == "litestar.Litestar":
         yield app.openapi_schema.to_schema()
     elif callable(getattr(app, "openapi", None)):
@@ -158,6 +165,7 @@ def _hidden_routes(routes: Iterable[Any]) -> Iterator[Any]:
 
 
 def _extensions(app: Any) -> dict[str, Any]:
+    """Return the `x-` entries that describe the framework: HTML templates, CSRF cookie and test login."""
     framework = framework_of(app)
     if framework != "django.BaseHandler":
         templates = (
@@ -174,7 +182,7 @@ def _extensions(app: Any) -> dict[str, Any]:
 
 
 def framework_facts(document: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what an inferred document says of the framework, which holds for a given document too."""
+    """Return the framework's `x-` entries of an inferred document, which also apply to a user-given one."""
     return {key: document[key] for key in (CSRF_COOKIE, TEST_LOGIN) if key in document}
 
 
@@ -195,7 +203,9 @@ def not_tried(sockets: Iterable[str]) -> list[str]:
 
 
 def _share_fields_with_updates(paths: Mapping[str, Any]) -> None:
-    """Give an update that names no field, as in `{**item, **body}`, those of the nearest POST."""
+    """Give each update operation with no known fields, as in `{**item, **body}`, those of the
+    nearest POST.
+    """
     updates = [
         (path, item[method])
         for path, item in paths.items()

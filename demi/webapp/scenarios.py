@@ -52,7 +52,10 @@ class Pair:
 
 
 def read_catalog(config: Config, own_document: Mapping[str, Any] | None) -> Catalog:
-    """Return the catalog that the settings of a web target describe. `--api` replaces the own document."""
+    """Return the catalog of API operations for a web target.
+
+    `--api` replaces the application's own document.
+    """
     document = own_document or {"paths": {}}
     if config.get("api"):
         given = read_api_document(Path(config["api"]), str(config.get("host", "")))
@@ -129,6 +132,10 @@ def _begin(catalog: Catalog, pair: Pair, variant: int, draws: int) -> tuple[Draf
 
 
 def _repeat(request: ServiceRequest, count: int, numbered: bool) -> list[ServiceRequest]:
+    """Return `count` copies of a request.
+
+    If `numbered`, the sample words in each body get a distinct suffix.
+    """
     if not numbered or "body" not in request:
         return [request] * count
     body = json.dumps(request["body"])

@@ -64,6 +64,7 @@ def without_wrong_base(document: Mapping[str, Any], backend: Backend) -> Mapping
 
 
 def _merge(inferred: Mapping[str, Any], served: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the served OpenAPI document, extended by the inferred operations that it lacks."""
     base = base_of(served, usual=True)
     paths = {base + path: dict(item) for path, item in served["paths"].items()}
     documented = {(path_shape(path), method) for path, item in paths.items() for method in item}

@@ -75,7 +75,7 @@ def test_the_kind_of_a_state_is_a_plain_value() -> None:
     with pytest.raises(TargetError, match="takes 0 arguments"):
         target.abstract(lambda: 1)  # type: ignore[misc, arg-type]
     target.abstract(lambda view: object())
-    with pytest.raises(TargetError, match="the kind of a state cannot be <object"):
+    with pytest.raises(TargetError, match="but it is <object"):
         demi.fuzz(target, runs=1)
 
 

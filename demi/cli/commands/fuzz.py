@@ -110,7 +110,7 @@ def fuzz(
       --login NAME:PASSWORD  Log in as this user instead of registering one.
       --header 'NAME: TEXT'  Send this header with every request; repeatable.
       --skip PATTERN         Do not send requests that match this expression.
-      --setup FILE           Create data with this SQL or Python file first.
+      --setup FILE|COMMAND   Create initial data with this; repeatable.
       --api FILE             Read the routes from this OpenAPI or HAR file.
       --host NAME            Use only this host's requests of a HAR file.
       --worker COMMAND       Run this background worker too; repeatable.

@@ -123,8 +123,16 @@ class Context(Opaque):
     """
 
     __slots__ = (
-        "_immutable", "_index", "_node", "_origin", "_random", "_world", "durable", "name", "peers"
-    )  # fmt: skip
+        "_immutable",
+        "_index",
+        "_node",
+        "_origin",
+        "_random",
+        "_world",
+        "durable",
+        "name",
+        "peers",
+    )
 
     def __init__(self, world: Effects, node: int, name: str, peers: Sequence[str]) -> None:
         self._world = world

@@ -108,7 +108,7 @@ class Timers:
         "paused",
         "step",
         "turns",
-    )  # fmt: skip
+    )
 
     def __init__(self, policy: TimerPolicy, life: float, hosts: int) -> None:
         self._policy = policy

@@ -24,9 +24,12 @@ class Keeper:
         """Have the keeper kill this child's process group if this process dies."""
         if self._process is None:
             self._process = subprocess.Popen(
-                [sys.executable, "-I", __file__], stdin=subprocess.PIPE, start_new_session=True,
-                stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-            )  # fmt: skip
+                [sys.executable, "-I", __file__],
+                stdin=subprocess.PIPE,
+                start_new_session=True,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+            )
         self._tell(pid)
 
     def forget(self, pid: int) -> None:

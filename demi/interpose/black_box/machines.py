@@ -240,10 +240,15 @@ class BoxMachines:
         """Start a program on a node, with a pipe as its input if `reads`. Raises TargetError."""
         try:
             child = subprocess.Popen(
-                command.argv, cwd=command.folder, env=command.environment, start_new_session=True,
+                command.argv,
+                cwd=command.folder,
+                env=command.environment,
+                start_new_session=True,
                 stdin=subprocess.PIPE if reads else subprocess.DEVNULL,
-                stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0,
-            )  # fmt: skip
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                bufsize=0,
+            )
         except OSError as error:
             raise TargetError(f"{command.argv[0]} cannot be started: {error.strerror}") from None
         program = BoxProgram(child, host.number(), self._keeper)

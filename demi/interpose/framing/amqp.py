@@ -29,31 +29,41 @@ _METHOD, _CONTENT, _BODY, _BEAT = 1, 2, 3, 8
 _SHOWN = 1000  # bytes of JSON that are read
 _METHODS = {
     10: "connection: start=10 start-ok=11 secure=20 secure-ok=21 tune=30 tune-ok=31 open=40 open-ok=41"
-        " close=50 close-ok=51 blocked=60 unblocked=61",
+    " close=50 close-ok=51 blocked=60 unblocked=61",
     20: "channel: open=10 open-ok=11 flow=20 flow-ok=21 close=40 close-ok=41",
     40: "exchange: declare=10 declare-ok=11 delete=20 delete-ok=21 bind=30 bind-ok=31 unbind=40 unbind-ok=51",
     50: "queue: declare=10 declare-ok=11 bind=20 bind-ok=21 purge=30 purge-ok=31 delete=40 delete-ok=41"
-        " unbind=50 unbind-ok=51",
+    " unbind=50 unbind-ok=51",
     60: "basic: qos=10 qos-ok=11 consume=20 consume-ok=21 cancel=30 cancel-ok=31 publish=40 return=50"
-        " deliver=60 get=70 get-ok=71 get-empty=72 ack=80 reject=90 recover-async=100 recover=110"
-        " recover-ok=111 nack=120",
+    " deliver=60 get=70 get-ok=71 get-empty=72 ack=80 reject=90 recover-async=100 recover=110"
+    " recover-ok=111 nack=120",
     85: "confirm: select=10 select-ok=11",
     90: "tx: select=10 select-ok=11 commit=20 commit-ok=21 rollback=30 rollback-ok=31",
-}  # fmt: skip
+}
 _NAMES = {
     (number, int(method.partition("=")[2])): f"{text.partition(':')[0]}.{method.partition('=')[0]}"
     for number, text in _METHODS.items()
     for method in text.partition(":")[2].split()
 }
 _ARGUMENTS = {
-    "queue.declare": "- queue", "queue.declare-ok": "queue messages:I consumers:I",
-    "queue.bind": "- queue exchange key", "queue.purge": "- queue", "queue.delete": "- queue",
-    "exchange.declare": "- exchange type", "basic.consume": "- queue consumer", "basic.get": "- queue",
-    "basic.publish": "- exchange key", "basic.deliver": "consumer number:Q again:? exchange key",
-    "basic.get-ok": "number:Q again:? exchange key messages:I", "basic.return": "code:H why exchange key",
-    "basic.ack": "number:Q several:?", "basic.nack": "number:Q several:?", "basic.reject": "number:Q",
-    "connection.close": "code:H why", "channel.close": "code:H why",
-}  # fmt: skip
+    "queue.declare": "- queue",
+    "queue.declare-ok": "queue messages:I consumers:I",
+    "queue.bind": "- queue exchange key",
+    "queue.purge": "- queue",
+    "queue.delete": "- queue",
+    "exchange.declare": "- exchange type",
+    "basic.consume": "- queue consumer",
+    "basic.get": "- queue",
+    "basic.publish": "- exchange key",
+    "basic.deliver": "consumer number:Q again:? exchange key",
+    "basic.get-ok": "number:Q again:? exchange key messages:I",
+    "basic.return": "code:H why exchange key",
+    "basic.ack": "number:Q several:?",
+    "basic.nack": "number:Q several:?",
+    "basic.reject": "number:Q",
+    "connection.close": "code:H why",
+    "channel.close": "code:H why",
+}
 """The leading arguments of each method: strings, numbers with a struct format, and `-` for two
 unused bytes.
 """

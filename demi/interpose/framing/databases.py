@@ -37,10 +37,20 @@ _LABELS = {
     ord("_"): "nil", ord(","): "double", ord("#"): "boolean", ord("("): "integer", ord("*"): "array",
     ord("~"): "set", ord("%"): "map", ord("|"): "attribute", ord(">"): "push",
 }  # fmt: skip
-_PUSHED = frozenset({
-    "message", "pmessage", "smessage", "subscribe", "psubscribe", "ssubscribe",
-    "unsubscribe", "punsubscribe", "sunsubscribe", "invalidate",
-})  # fmt: skip
+_PUSHED = frozenset(
+    {
+        "message",
+        "pmessage",
+        "smessage",
+        "subscribe",
+        "psubscribe",
+        "ssubscribe",
+        "unsubscribe",
+        "punsubscribe",
+        "sunsubscribe",
+        "invalidate",
+    }
+)
 _MARK = 40  # bytes that end a snapshot of unknown size
 
 

@@ -31,11 +31,23 @@ UPGRADES = 101
 HEAD_MAX = 1 << 20  # bytes of a head; more is something else
 _KNOWN_MAX, _KNOWN_SIZE = 4096, 2048  # heads or messages, and bytes of each, that are read once
 Headers = Mapping[bytes, bytes]
-_DULL = frozenset({
-    b"host", b"user-agent", b"accept", b"accept-encoding", b"content-length", b"content-type", b"date",
-    b"server", b"connection", b"keep-alive", b"transfer-encoding", b"sec-websocket-key",
-    b"sec-websocket-accept",
-})  # fmt: skip
+_DULL = frozenset(
+    {
+        b"host",
+        b"user-agent",
+        b"accept",
+        b"accept-encoding",
+        b"content-length",
+        b"content-type",
+        b"date",
+        b"server",
+        b"connection",
+        b"keep-alive",
+        b"transfer-encoding",
+        b"sec-websocket-key",
+        b"sec-websocket-accept",
+    }
+)
 
 
 class Exchange:

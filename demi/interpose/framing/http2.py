@@ -227,9 +227,17 @@ PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEAD = 9  # bytes before the content of a frame
 DATA, HEADERS, RESET, SETTINGS, PING, GOAWAY, CONTINUATION = 0, 1, 3, 4, 6, 7, 9
 _NAMES = (
-    "data", "headers", "priority", "reset", "settings", "push", "ping", "goaway", "window_update",
+    "data",
+    "headers",
+    "priority",
+    "reset",
+    "settings",
+    "push",
+    "ping",
+    "goaway",
+    "window_update",
     "continuation",
-)  # fmt: skip
+)
 _INTERNAL_ERROR, _TABLE_MAX = 2, 1 << 32
 _END_STREAM, _ACK, _END_HEADERS, _PADDED, _PRIORITY = 0x1, 0x1, 0x4, 0x8, 0x20
 

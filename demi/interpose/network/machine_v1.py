@@ -101,10 +101,13 @@ class SilentPorts(NodePorts):
 
     def machine(self, host: Any) -> MachinePorts:
         made = SilentMachine(
-            (host.address,), self.leaves, changed=self.kernel.notify_waiters,
-            now=partial(self.kernel.now, host), make=partial(SilentSocket, host=host, wires=self),
+            (host.address,),
+            self.leaves,
+            changed=self.kernel.notify_waiters,
+            now=partial(self.kernel.now, host),
+            make=partial(SilentSocket, host=host, wires=self),
             first_port=FIRST_PORT,
-        )  # fmt: skip
+        )
         made.window = ENDLESS
         return made
 

@@ -189,10 +189,15 @@ class NodePorts(Ports):
     """Searches a client's and a server's memory. Without it, TLS is not recognized."""
 
     def __init__(
-        self, kernel: Any, net: LaneNet, rules: Rules, *,
+        self,
+        kernel: Any,
+        net: LaneNet,
+        rules: Rules,
+        *,
         decoder: Callable[[int], MakeDecoder | None] = lambda port: None,
-        report: Callable[[str], None] = lambda why: None, one_machine: bool = False,
-    ) -> None:  # fmt: skip
+        report: Callable[[str], None] = lambda why: None,
+        one_machine: bool = False,
+    ) -> None:
         super().__init__(net, self._up, decoder, rules)
         self.kernel, self.one_machine = kernel, one_machine
         self._report = report
@@ -219,10 +224,13 @@ class NodePorts(Ports):
     def machine(self, host: Any) -> MachinePorts:
         """Create the addresses and ports of a starting node."""
         return MachinePorts(
-            (host.address,), self.leaves, changed=self.kernel.notify_waiters,
-            now=partial(self.kernel.now, host), make=partial(NodeSocket, host=host, wires=self),
+            (host.address,),
+            self.leaves,
+            changed=self.kernel.notify_waiters,
+            now=partial(self.kernel.now, host),
+            make=partial(NodeSocket, host=host, wires=self),
             first_port=FIRST_PORT,
-        )  # fmt: skip
+        )
 
     def stream(self, host: Any) -> NodeSocket:
         """Create a TCP socket on a host."""

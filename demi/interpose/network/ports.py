@@ -85,9 +85,12 @@ class Ports:
     cut_off = EHOSTUNREACH  # what `connect` says where a link is cut
 
     def __init__(
-        self, net: LaneNet, host: Callable[[int], Any], framing: Callable[[int], MakeDecoder | None],
+        self,
+        net: LaneNet,
+        host: Callable[[int], Any],
+        framing: Callable[[int], MakeDecoder | None],
         rules: Rules,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.net, self.rules = net, rules
         self._host, self._framing = host, framing
         self._known = FIRST if rules.few_protocols else KNOWN

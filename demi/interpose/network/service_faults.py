@@ -167,9 +167,10 @@ class ServiceFaults(ExternalEvents):
         link = " > ".join(external.nodes)
         if not external.optional:
             raise TargetError(
-                f"{word} cannot be applied to {label}, because it is an HTTP/2 call", where=link,
+                f"{word} cannot be applied to {label}, because it is an HTTP/2 call",
+                where=link,
                 remedy="use refuse, fail_after, delay, slow_body or reset_midway",
-            )  # fmt: skip
+            )
         self._world.notices.add(
             f"{word} is not injected on {link}, because a single HTTP/2 (gRPC) message cannot "
             "be changed or repeated"

@@ -77,8 +77,18 @@ class StreamSocket(TcpSocket):
     """
 
     __slots__ = (
-        "asked", "framing", "host", "inn", "joined", "needed_by", "net", "opens", "out", "outgoing", "wires",
-    )  # fmt: skip
+        "asked",
+        "framing",
+        "host",
+        "inn",
+        "joined",
+        "needed_by",
+        "net",
+        "opens",
+        "out",
+        "outgoing",
+        "wires",
+    )
 
     out: Lane
     inn: Lane

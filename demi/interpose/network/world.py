@@ -96,13 +96,20 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         aged = self._policy.word == "bounded" and not self.rules.endless
         free = self._policy.word == "free"
         self.links = LaneNet(
-            self.events, self.calls.notes, self.kernel.clocks.__getitem__ if free else None,
-            pairs=self.rules.pairs, now=self._seconds if aged else None,
-        )  # fmt: skip
+            self.events,
+            self.calls.notes,
+            self.kernel.clocks.__getitem__ if free else None,
+            pairs=self.rules.pairs,
+            now=self._seconds if aged else None,
+        )
         self.net = self.kernel.network = (SilentPorts if self.rules.silent else NodePorts)(
-            self.kernel, self.links, self.rules, decoder=self._decoder, report=self._report,
+            self.kernel,
+            self.links,
+            self.rules,
+            decoder=self._decoder,
+            report=self._report,
             one_machine=self._one_machine,
-        )  # fmt: skip
+        )
         self.net.whole = self.seed % 2 == 1
 
     def boot(self, node: int) -> None:
@@ -240,10 +247,15 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
         ]
         whole = [
             [self._text(node) for node in range(len(self.names))],
-            flight, self._waiting(), sorted(self.cut), sorted(self.held), self._outside.waiting(),
-            *([sorted(self.paused)] if self.paused else []), *self.links.ages(),
+            flight,
+            self._waiting(),
+            sorted(self.cut),
+            sorted(self.held),
+            self._outside.waiting(),
+            *([sorted(self.paused)] if self.paused else []),
+            *self.links.ages(),
             *self.net.waiting(),
-        ]  # fmt: skip
+        ]
         text = repr(whole).encode("utf-8", "surrogatepass")
         return hashlib.blake2b(text, digest_size=16).digest()
 

@@ -54,8 +54,14 @@ _CODE = bytes.fromhex(
 )  # behind it: what each clock shows at virtual time 0, in nanoseconds
 LOOKS = {"clock_gettime": 228, "gettimeofday": 96, "time": 201}
 """The vDSO functions that read the time, with the numbers of their system calls."""
-_ENTRIES = {"clock_gettime": 0, "gettimeofday": 29, "time": 67, "getcpu": 88, "clock_getres": 105,
-            "getrandom": 124}  # fmt: skip
+_ENTRIES = {
+    "clock_gettime": 0,
+    "gettimeofday": 29,
+    "time": 67,
+    "getcpu": 88,
+    "clock_getres": 105,
+    "getrandom": 124,
+}
 _CALL = 168
 _JUMP = 8  # bytes of each function that lead to its code
 _TRAPPED = b"\x0f\x05\xc3"  # a system call, and back

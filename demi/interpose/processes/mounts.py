@@ -66,9 +66,11 @@ def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
         mode = stat.S_IMODE(os.stat(folder).st_mode)
         options = f"lowerdir={folder},upperdir={upper},workdir={work}"
         made += [
-            (_MKDIR, text(upper), mode), (_CHMOD, text(upper), mode), (_MKDIR, text(work), 0o700),
+            (_MKDIR, text(upper), mode),
+            (_CHMOD, text(upper), mode),
+            (_MKDIR, text(work), 0o700),
             (_MOUNT, text("none"), text(folder), text("overlay"), 0, text(options)),
-        ]  # fmt: skip
+        ]
     above = os.path.dirname(seen)
     if above.startswith(tuple(f"{folder}/" for folder in LAYERED)):
         made.append((_CHMOD, text(above), 0o711))  # in the layer: servers of other users pass

@@ -163,8 +163,14 @@ class SyscallBuffer:
             self.given, self._words[_FILE] = left, file if file in process.low else 0
             drained = self._tell_of(node, process, source) if source else 0
             _KNOWN.pack_into(
-                self._page, 8, left, quiet_epoll(process), drained, process.number, process.childless
-            )  # fmt: skip
+                self._page,
+                8,
+                left,
+                quiet_epoll(process),
+                drained,
+                process.number,
+                process.childless,
+            )
 
     def _tell_of(self, node: ProcessNode, process: Process, fd: int) -> int:
         """Put into the page what a descriptor has to read and which descriptors may be written.

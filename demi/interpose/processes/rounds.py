@@ -139,19 +139,48 @@ class Loop:
             if process.sites:
                 own_answers.could_answer(node, thread)
             _THREAD.pack_into(
-                table, place, thread.machine.base, process.memory, thread.number, process.number,
-                own_answers.quiet_epoll(process), bool(process.sites), _IDLES[thread.idles],
-                deadline, thread.nap, 0, 0, 0, 0, 0, 0, 0,
-            )  # fmt: skip
+                table,
+                place,
+                thread.machine.base,
+                process.memory,
+                thread.number,
+                process.number,
+                own_answers.quiet_epoll(process),
+                bool(process.sites),
+                _IDLES[thread.idles],
+                deadline,
+                thread.nap,
+                0,
+                0,
+                0,
+                0,
+                0,
+                0,
+                0,
+            )
             place += _THREAD.size
         alarm = _NEVER
         for one in node.alarms:
             if one.at is not None and one.at < alarm:
                 alarm = one.at
         _NODE.pack_into(
-            table, 0, self._page, alarm, node.offset(0), node.offset(1), until, len(threads),
-            naps, 0, 0, 0, 0, 0, 0, 0,
-        )  # fmt: skip
+            table,
+            0,
+            self._page,
+            alarm,
+            node.offset(0),
+            node.offset(1),
+            until,
+            len(threads),
+            naps,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+        )
         if len(threads) == 1:
             self._answers.may_write(threads[0].process)
         ended = self._run(self._at)
@@ -203,18 +232,27 @@ class Loop:
 def _is_quiet(node: ProcessNode) -> bool:
     """Return whether a node is waiting only for time to pass, and is not being observed."""
     return not (
-        node.queue or node.stops or node.spinning or node.locking or node.watches
-        or node.debugger is not None or node.has_callers()
-    )  # fmt: skip
+        node.queue
+        or node.stops
+        or node.spinning
+        or node.locking
+        or node.watches
+        or node.debugger is not None
+        or node.has_callers()
+    )
 
 
 def _is_known(thread: Thread) -> bool:
     """Return whether a thread waits in a way that the machine-code loop can handle."""
     process = thread.process
     return thread.name in _NAMES and not (
-        thread.result is not None or thread.signaled or thread.mask_at or thread.machine.at_calls
-        or process.loops or process.startup is not None
-    )  # fmt: skip
+        thread.result is not None
+        or thread.signaled
+        or thread.mask_at
+        or thread.machine.at_calls
+        or process.loops
+        or process.startup is not None
+    )
 
 
 def _is_over(thread: Thread) -> None:

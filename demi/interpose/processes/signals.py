@@ -34,9 +34,15 @@ INTERRUPTED = 1 << 41
 """The result of a call that a signal has interrupted."""
 BY_KERNEL = 0, 128, 0  # a sender: number, code, user
 _HARMLESS = {
-    signal.SIGCHLD, signal.SIGURG, signal.SIGWINCH, signal.SIGCONT,
-    signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
-}  # fmt: skip
+    signal.SIGCHLD,
+    signal.SIGURG,
+    signal.SIGWINCH,
+    signal.SIGCONT,
+    signal.SIGSTOP,
+    signal.SIGTSTP,
+    signal.SIGTTIN,
+    signal.SIGTTOU,
+}
 """The signals that never terminate a program; stop signals have no effect here."""
 _MADE_AGAIN = """
     read readv write writev recvfrom recvmsg recvmmsg sendto sendmsg sendmmsg accept accept4 connect wait4

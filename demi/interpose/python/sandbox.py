@@ -270,17 +270,51 @@ def _connector(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
     return connect
 
 
-_SOCKETS = {"socket.__new__", "socket.connect", "socket.bind", "socket.sendto", "socket.getaddrinfo",
-            "socket.gethostbyname", "socket.gethostbyaddr", "socket.getnameinfo",
-            "socket.sendmsg"}  # fmt: skip
-_PROCESSES = {"subprocess.Popen", "os.system", "os.fork", "os.forkpty", "os.exec", "os.posix_spawn",
-              "os.kill", "os.killpg", "pty.spawn"}  # fmt: skip
-_CHANGES = {"os.remove", "os.rename", "os.mkdir", "os.rmdir", "os.truncate", "os.link",
-            "os.symlink"}  # fmt: skip
-_AUDITED = frozenset({
-    "open", "sqlite3.connect", "time.sleep", "mmap.__new__", "os.chdir", "ctypes.dlopen", "ctypes.dlsym",
-    *_SOCKETS, *_PROCESSES, *_CHANGES,
-})  # fmt: skip
+_SOCKETS = {
+    "socket.__new__",
+    "socket.connect",
+    "socket.bind",
+    "socket.sendto",
+    "socket.getaddrinfo",
+    "socket.gethostbyname",
+    "socket.gethostbyaddr",
+    "socket.getnameinfo",
+    "socket.sendmsg",
+}
+_PROCESSES = {
+    "subprocess.Popen",
+    "os.system",
+    "os.fork",
+    "os.forkpty",
+    "os.exec",
+    "os.posix_spawn",
+    "os.kill",
+    "os.killpg",
+    "pty.spawn",
+}
+_CHANGES = {
+    "os.remove",
+    "os.rename",
+    "os.mkdir",
+    "os.rmdir",
+    "os.truncate",
+    "os.link",
+    "os.symlink",
+}
+_AUDITED = frozenset(
+    {
+        "open",
+        "sqlite3.connect",
+        "time.sleep",
+        "mmap.__new__",
+        "os.chdir",
+        "ctypes.dlopen",
+        "ctypes.dlsym",
+        *_SOCKETS,
+        *_PROCESSES,
+        *_CHANGES,
+    }
+)
 
 
 collecting: list[None] = []

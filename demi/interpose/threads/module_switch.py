@@ -47,8 +47,10 @@ They cannot be loaded twice, so all nodes share one copy.
 Modules = dict[str, types.ModuleType]
 _exhaust = deque[Any](maxlen=0).extend
 _REAL: tuple[Callable[..., Any], ...] = (
-    builtins.__import__, importlib.import_module, builtins.__build_class__,
-)  # fmt: skip
+    builtins.__import__,
+    importlib.import_module,
+    builtins.__build_class__,
+)
 
 
 def _import(*args: Any, **kwargs: Any) -> Any:
@@ -99,9 +101,14 @@ class ModuleSwitch:
     """
 
     def __init__(
-        self, kernel: Kernel, host: ThreadHost, guard: EscapeGuard, modules: Modules, path: Sequence[str],
+        self,
+        kernel: Kernel,
+        host: ThreadHost,
+        guard: EscapeGuard,
+        modules: Modules,
+        path: Sequence[str],
         roots: Sequence[str],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.kernel, self.host, self.guard = kernel, host, guard
         self.modules, self._path, self.roots = modules, path, roots
         self.always = True

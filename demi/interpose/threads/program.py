@@ -128,10 +128,16 @@ class Image:
             host.switches, host.free_threaded = program.switches, program.free_threaded
             install_finder()
         self.modules: Modules = {
-            "_thread": thread_module(), "_socket": socket_module(), "select": select_module(),
-            "time": time_module(), "os": os_module(program.environ), "signal": signal_module(),
-            "atexit": atexit_module(), "fcntl": fcntl_module(), **refusals(),
-        }  # fmt: skip
+            "_thread": thread_module(),
+            "_socket": socket_module(),
+            "select": select_module(),
+            "time": time_module(),
+            "os": os_module(program.environ),
+            "signal": signal_module(),
+            "atexit": atexit_module(),
+            "fcntl": fcntl_module(),
+            **refusals(),
+        }
         self._stand_ins = stand_ins(self.modules)
         self.place = ModuleSwitch(kernel, host, self.guard, self.modules, program.path, self.roots)
         self.output = self.place.output
@@ -294,8 +300,11 @@ def _check(program: Program) -> None:
 def early(func: Callable[..., Any]) -> None:
     """Raise EscapeError if a function's module has already imported real threads, sockets or clocks."""
     name = getattr(func, "__module__", "") or ""
-    real = [sys.modules[n] for n in ("threading", "socket", "select", "selectors", "time", "random", "queue")
-            if n in sys.modules]  # fmt: skip
+    real = [
+        sys.modules[n]
+        for n in ("threading", "socket", "select", "selectors", "time", "random", "queue")
+        if n in sys.modules
+    ]
     things = [
         *real,
         *(value for module in real for value in vars(module).values() if callable(value)),

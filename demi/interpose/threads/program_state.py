@@ -36,11 +36,34 @@ from demi.interpose.python.sandbox import collecting
 from demi.interpose.threads.host import CURRENT
 from demi.interpose.threads.stdlib.threading import Lock, RLock
 
-_SKIP = (types.FunctionType, types.BuiltinFunctionType, types.MethodType, types.CodeType, property,
-         staticmethod, classmethod, str, bytes, int, float, bool, type(None), complex,
-         Enum, EnumMeta)  # fmt: skip
-_CODE = (types.FunctionType, types.BuiltinFunctionType, property, staticmethod, classmethod,
-         types.WrapperDescriptorType, types.MemberDescriptorType, types.GetSetDescriptorType)  # fmt: skip
+_SKIP = (
+    types.FunctionType,
+    types.BuiltinFunctionType,
+    types.MethodType,
+    types.CodeType,
+    property,
+    staticmethod,
+    classmethod,
+    str,
+    bytes,
+    int,
+    float,
+    bool,
+    type(None),
+    complex,
+    Enum,
+    EnumMeta,
+)
+_CODE = (
+    types.FunctionType,
+    types.BuiltinFunctionType,
+    property,
+    staticmethod,
+    classmethod,
+    types.WrapperDescriptorType,
+    types.MemberDescriptorType,
+    types.GetSetDescriptorType,
+)
 _version: Any = attrgetter("value")
 _DICTS = (dict, OrderedDict, defaultdict)
 _HIDDEN = {

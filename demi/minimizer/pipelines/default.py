@@ -155,9 +155,13 @@ def proof(problem: Problem, run: ShorterRun) -> ShorterRun:
 
 
 DELETE = (
-    "prefixes", "clock-values", "externals", "loose-topology", "causal-tails",
+    "prefixes",
+    "clock-values",
+    "externals",
+    "loose-topology",
+    "causal-tails",
     "internals",
-)  # fmt: skip
+)
 
 
 DEFAULT = Pipeline(

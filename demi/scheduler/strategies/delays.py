@@ -25,7 +25,7 @@ _FIRST_EXTERNAL: Event = (FIRST_EXTERNAL, -1, -1, -1)
 
 
 class _TimerRacer(Inserter):
-    """Knows the armed timers, and draws delays that reach just past one of them."""
+    """A base for strategies that track the armed timers and draw delays that end just after one fires."""
 
     def __init__(
         self, inner: Strategy, max_seconds: float, draws: Draws, numbers: InputNumbers
@@ -44,7 +44,7 @@ class _TimerRacer(Inserter):
         return super().choose(enabled, last)
 
     def _draw_delay(self, event: Event, nodes: Sequence[int]) -> float:
-        """Return seconds after which a timer of one of the nodes has expired, or 0 if none can."""
+        """Return a delay in seconds after which a timer of one of the nodes has expired, or 0 if none can."""
         world, draws = self._world, self._draws
         now = node_time_of(world, event[1])
         timers = [timer for timer in sorted(self._timers) if timer[1] in nodes and timer != event]
@@ -57,9 +57,9 @@ class _TimerRacer(Inserter):
 
 
 class Delayer(_TimerRacer):
-    """Holds back one message or ready thread while everything else goes on.
+    """A strategy that delays one message or ready thread while all other events proceed.
 
-    Args:
+    Attributes:
         anchor: Selects the event; None selects a thread that has been preempted.
         max_seconds: The longest delay. With 0, the event waits only until no other message is left.
         overrides_policy: Insert the input that lets `ordered` timers overtake the event.
@@ -87,6 +87,7 @@ class Delayer(_TimerRacer):
         return super().choose(enabled, last)
 
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Return the enabled events without the delayed one, for as long as its delay lasts."""
         held, world = self._held, self._world
         if held is None:
             return enabled
@@ -103,6 +104,7 @@ class Delayer(_TimerRacer):
         return enabled
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """If the chosen event is the one to delay, hold it back and return another."""
         world = self._world
         if not (
             self._anchor.is_reached(world, event) if self._anchor else event in self._preempted
@@ -121,7 +123,9 @@ class Delayer(_TimerRacer):
 
 
 class LoopStaller(_TimerRacer):
-    """Lets a process lose time before one turn of its event loop, so that a timer fires in it."""
+    """A strategy that stalls a process before one iteration of its event loop, so that a timer
+    fires there.
+    """
 
     def __init__(
         self,
@@ -136,6 +140,7 @@ class LoopStaller(_TimerRacer):
         self._anchor, self._turn = anchor, turn
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """At the anchor, insert the input that stalls the event loop before the chosen event."""
         if not self._anchor.is_reached(self._world, event):
             return event
         seconds = self._draw_delay(event, event[1:2])

@@ -31,15 +31,19 @@ ROUND_SECONDS = (1.0, 60.0, 3600.0)
 
 
 class _HasDurations(Protocol):
+    """A world that knows the durations that its nodes use, such as timeouts."""
+
     def durations(self) -> Sequence[float]: ...
 
 
 class _HasWorkers(Protocol):
+    """A world that knows how many server workers could accept the connection of an event."""
+
     def workers(self, event: Event) -> int: ...
 
 
 class LoopInterrupter(Inserter):
-    """Lets a second event arrive between two turns of the event loop of one node."""
+    """A strategy that delivers a second event to a node between two iterations of its event loop."""
 
     def __init__(
         self, inner: Strategy, budget: int, draws: Draws, numbers: InputNumbers, node: str = ""
@@ -53,6 +57,9 @@ class LoopInterrupter(Inserter):
         return super().begin(world, seed, boot)
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """At the selected node, interrupt the chosen event with a competing one, or wait for one to
+        arrive.
+        """
         if event[1] != self._slow or event[0] not in RUNS_CODE:
             return event
         draws = self._draws
@@ -109,10 +116,14 @@ class InputHolder(Inserter):
         return super().choose(enabled, last)
 
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Hide the external events while an input is being held back and other events are enabled."""
         internal = [event for event in enabled if event[0] < FIRST_EXTERNAL]
         return internal if self._budget and internal else enabled
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """With some probability, interrupt the chosen step so that the held input arrives in the
+        middle of it.
+        """
         held, draws = self._held, self._draws
         if event[0] >= FIRST_EXTERNAL or held is None or held[1] != event[1]:
             return event
@@ -125,9 +136,10 @@ class InputHolder(Inserter):
 
 
 class Pauser(Inserter):
-    """Pauses nodes that have clocks of their own, for a little longer than a duration they know."""
+    """A strategy that pauses a node with its own clock for slightly longer than one of its timeouts."""
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """With some probability, insert a pause of the receiving node before the chosen event."""
         if event[0] not in (Kind.DELIVER, Kind.INJECT) or self._draws.unit() >= PAUSE_PROBABILITY:
             return event
         durations = *cast(_HasDurations, self._world).durations(), *ROUND_SECONDS
@@ -136,9 +148,10 @@ class Pauser(Inserter):
 
 
 class WorkerSpreader(Inserter):
-    """Gives connections to another worker of a server than the one whose turn it is."""
+    """A strategy that hands a connection to a random worker of a server instead of the next one in turn."""
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """If several workers could accept this connection, insert an input that selects one at random."""
         workers = cast(_HasWorkers, self._world).workers(event)
         skipped = self._draws.below(workers) if workers > 1 else 0
         return self._insert(INTERRUPT, {WORKERS: skipped}, event) if skipped else event

@@ -23,7 +23,7 @@ ROTATIONS = {"mixed": ROTATION, "alternating": ("swarm", OWN)}
 
 
 class Mixed:
-    """Runs the strategy whose turn it is for the seed."""
+    """The default strategy, which delegates each run to one of several strategies depending on the seed."""
 
     name = "mixed"
     offers = False

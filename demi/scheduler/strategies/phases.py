@@ -66,7 +66,10 @@ class _PhaseWeights(dict[_Class, float]):
 
 
 class Phases:
-    """The strategy. `weights` are the target's own, by which all others are multiplied."""
+    """A strategy that alternates storms of timers, inputs and faults with calm phases of message delivery.
+
+    `weights` are the target's own, and multiply those of each phase.
+    """
 
     name = "phases"
     offers = False
@@ -98,6 +101,7 @@ class Phases:
         return enabled[min(index, len(enabled) - 1)]
 
     def _begin_phase(self) -> None:
+        """Switch between storm and calm, and draw the new phase's length and weights."""
         draws, unit = self._draws, self._draws.unit
         self._in_storm = not self._in_storm
         if self._in_storm:

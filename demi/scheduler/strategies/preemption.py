@@ -26,15 +26,19 @@ MAX_MISSES = 12
 
 
 class _CountsStatements(Protocol):
+    """A world that can estimate how many preemption points the step of an event passes."""
+
     def turns(self, event: Event, draw: Callable[[int], int]) -> int: ...
 
 
 class _HasRequests(Protocol):
+    """A world that can tell whether an event overlaps with a request that is in progress."""
+
     def overlaps(self, event: Event) -> bool: ...
 
 
 class Preempter(Inserter):
-    """Holds back preempted threads until nothing else can happen."""
+    """A base for strategies that preempt threads and resume them only when nothing else can happen."""
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         self._preempted: list[Event] = []
@@ -49,6 +53,7 @@ class Preempter(Inserter):
         return super().choose(enabled, last)
 
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Return the enabled events without the preempted threads, unless nothing else can run."""
         waiting = [event for event in self._preempted if event in enabled]
         if not waiting or self._draws.unit() < EARLY_RESUME_PROBABILITY:
             return enabled
@@ -62,7 +67,7 @@ class Preempter(Inserter):
 
 @dataclass(slots=True)
 class Aim:
-    """A breakpoint that a run will set."""
+    """A preemption that a run will attempt: where, from which moment, and on which visit of that location."""
 
     place: PlaceStats
     anchor: Anchor | None = None
@@ -73,7 +78,7 @@ class Aim:
 
 
 class PlacePreempter(Preempter):
-    """Sets breakpoints at chosen places."""
+    """A strategy that preempts threads at chosen code locations."""
 
     def __init__(
         self, inner: Strategy, aims: Sequence[Aim], draws: Draws, numbers: InputNumbers
@@ -89,6 +94,7 @@ class PlacePreempter(Preempter):
         return super().choose(enabled, last)
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """Before the chosen event, insert the inputs that set the breakpoints that are due at its node."""
         if event[0] not in RUNS_CODE:
             return event
         due = [
@@ -112,7 +118,10 @@ class PlacePreempter(Preempter):
 
 
 class CountingPreempter(Preempter):
-    """Preempts some steps after a drawn count. A step that ends before that count costs no budget."""
+    """A strategy that preempts some steps after a random number of preemption points.
+
+    A step that ends before that number uses none of the budget.
+    """
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         self._probability = 0.5 ** (1 + self._draws.below(6))
@@ -127,6 +136,7 @@ class CountingPreempter(Preempter):
         return super().choose(enabled, last)
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
+        """With some probability, insert an input that preempts the chosen step."""
         if not self._is_candidate(event) or self._draws.unit() >= self._probability:
             return event
         first = self._insert(INTERRUPT, {TURNS: self._draw_count(event)}, event)
@@ -134,9 +144,11 @@ class CountingPreempter(Preempter):
         return first
 
     def _is_candidate(self, event: Event) -> bool:
+        """Return whether the step of an event may be preempted."""
         return event[0] in RUNS_CODE
 
     def _draw_count(self, event: Event) -> int:
+        """Draw the number of preemption points after which the step is preempted."""
         draws = self._draws
         return 1 + draws.below(cast(_CountsStatements, self._world).turns(event, draws.below))
 

@@ -1,28 +1,22 @@
 """Published strategies: a random walk, PCT, POS, FIFO and SrcDstFIFO.
 
-*Random walk*: uniform over everything enabled (DEMi's FullyRandom, NSDI'16 section 4.1), the baseline.
+*Random walk* picks uniformly among the enabled events (DEMi's FullyRandom, NSDI 2016, section 4.1).
 
-*PCT* over channels: random priorities with d - 1 change points (Burckhardt et al., ASPLOS'10).  A process of
-the paper is here a channel, a timer, or an input.  Each gets a random priority when first seen; the highest
-enabled one runs; at d - 1 random steps the running one drops to the bottom.  A bug of depth d is hit with
-probability at least 1 / (n * k^(d-1)), n processes, k steps.  In a run of thousands of steps two nodes would
-talk and the others starve.  So there all priorities are drawn anew after some steps, each order of magnitude
-as likely as another: the run is a row of short ones, which begin in states that a short run does not reach.
-In half of these long runs a process is a type of message at a node, in the place of a channel.
+*PCT* (Burckhardt et al., ASPLOS 2010) gives each channel, timer and input a random priority and runs
+the highest enabled one. At d - 1 random steps, the running one drops to the bottom. With n of them and
+k steps, it hits a bug of depth d with probability at least 1 / (n * k^(d-1)). In a long run, two nodes
+would talk while the others starve, so all priorities are redrawn at an interval of log-uniform length.
+Half of the long runs give priorities to the message types at each node instead of to channels.
 
-*POS*: partial-order sampling (Yuan, Yang, Gu, CAV'18).  Every pending event has a random priority; the
-highest enabled one runs, and the events that race with it (same node) draw again.  So every order of
-*dependent* events is likely, where a walk spends its draws on orders that commute.  In long runs all draw
-anew after some steps, as for PCT: what has a low priority would wait while others draw and draw.
+*POS*, partial-order sampling (Yuan, Yang and Gu, CAV 2018), gives each pending event a random priority
+and runs the highest. The other events at that node then get new priorities, so that the randomness is
+spent on the order of dependent events. Long runs redraw all priorities, as for PCT.
 
-*FIFO*: the event that has been enabled longest goes first: the base schedule of delay-bounded search, and
-the order that a reader expects.
+*FIFO* runs the event that has been enabled longest.
 
-*SrcDstFIFO* (DEMi, NSDI 2016; its published Raft runs): with probability (timers + externals) / (all
-pending) pick uniformly among timers and externals; otherwise a random non-empty (sender, receiver) channel
-delivers its head, so that a busy link does not drown the others.
-
-Not here: swarm search (`swarm.py`), few deviations from a base schedule (`deviate.py`).
+*SrcDstFIFO* (used for DEMi's published Raft runs) picks a timer or external event in proportion to
+their share of all pending events. Otherwise it delivers the oldest message of a random channel, so that
+a busy link does not crowd out the others.
 """
 
 from __future__ import annotations
@@ -111,6 +105,7 @@ class Pct:
         return True
 
     def _draw_anew(self) -> None:
+        """Forget all priorities, and draw new priority change points."""
         self._priority: dict[Process, float] = {}
         self._step = 0
         self._changes = {self._draws.below(self._span): -float(i) for i in range(1, self._depth)}
@@ -134,6 +129,9 @@ class Pct:
         return best
 
     def _priority_of(self, event: Event) -> float:
+        """Return the priority of the channel, timer or input to which an event belongs, drawing it
+        on first use.
+        """
         process = self._process.get(event)
         if process is None:
             process = self._process[event] = self._process_of(event)
@@ -143,6 +141,9 @@ class Pct:
         return found
 
     def _process_of(self, event: Event) -> Process:
+        """Return the key of what PCT treats as the event's process: its channel, message type,
+        timer or input.
+        """
         kind, node, peer, _ = event
         if kind == Kind.DELIVER and not self._links:
             return self._world.label(event), node
@@ -232,6 +233,7 @@ class FifoOrder:
         return self._taken
 
     def _next(self, enabled: Sequence[Event]) -> Event:
+        """Remove and return the oldest enabled event of the queue."""
         queue, known = self._queue, self._known
         for _ in range(len(queue)):
             event = queue.popleft()

@@ -55,7 +55,10 @@ class _Drawn(dict[Event, float]):
 
 
 class Swarm(SrcDstFifo):
-    """The strategy. With `channels`, messages are drawn by channel, as `SrcDstFifo` draws them."""
+    """A strategy that gives each class of events a random weight per run, making some classes rare.
+
+    With `channels`, messages are drawn by channel, as `SrcDstFifo` draws them.
+    """
 
     name = "swarm"
 

@@ -60,6 +60,7 @@ class PrefixFirst(Wrapper):
         return event
 
     def _is_in_prefix(self, event: Event) -> bool:
+        """Return whether an event is one of the first `count` external events."""
         return event[0] >= FIRST_EXTERNAL and event[2] < self._count
 
 

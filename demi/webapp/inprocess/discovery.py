@@ -86,6 +86,7 @@ class AppInfo:
         clear_django_model_caches()
 
     def _restore_files(self) -> None:
+        """Recreate the folders and files that the application wrote during its first import."""
         for folder in self.folders:
             os.makedirs(folder, exist_ok=True)
         for path, content in self.files.items():
@@ -142,6 +143,7 @@ def inspect_app(place: str, may_import_once: bool = False) -> AppInfo | None:
     failed: list[BaseException] = []
 
     async def main(host: Host) -> None:
+        """Import the application on a simulated host, create its tables, and record what was found."""
         try:
             refuse_unprotected_clients()
             _disable_own_server(name)
@@ -231,12 +233,13 @@ def run_until_quiescent(
 
 
 def _count_modules(roots: tuple[str, ...]) -> int:
+    """Count the loaded modules that belong to the application's own packages."""
     own = set(roots) - set(SHARED)
     return sum(name.partition(".")[0] in own for name in sys.modules.copy())
 
 
 def _can_be_imported_once(info: AppInfo) -> bool:
-    """Is it a large application with SQLite files, none of which it keeps open except through a pool?"""
+    """Return whether the application is large and keeps its SQLite files open only through a pool."""
     engines = objects_of("sqlalchemy.engine", "Engine")
     has_many_modules = _count_modules(info.roots) > SMALL_MODULES_MAX
     if not (info.databases and (has_many_modules or (info.is_large and engines))):
@@ -260,6 +263,7 @@ def _compile_templates(outer: Any) -> None:
 
 
 def _is_open(connection: Any) -> bool:
+    """Return whether an SQLite connection is still open."""
     try:
         return bool(connection.total_changes >= 0)
     except sqlite3.ProgrammingError:
@@ -267,7 +271,7 @@ def _is_open(connection: Any) -> bool:
 
 
 def _is_large(roots: tuple[str, ...], document: Mapping[str, Any]) -> bool:
-    """The size decides, and not a measured time, so that one seed always gives the same runs."""
+    """Return whether an application counts as large; size decides, not time, so that runs repeat."""
     return _count_modules(roots) > SMALL_MODULES_MAX or len(document["paths"]) > SMALL_PATHS_MAX
 
 
@@ -328,16 +332,17 @@ def _disable_own_server(name: str) -> None:
 
 
 class _NotOnHosts:
-    """A function that does nothing where a host runs."""
+    """Wraps a function so that it does nothing when called on a simulated host."""
 
     def __init__(self, real: Any) -> None:
         self._real = real
 
     @property
     def call(self) -> Any:
-        """As a plain function, which is a method where a class has it."""
+        """The wrapper as a plain function, so that it binds like a method when set on a class."""
 
         def call(*args: Any, **options: Any) -> Any:
+            """Call the real function outside hosts; on a host, only close any coroutine arguments."""
             if HOST.get() is None:
                 return self._real(*args, **options)
             for one in args:

@@ -61,6 +61,7 @@ def make_tables(app: Any, roots: Collection[str]) -> None:
 
 
 def _migrate_django() -> None:
+    """Run Django's migrations, if all configured databases are SQLite."""
     databases = importlib.import_module("django.db").connections
     vendors = {databases[alias].vendor for alias in databases}
     # Only SQLite files are copies; a migration may also touch its other databases.
@@ -84,7 +85,7 @@ def _create_flask_tables(outer: Any) -> bool:
 
 
 def _migrates_itself(roots: Collection[str]) -> bool:
-    """Does the application import Alembic's commands? They would fail on tables that exist already."""
+    """Return whether the application imports Alembic's commands, which would fail on existing tables."""
     command = sys.modules.get("alembic.command")
     own = (module for name, module in sys.modules.copy().items() if name.partition(".")[0] in roots)
     wanted = () if command is None else (id(command), id(command.upgrade))
@@ -105,6 +106,7 @@ def _database_urls(outer: Any) -> list[Any]:
 
 
 def _create_sqlalchemy_tables(app: Any) -> None:
+    """Create the missing tables of all SQLAlchemy metadata in each SQLite file that an engine uses."""
     schemas = [
         metadata
         for metadata in objects_of("sqlalchemy", "MetaData")

@@ -50,13 +50,18 @@ from demi.webapp.outside.rules import load_rules
 LIFE_SECONDS = 60.0
 
 Prepare = Callable[..., None]
-"""prepare(module): of the application, after its import and before it serves.  Takes settings by name."""
+"""A function that receives the application's module after its import and before it serves, plus
+settings by name.
+"""
 
 
 def build_services(
-    look: AppInfo, name: str, options: TargetOptions, prepare: InputCall | None = None,
+    look: AppInfo,
+    name: str,
+    options: TargetOptions,
+    prepare: InputCall | None = None,
     when: Callable[[], float] = lambda: 0.0,
-) -> TargetBuilder:  # fmt: skip
+) -> TargetBuilder:
     """Return the builder of the application and its clients.
 
     `when` gives the seconds by which a run begins later.
@@ -65,6 +70,7 @@ def build_services(
     stub_rules = load_rules(Path.cwd())
 
     def begin(host: Host) -> None:
+        """Set a host's clock, and make the application's database files appear on its disk."""
         host.skew = when()
         if host.name == API:
             if warning := describe_missing_protection():
@@ -74,6 +80,7 @@ def build_services(
                 appear(path)
 
     async def api(host: Host, **config: Any) -> None:
+        """Load the application on the `api` host, serve it, and run the set-up hooks."""
         if config[RULES] >= GRADED_RULES:
             begin_graded_run(host, stub_rules)
         if prepare is not None:
@@ -89,24 +96,36 @@ def build_services(
         host.state = look.module(host) if name else look.place
 
     async def client(host: Host) -> None:
+        """Start a client host, which only exposes itself to the observer."""
         host.state = host
 
     named = [Parameter(one, Parameter.KEYWORD_ONLY) for one in ("host", *settings)]
     vars(api)["__signature__"] = Signature(named)
     own: TargetOptions = {
-        "steps": STEPS_MAX, "strategy": "random", **options, "settings": settings,
+        "steps": STEPS_MAX,
+        "strategy": "random",
+        **options,
+        "settings": settings,
         "since": {**SINCE, **options.get("since", {})},
         "weights": {**LATE, **options.get("weights", {})},
-    }  # fmt: skip
+    }
     slow_start: dict[str, Any] = {"step_seconds": IMPORT_SECONDS} if look.is_large else {}
     return services(
-        name or look.place.partition(":")[0], {API: api, **dict.fromkeys(CLIENTS, client)},
-        isolate=look.roots, prepare=begin, threads=True, databases=look.databases, clients=CLIENTS,
-        life=LIFE_SECONDS, **own, **slow_start,
-    )  # fmt: skip
+        name or look.place.partition(":")[0],
+        {API: api, **dict.fromkeys(CLIENTS, client)},
+        isolate=look.roots,
+        prepare=begin,
+        threads=True,
+        databases=look.databases,
+        clients=CLIENTS,
+        life=LIFE_SECONDS,
+        **own,
+        **slow_start,
+    )
 
 
 def _run_hook(hook: str, app: Any, host: Host) -> None:
+    """Run one `--setup` hook, an SQL file or Python code; raise TargetError if it fails."""
     try:
         if is_sql_hook(hook):
             run_sqlite_hook(

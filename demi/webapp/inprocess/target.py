@@ -88,7 +88,7 @@ class ApplicationBuilder(TargetBuilder):
 
     def __init__(
         self, look: AppInfo, name: str, options: TargetOptions, prepare: Prepare | None = None
-    ) -> None:  # fmt: skip
+    ) -> None:
         settings = [*SETTINGS, *options.get("settings", {})]
         call = bind(prepare, settings, "the function that prepares", 1) if prepare else None
         self._serve = partial(build_services, look, name, options, call)

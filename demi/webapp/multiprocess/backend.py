@@ -60,7 +60,7 @@ RATE_LIMIT_SECONDS = 3700.0
 
 
 class NoAnswerError(TargetError):
-    """Nobody answers, or a program has ended."""
+    """A request got no response, or one of the deployment's programs ended."""
 
 
 class Heard(NamedTuple):
@@ -119,12 +119,14 @@ class ProcessBackend:
             self.keep()
 
     def start(self, seed: int = 0) -> None:
-        """Start all servers, and wait until the application listens.  Raises TargetError if it never does."""
+        """Start all servers and wait until the application listens; raise TargetError if it never does."""
         self.session = self.subject.session(seed)
         try:
             boot = self.session.start()
         except TargetError as error:
-            remedy = "start it by hand in its folder; variables that it needs can stand in .env"
+            remedy = (
+                "try starting it by hand in its folder; you can put the variables it needs in .env"
+            )
             raise TargetError(error.what, where=error.where, remedy=remedy) from None
         if self._observer is not None:
             self._observer.began(boot)
@@ -157,6 +159,7 @@ class ProcessBackend:
         self.steps_at_start, self._is_fresh = self.steps, True
 
     def _run_setup_files(self) -> None:
+        """Run the SQL files of `--setup` on the database; raise TargetError if one fails."""
         for file, command in self.deployment.setup.items():
             output = self.run_command(SETUP_NODE, command)
             errors = ["it does not end"] if output is None else [*filter(is_error_line, output)]
@@ -194,10 +197,12 @@ class ProcessBackend:
     # ---- events
 
     def _choose_as(self, strategy: Strategy, boot: Step | None = None) -> None:
+        """Use `strategy` to choose all following events."""
         strategy.begin(self.world, 0, boot or Step(BOOT))
         self._strategy, self._last = strategy, None
 
     def _step(self) -> None:
+        """Execute the next event; raise NoAnswerError if there is none or a program fails."""
         event = self._strategy.choose(self.world.enabled(), self._last)
         if event is None:
             raise NoAnswerError("nothing can happen any more")
@@ -222,6 +227,7 @@ class ProcessBackend:
             self._listener = self._heard = None
 
     def _note_traffic(self, heard: Heard, event: Event) -> None:
+        """Record a message between two of the deployment's servers."""
         receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
         if {receiver, sender} <= self.deployment.servers.keys():
             to_server = receiver in self.deployment.databases
@@ -232,7 +238,9 @@ class ProcessBackend:
         return payload if isinstance(payload, dict) else {"data": payload}
 
     def _until(self, true: Callable[[], bool], most: int = MAX_EVENTS_PER_RESPONSE) -> None:
-        """Let things happen until something is true, or an invariant of a recorded run is broken."""
+        """Execute events until `true()` holds or an invariant is violated; raise NoAnswerError
+        after `most`.
+        """
         for _ in range(most):
             if true() or self.session.violation is not None:
                 return
@@ -240,11 +248,11 @@ class ProcessBackend:
         raise NoAnswerError(f"nothing came in {most} events")
 
     def _settle(self) -> None:
-        """Until no message is under way."""
+        """Execute events until no message is in flight."""
         self._until(lambda: not any(one[0] == Kind.DELIVER for one in self.world.enabled()))
 
     def _offer(self, *given: tuple[str, str, Mapping[str, Any]]) -> None:
-        """Inputs, offered at once: node, label, arguments."""
+        """Offer several inputs at once, each given as (node, label, args)."""
         made = []
         for node, label, args in given:
             self._numbers[f"{label} {node}"] += 1
@@ -257,11 +265,12 @@ class ProcessBackend:
         return self._lines(self.deployment.service)
 
     def _lines(self, node: str) -> list[str]:
+        """Return the growing list of lines that a node has printed."""
         lines: list[str] = self.world.speech[self.world.index[node]].lines
         return lines
 
     def _ports(self) -> list[int]:
-        """Where the application listens."""
+        """Return the ports on which the application listens."""
         host = self.world.kernel.hosts[self.world.index[self.deployment.service]]
         return [*host.machine.listening]
 
@@ -273,6 +282,7 @@ class ProcessBackend:
         self._saved = {name: self._show(name) for name in self.rows}
 
     def _save(self, place: str) -> dict[str, StoredRows]:
+        """Save the contents of every store under the name `place`, and return the saved copies."""
         saved = {
             name: database_kind(node.kind).rows(partial(self.look, looks_into(name)), place)
             for name, node in self.deployment.databases.items()
@@ -309,6 +319,7 @@ class ProcessBackend:
         return output[:-1]
 
     def _show(self, store: str) -> dict[str, Any]:
+        """Return the current rows of a store, by table."""
         return shown(self.rows[store], partial(self.look, looks_into(store)))
 
     def _read_and_restore(self) -> list[HttpResult]:
@@ -390,6 +401,7 @@ class ProcessBackend:
         deadline = self.world.now + JOB_SECONDS
 
         def is_time() -> bool:
+            """Return whether to crash now: enough writes were seen, or the request is over."""
             pending.note_progress(self.steps + 1)
             is_over = pending.is_answered and (
                 self.world.now >= deadline or not self.world.enabled()
@@ -426,6 +438,7 @@ class ProcessBackend:
         )
 
     def _serial(self, scenario: Scenario, order: Order, variant: int) -> ServiceRun:
+        """Send a scenario's requests one at a time in `order`, and return the responses and final state."""
         shift = max(variant, PLAIN) * CLOCK_SHIFT_SECONDS
         self._shift_clocks(shift)
         try:
@@ -456,6 +469,9 @@ class ProcessBackend:
         return JobSwitch(switch, is_statement, lambda: world.now < deadline, service)
 
     def _at_once(self, scenario: Scenario, strategy: Strategy) -> ServiceRun:
+        """Send a scenario's concurrent requests under a strategy, and return the responses and
+        final state.
+        """
         session, setup = self._set_up(scenario)
         if self.deployment.workers and isinstance(strategy, Switch):
             strategy = self._including_jobs(strategy)
@@ -505,6 +521,7 @@ class ProcessBackend:
         return (*reads, *self._read_and_restore())
 
     def _shift_clocks(self, seconds: float) -> None:
+        """Move the clocks of all servers by `seconds`."""
         self._skew += seconds
         for name in self.deployment.servers if seconds else ():
             self._offer((name, "skew", {"seconds": seconds}))
@@ -534,6 +551,8 @@ class ProcessBackend:
         return pending
 
     def _await_responses(self, pending: Sequence[_PendingRequest]) -> None:
+        """Execute events until every pending request has its response."""
+
         def all_answered() -> bool:
             for request in pending:
                 request.note_progress(self.steps + 1)
@@ -555,11 +574,13 @@ class _PendingRequest:
         return self._moments[1] > 0
 
     def note_progress(self, now: int) -> None:
+        """Record `now` as the time at which the request was sent or answered, if that has just happened."""
         for index, moment in enumerate(self._moments):
             if not moment and len(self._journal.events) > self._start + index:
                 self._moments[index] = now
 
     def result(self, session: HttpSession, setup_position: int | None, rules: int) -> HttpResult:
+        """Return the request's response, with the times at which it was sent and answered."""
         exchange = self._journal.events[self._start : self._start + 1 + self.is_answered]
         return client_result(
             session,
@@ -572,5 +593,6 @@ class _PendingRequest:
 
 
 def _differing_tables(first: Mapping[str, Any], second: Mapping[str, Any]) -> list[str]:
+    """Return the sorted names of the tables whose rows differ between two states."""
     names = sorted(first.keys() | second.keys())
     return [name for name in names if first.get(name, []) != second.get(name, [])]

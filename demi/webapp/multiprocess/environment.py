@@ -30,12 +30,32 @@ EXAMPLES = (
     ".env.development",
 )
 """The example files that are used when a project has no `.env`."""
-_PROGRAMS = frozenset((
-    ".py", ".js", ".ts", ".mjs", ".cjs", ".go", ".rb", ".java", ".kt", ".rs", ".php",
-))  # fmt: skip
+_PROGRAMS = frozenset(
+    (
+        ".py",
+        ".js",
+        ".ts",
+        ".mjs",
+        ".cjs",
+        ".go",
+        ".rb",
+        ".java",
+        ".kt",
+        ".rs",
+        ".php",
+    )
+)
 _SOURCES = _PROGRAMS | {
-    ".json", ".toml", ".ini", ".cfg", ".conf", ".properties", ".txt", ".yaml", ".yml",
-}  # fmt: skip
+    ".json",
+    ".toml",
+    ".ini",
+    ".cfg",
+    ".conf",
+    ".properties",
+    ".txt",
+    ".yaml",
+    ".yml",
+}
 _ELSEWHERE = re.compile(
     r"^(\.|node_modules$|venv$|env$|tests?$|docs?$|dist$|build$|target$|__pycache__$)"
 )
@@ -180,8 +200,11 @@ def _by_driver(text: str) -> list[str]:
 
 
 _LIBPQ = {
-    "PGHOST": "localhost", "PGUSER": "postgres", "PGPASSWORD": "postgres", "PGDATABASE": "app",
-}  # fmt: skip
+    "PGHOST": "localhost",
+    "PGUSER": "postgres",
+    "PGPASSWORD": "postgres",
+    "PGDATABASE": "app",
+}
 
 
 def _usual(kind: str, text: str) -> tuple[str, dict[str, str]]:

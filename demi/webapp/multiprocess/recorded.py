@@ -134,6 +134,7 @@ class RecordedSerialCheck:
         def result(
             client: int, index: int, request: ServiceRequest, position: int | None = None
         ) -> HttpResult:
+            """Return the result of a client's request number `index`, from its history."""
             pair = slice(2 * index, 2 * index + 2)
             exchange, times = histories[client][pair], moments[client][pair]
             return client_result(

@@ -23,9 +23,16 @@ ID_PLACEHOLDER = "{id}"
 _IDEMPOTENCY_HEADER = re.compile(r"idempoten(cy|ce)[-_]?(key|token)|paypal-request-id")
 _TOKEN_ENDPOINT = re.compile(r"oauth.*/(access_)?token$|^(/connect)?/token$")
 _ID_FIELDS = (
-    "id", "reference", "transaction_id", "charge_id", "payment_id", "message_id", "receipt", "token",
+    "id",
+    "reference",
+    "transaction_id",
+    "charge_id",
+    "payment_id",
+    "message_id",
+    "receipt",
+    "token",
     "access_token",
-)  # fmt: skip
+)
 
 
 class Response(NamedTuple):

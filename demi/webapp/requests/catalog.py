@@ -99,6 +99,7 @@ class Catalog:
         return self.has_tables and len(self.known) > SMALL_OPERATIONS_MAX
 
     def _leave_out_special(self, operations: Sequence[ApiOperation]) -> None:
+        """Exclude the operations that log in or out, or serve documentation or monitoring."""
         written = {operation.resource for operation in operations if operation.method != "GET"}
         for operation in operations:
             if operation in self.authentication.logins:
@@ -125,7 +126,7 @@ class Catalog:
         return self.api_style
 
     def is_page(self, operation: ApiOperation) -> bool:
-        """Is it probably meant for browsers?"""
+        """Return whether an operation is probably a page for browsers."""
         is_api = "json" in operation.media_type or "api" in operation.path.split("/")
         return self.has_pages and not operation.documented and not is_api
 
@@ -137,7 +138,7 @@ class Catalog:
         return None if is_public or operation in self.authentication.registrations else self.login
 
     def has_form(self, operation: ApiOperation) -> bool:
-        """May a GET of the same path return an HTML form for this operation?"""
+        """Return whether a GET of the same path may return an HTML form for this operation."""
         is_form = not operation.documented or "form" in operation.media_type
         return is_form and path_shape(operation.path) in self._readers_by_shape
 
@@ -236,6 +237,7 @@ class Catalog:
 
 
 def _matching(operations: Sequence[ApiOperation], pattern: str) -> list[ApiOperation]:
+    """Return the operations whose name matches the `--skip` pattern; raise UsageError if it is invalid."""
     try:
         return [
             operation for operation in operations if pattern and re.search(pattern, operation.name)

@@ -119,6 +119,7 @@ class Draft:
     def _credentials_request(
         self, operation: ApiOperation, method: LoginMethod, number: int
     ) -> dict[str, Any]:
+        """Build the request that registers user `number` or logs them in."""
         authentication, document = self.catalog.authentication, self.catalog.document
         user, is_login = authentication.user(number), operation is method.login
         schema = _require_credentials(document, operation.schema)
@@ -173,6 +174,7 @@ class Draft:
             self._add_page({**request, "operation": page.name, "path": path})
 
     def _add_page(self, like: ServiceRequest) -> None:
+        """Add a GET of a request's path to the setup, unless that page was just fetched."""
         kept = {
             key: like[key] for key in ("operation", "path", "host", "user", "follow") if key in like
         }
@@ -192,6 +194,7 @@ class Draft:
         """Return the position in the setup of a producer's n-th request, adding requests as needed."""
 
         def positions() -> list[int]:
+            """Return the positions in the setup of the producer's requests."""
             return [
                 index
                 for index, entry in enumerate(self.setup)
@@ -296,6 +299,7 @@ class _RequestBuilder:
         )
 
     def build(self, credentials: Mapping[str, Mapping[str, str]]) -> dict[str, Any]:
+        """Return the request with its path, query, headers, cookies and body, using `credentials`."""
         operation = self._operation
         path, query = self._path(), list[str]()
         headers, cookies = dict[str, str](), dict(credentials["cookie"])
@@ -343,11 +347,15 @@ class _RequestBuilder:
         )
 
     def _draw_parameter(self, parameter: Schema, name: str) -> Any:
+        """Generate a value for a parameter from its schema and examples."""
         document = self._catalog.document
         media = resolve(document, next(iter(parameter.get("content", {}).values()), parameter))
         return self._values.draw(media.get("schema", {}), name, example_of(document, media))
 
     def _parameter(self, parameter: Schema, name: str) -> Any:
+        """Return a parameter's value: from an OpenAPI link, or generated with references to earlier
+        responses.
+        """
         linked = self._linked(parameter["name"])
         if linked is not None:
             return linked
@@ -355,11 +363,15 @@ class _RequestBuilder:
         return json.dumps(value) if "content" in parameter else value
 
     def _path(self) -> str:
+        """Return the operation's path with its parameters filled in."""
         declared = {
             entry["name"]: entry for entry in self._operation.parameters if entry["in"] == "path"
         }
 
         def fill(match: re.Match[str]) -> str:
+            """Return the text for one path parameter: a reference to an earlier response, or a
+            generated value.
+            """
             name = match[1]
             parameter = declared.get(name, {"schema": {"type": "integer"}})
             drawn = replace_identifiers(
@@ -379,6 +391,7 @@ class _RequestBuilder:
         return PARAMETER.sub(fill, self._operation.path)
 
     def _body(self) -> dict[str, Any]:
+        """Generate the request's body, and return its `body`, `form` and `files` keys."""
         operation, style, document = self._operation, self._style, self._catalog.document
         media_type = style.media_type or operation.media_type
         changed = {name: schema for name, schema in style.fields.items() if schema is not None}
@@ -420,6 +433,7 @@ class _RequestBuilder:
                 yield name, f"$.{name}={value}"
 
     def _producer(self, name: str) -> ApiOperation | None:
+        """Return the operation that creates what a field or parameter names, or None."""
         if self._style.producer is None or self._depth >= CHAIN_MAX:
             return None
         found = self._catalog.producers.find(name, self._operation.path, self._draft.turn)
@@ -429,12 +443,14 @@ class _RequestBuilder:
         return others[self._style.producer % len(others)]
 
     def _is_identifier(self, name: str, json_type: object) -> bool:
+        """Return whether a field holds the id of something that another operation can create."""
         return (
             self._catalog.producers.may_be_identifier(name, json_type)
             and self._producer(name) is not None
         )
 
     def _reference(self, identifier: Identifier) -> str:
+        """Add the request that creates an identifier to the setup, and return a reference to its response."""
         producer = self._producer(identifier.name)
         assert producer is not None  # only fields that have one are identifiers
         is_second = (SECOND_PARTY.search(identifier.name) is not None) != self._swapped
@@ -471,6 +487,7 @@ def _require_credentials(document: Schema, schema: Any, depth: int = 2) -> Any:
 
 
 def _count_differences(first: ServiceRequest, second: ServiceRequest) -> int:
+    """Count the paths, forms and body fields in which two requests differ."""
     count = sum(first.get(key) != second.get(key) for key in ("path", "submit"))
     match first.get("body"), second.get("body"):
         case dict() as left, dict() as right:
@@ -485,4 +502,5 @@ def _subjects(request: ServiceRequest) -> set[str]:
 
 
 def _path_values(request: ServiceRequest) -> dict[str, str]:
+    """Return the values of a request's path parameters, by name."""
     return path_values(request["operation"].partition(" ")[2], request["path"])

@@ -13,7 +13,7 @@ from demi.webapp.scenes.world import SceneWorld
 
 
 def step_to_debug(trace: Trace, node: str) -> int:
-    """Return the last step, of one request or of either, that is more telling than a COMMIT."""
+    """Return the last step that is not a COMMIT, of one request or of either."""
     steps = [
         step
         for step, entry in enumerate(trace.entries, 1)

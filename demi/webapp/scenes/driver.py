@@ -11,7 +11,10 @@ from demi.webapp.scenes.search import PairSearch
 
 
 class SceneDriver(DefaultDriver):
-    """A fix usually changes the statements, so the recorded schedule says little about today's code."""
+    """The driver for races found by `pytest --demi-races`, which rechecks them by searching again.
+
+    A fix usually changes the statements, so the recorded schedule says little about the current code.
+    """
 
     recheck_replaces_replay = True
 

@@ -88,6 +88,7 @@ class Execution:
         self._advance(self.workers[index])
 
     def _release(self, worker: RacingRequest) -> None:
+        """Let a request's pending statement run, and update its locks and the record of accesses."""
         access = worker.pending
         assert access is not None
         statement, link = access.statement, access.link
@@ -127,6 +128,7 @@ class Execution:
                 return
 
     def _is_event(self, access: Access) -> bool:
+        """Return whether a statement touches a focus table, and so is scheduled as an event of its own."""
         statement = access.statement
         tables = access.held_locks if statement.ends_transaction else statement.tables
         if self._focus is None or ANY_TABLE in tables:

@@ -163,7 +163,7 @@ class SceneOffer(Struct, tag=True):
 
 
 class SceneReport(Struct, tag=True):
-    """What came of one scene, or the sum of many."""
+    """The counts, races and skipped requests of one scene, or the sum of many."""
 
     requests: int = 0
     database_requests: int = 0
@@ -352,6 +352,7 @@ class Channel:
             return None
 
     def _read(self, size: int) -> bytearray:
+        """Read exactly `size` bytes. Raises EOFError if the other side closes first."""
         data = bytearray()
         while len(data) < size:
             chunk = self._socket.recv(size - len(data))

@@ -125,5 +125,6 @@ class Pair:
             self._sequential |= {key: run for key, run in other._sequential.items() if key[1]}
 
     def _check(self, view: View) -> Detail | None:
+        """Once both requests have ended, return how the run differs from every sequential order, or None."""
         assert isinstance(view, SceneWorld)
         return self.checker.check(view.execution.record()) if view.quiescent() else None

@@ -79,6 +79,7 @@ def _translate(donor: Donor, rows: Mapping[str, Tables]) -> Request:
                 replacements[word] = str(UUID(value)) if is_bare_uuid else value
 
     def translate(text: str) -> str:
+        """Replace the donor's keys and tokens in a text by those that are valid in this scene."""
         return _WORD.sub(lambda found: replacements.get(found[0], found[0]), text)
 
     request = donor.observed.request
@@ -98,6 +99,7 @@ def _credential_headers(request: Request) -> list[tuple[str, str]]:
 
 
 def _credentials(request: Request) -> object:
+    """Return what identifies the user of a request: its forced user or its credential headers."""
     return request.forced_user or _credential_headers(request)
 
 

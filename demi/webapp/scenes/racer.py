@@ -74,6 +74,7 @@ class Racer:
             self._race_scene()
 
     def _race_scene(self) -> None:
+        """Check that the request works on the copy, and race it against itself and against other requests."""
         scene, report, self._runs_left = self._scene, self._report, self._options.runs
         own = self._pair(
             Partner(Donor(scene.observed)), PairConfig(manage_py=self._options.manage_py)
@@ -91,6 +92,7 @@ class Racer:
             self._donors.append(make_donor(scene))
 
     def _pair(self, partner: Partner, config: PairConfig, like: Pair | None = None) -> Pair:
+        """Return the pair of the scene's request and a partner, with the start state of `like` if given."""
         start = (
             like.start
             if like
@@ -99,6 +101,7 @@ class Racer:
         return Pair(self._scene, start, partner, config, self._accepted)
 
     def _skip(self, reason: str) -> None:
+        """Record in the report that the scene was raced only in part, and why."""
         self._report.skips.add(
             Skip(reason, self._scene.observed.request.operation, is_partial=True)
         )
@@ -276,6 +279,7 @@ def _outline(record: RunRecord) -> tuple[list[int], list[str]]:
 
 
 def _succeeds(record: RunRecord, request: int) -> bool:
+    """Return whether a request got a success status and wrote something."""
     return 0 < record.responses[request].status < FIRST_REFUSAL_STATUS and bool(
         record.writes_of(request)
     )
@@ -285,6 +289,7 @@ def _lazy_inserts(twice: RunRecord) -> list[tuple[str, str]]:
     """Return the inserts of a request that its successful repetition does not make."""
 
     def inserts(accesses: list[Access]) -> list[tuple[str, str]]:
+        """Return the table and the source line of each INSERT."""
         return [
             (access.statement.table, "".join(access.call.frames[:1]))
             for access in accesses

@@ -48,7 +48,10 @@ def statement_texts(accesses: Iterable[Access]) -> list[str]:
 
 
 class RacingRequest:
-    """A request in its worker. At rest it has a `pending` statement or a `response`."""
+    """The scheduler's handle on a request that runs in a worker.
+
+    Whenever it is not running, it has a `pending` statement or a `response`.
+    """
 
     def __init__(
         self, scene: Scene, index: int, start: StartWorker, terminal: tuple[int, ...] = ()
@@ -129,6 +132,9 @@ class RacingRequest:
         return True
 
     def _relay_bytes(self, end: socket.socket, link: ProxyLink) -> None:
+        """Relay the available bytes from one end of a proxied connection, or close it at the end of
+        the stream.
+        """
         with suppress(ConnectionError):
             if data := end.recv(1 << 16):
                 (link.from_server if end is link.server else link.from_client)(data)
@@ -137,6 +143,7 @@ class RacingRequest:
         link.close()
 
     def _read_message(self) -> None:
+        """Read one message from the worker, and update the state of the request."""
         match self._channel.receive():
             case DatabaseCall() as call:
                 self._call = call

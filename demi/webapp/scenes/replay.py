@@ -116,7 +116,10 @@ class PausedTest:
 
 
 def _test_command(config: PairConfig, selection: Sequence[str]) -> list[str]:
-    """A trace is data, so it may only name tests of the project in this folder, and no options."""
+    """Return the command line that runs the recorded test.
+
+    A trace is data, so it may name only tests of the project in this folder, and no options.
+    """
     files = (
         [config.manage_py] if config.manage_py else [test.partition("::")[0] for test in selection]
     )

@@ -117,6 +117,7 @@ class Scene:
             copy.restore(snapshots[name])
 
     def _start_state(self, snapshots: Mapping[str, Snapshot]) -> StartState:
+        """Restore the snapshots, and return them together with the rows of all tables."""
         self.restore(snapshots)
         return StartState(
             snapshots, {name: copy.read(copy.tables) for name, copy in self.databases.items()}

@@ -64,7 +64,9 @@ def find_preemptions(world: SceneWorld, events: Sequence[Event]) -> list[Preempt
 
 
 def _effect(access: Access) -> Statement:
-    """Return the statement, where a COMMIT writes all that its transaction has locked."""
+    """Return an access's statement, treating a COMMIT as a write to every table that its
+    transaction locked.
+    """
     statement = access.statement
     return (
         Statement("COMMIT", "", locks=access.held_locks)
@@ -74,6 +76,7 @@ def _effect(access: Access) -> Statement:
 
 
 def _conflict(own: Statement, other: Statement) -> bool:
+    """Return whether the order of two statements matters. Two plain INSERTs are taken to commute."""
     are_blind_inserts = own.verb == other.verb == "INSERT" and not own.reads | other.reads
     return own.conflicts_with(other) and not are_blind_inserts
 

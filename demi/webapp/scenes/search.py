@@ -59,6 +59,7 @@ class PairSearch:
         return [schedule for group in zip_longest(*by_request) for schedule in group if schedule]
 
     def _subject(self, tables: Collection[str], pair: Pair | None = None) -> Subject:
+        """Return the pair's target, configured so that statements on these tables are the events."""
         pair = pair or self._pair
         return Subject(pair.target, replace(pair.config, tables=sorted(tables)).as_settings())
 

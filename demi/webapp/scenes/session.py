@@ -19,6 +19,8 @@ from demi.webapp.scenes.service import SchedulerProcess
 
 
 def _install_hooks(recorder: Recorder) -> None:
+    """Install the hooks on `sqlite3`, and those on clients and ORMs for when they are imported."""
+
     def hook_redis(module: object) -> None:
         from demi.webapp.scenes.capture.redis_hooks import hook_connections
 
@@ -36,7 +38,10 @@ def _install_hooks(recorder: Recorder) -> None:
 
 
 class RaceSession:
-    """Installs the hooks at once. Under `demi replay`, that command takes the place of the scheduler."""
+    """One test session with `--demi-races`. Creating it installs the hooks.
+
+    Under `demi replay`, that command takes the place of the scheduler process.
+    """
 
     def __init__(self, options: RaceOptions) -> None:
         self._options = options
@@ -54,7 +59,7 @@ class RaceSession:
         _install_hooks(self.recorder)
 
     def start_scheduler(self) -> None:
-        """Call this before the first test, whose mocks could get in the way."""
+        """Start the scheduler process. Call this before the first test, whose mocks could interfere."""
         if self.recorder.scheduler is None:
             self._scheduler = SchedulerProcess(self._options)
             self.recorder.scheduler = self._scheduler.channel
@@ -65,6 +70,7 @@ class RaceSession:
         recorder = self.recorder
 
         def call_test_method(case: Any, method: Any) -> None:
+            """Run a unittest method, and then race the scenes of its requests if it passed."""
             __tracebackhide__ = True
             has_passed = False
             try:

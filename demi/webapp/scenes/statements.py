@@ -73,7 +73,7 @@ class Statement:
         return self.verb in TRANSACTION_ENDS
 
     def conflicts_with(self, other: Statement) -> bool:
-        """Can the order of the two statements matter?"""
+        """Return whether the order of the two statements can matter."""
         if ANY_TABLE in self.locks | other.locks:
             return bool(self.tables and other.tables)
         return bool(self.locks & other.tables or other.locks & self.tables)
@@ -109,6 +109,7 @@ def parse_sql(sql: str) -> Statement:
 
 
 def _read_tables(text: str) -> list[str]:
+    """Return the names of the tables in the FROM and JOIN clauses of a statement."""
     names = []
     for found in _READ.finditer(re.sub(r"FROM \(+SELECT", "SELECT", text, flags=re.IGNORECASE)):
         names.append(found[1] or found[2])
@@ -119,6 +120,7 @@ def _read_tables(text: str) -> list[str]:
 
 
 def _shorten(text: str) -> str:
+    """Shorten SQL for display: drop quotes, long column lists and the middle of a long statement."""
     text = re.sub(r'["`]', "", text)
     text = _SELECT_LIST.sub(r"\1 …\2", re.sub(r"\?(?:::\w+)?(?:, ?\?(?:::\w+)?)+", "?, …", text))
     if len(text) <= MAX_TEXT_LENGTH:

@@ -61,6 +61,7 @@ class PairChecker:
         self._tables: dict[str, list[str]] = {}
 
     def _make_checker(self, last_variant: int) -> GradedChecker:
+        """Return a checker that repeats sequential runs with random variants up to `last_variant`."""
         return GradedChecker(
             lambda _, order, variant: self._run_sequentially(order, min(variant, last_variant)),
             accepts=self._accepted.accepts,
@@ -86,6 +87,9 @@ class PairChecker:
         return ""
 
     def _run_sequentially(self, order: tuple[int, ...], variant: int) -> ServiceRun:
+        """Run the requests one after the other in this order, or mirror the other order's run if
+        they are equal.
+        """
         if not order:
             return self._service_run(RunRecord({}, [], {}))
         if self._requests[0] == self._requests[1] and order[0] == 1:
@@ -170,7 +174,10 @@ class PairChecker:
         return replace(detail, key=key, rows=tuple(rows))
 
     def _describe_lock_error(self, anomaly: Anomaly) -> Detail:
-        """SQLite's lock error has one cause under all operations, so one entry can accept it."""
+        """Return the finding for SQLite's "database is locked" error.
+
+        It has the same cause under all operations, so one entry can accept it.
+        """
         differences = (replace(anomaly.differences[0], part=DATABASE_LOCKED),)
         is_accepted = self._accepted.accepts(differences[0], anomaly.operations)
         general = replace(
@@ -181,7 +188,7 @@ class PairChecker:
 
 
 def _demote_history(anomaly: Anomaly) -> Anomaly:
-    """Make a note of an anomaly in which only an audit trail differs: it rightly records both requests."""
+    """Downgrade an anomaly to a note if only an audit table differs, which rightly records both requests."""
     parts = {difference.part for difference in anomaly.differences if difference.grade > Grade.NOTE}
     if any(part.endswith("_version") for part in parts):
         parts.discard(f"{TABLE}transaction")  # SQLAlchemy-Continuum numbers its versions there.
@@ -193,6 +200,7 @@ def _demote_history(anomaly: Anomaly) -> Anomaly:
 
 
 def _source(frames: Sequence[str]) -> str:
+    """Return the `file:line` of the innermost frame, or ""."""
     return frames[0].rpartition(" ")[0] if frames else ""
 
 
@@ -255,6 +263,7 @@ def _stale_write(racing: Sequence[Access], record: RunRecord) -> Access | None:
     """
 
     def is_stale(write: Access) -> bool:
+        """Return whether a write follows a read of its table by the same request and a write by the other."""
         table, earlier = write.statement.table, record.accesses[: record.accesses.index(write)]
         own = [access.statement for access in earlier if access.request == write.request]
         other = [access.statement for access in earlier if access.request != write.request]
@@ -270,6 +279,7 @@ def _stale_write(racing: Sequence[Access], record: RunRecord) -> Access | None:
 
 
 def _table_accesses(record: RunRecord, request: int) -> list[Access]:
+    """Return the statements of one request that name a table."""
     return [access for access in record.accesses_of(request) if access.statement.table]
 
 

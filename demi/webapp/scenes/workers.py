@@ -83,6 +83,10 @@ class Workers:
             self.may_reuse = before
 
     def _ask_fork(self, message: Message, descriptors: Sequence[int] = ()) -> Message:
+        """Send a message to the scene's fork and return its answer.
+
+        Raises SceneError if the fork has failed.
+        """
         with suppress(ConnectionError):
             self._fork.send(message, descriptors)
         answer = self._fork.receive()

@@ -199,6 +199,7 @@ class SceneWorld(View):
 
 
 def _summarize(accesses: Sequence[Access]) -> str:
+    """Return a short summary of statements, counted by their label."""
     counts = Counter(access.statement.label for access in accesses)
     parts = [
         label if count == 1 else f"{count} × {label}" for label, count in sorted(counts.items())

@@ -79,7 +79,7 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
         (
             f"exec {sys.executable} -Sc 'import socket; socket.socket(40)'",
             "family VSOCK",
-            "switch off",
+            "turn off the feature",
         ),
         ("exec mongod --dbpath .", "mongod is not installed", "conda-forge mongodb"),
     ],

@@ -96,6 +96,7 @@ class _Position:
         """How long it takes to get here from a cold start."""
 
     def successor(self, key: Hashable) -> _Position | None:
+        """Return the position that follows this one after the operation with this key, if it is known."""
         reference = self.successors.get(key)
         return reference() if reference is not None else None
 
@@ -288,10 +289,12 @@ class BranchingWorld:
         return result
 
     def _perform(self, operation: _Operation) -> Any:
+        """Call an operation on the real world, and return its result."""
         self.cold_starts += operation.method == "reset"
         return getattr(self._world, operation.method)(*operation.arguments)
 
     def _stop_recording(self) -> None:
+        """Stop tracking the current run in the tree of positions."""
         self._previous_run, self._position = self._position or self._previous_run, None
 
     # ---- checkpoints
@@ -314,6 +317,7 @@ class BranchingWorld:
             self._take_checkpoint(here, is_required=False)
 
     def _take_checkpoint(self, here: _Position, *, is_required: bool) -> None:
+        """Checkpoint the cluster at this position and continue from it, or note why that is impossible."""
         began = time.perf_counter()
         try:
             checkpoint = ClusterCheckpoint(self._world)
@@ -340,6 +344,9 @@ class BranchingWorld:
         self._checkpoint_seconds = time.perf_counter() - began
 
     def _add_checkpoint(self, position: _Position, checkpoint: ClusterCheckpoint) -> None:
+        """Store a checkpoint, and evict the least recently used ones beyond the limits on number
+        and memory.
+        """
         position.checkpoint = checkpoint
         for earlier in position.path():
             earlier.checkpoints_ahead += 1
@@ -398,6 +405,7 @@ class BranchingWorld:
         self._position = target
 
     def _restore_checkpoint(self, position: _Position) -> bool:
+        """Restore the checkpoint at a position. Return False if there is none or restoring it fails."""
         if position.checkpoint is None:
             return False
         try:
@@ -421,6 +429,7 @@ class BranchingWorld:
         return self._recall((method, *arguments), lambda: getattr(self._world, method)(*arguments))
 
     def _recall(self, key: Hashable, compute: Callable[[], _Answer]) -> _Answer:
+        """Return the cached answer for `key` at the current position, or compute it on the real world."""
         position = self._position
         if position is None:
             return compute()
@@ -431,7 +440,7 @@ class BranchingWorld:
         return answer
 
     def _remember_answers(self, position: _Position) -> None:
-        """Ask what most observers ask, since a question that nobody has asked yet costs a catch-up."""
+        """Cache the answers to the most common queries, since an uncached query forces a catch-up."""
         step, parent = self._world.current, position.parent
         if parent is not None and position.operation.method.startswith("locate"):
             position.answers = parent.answers  # Looking changes nothing.
@@ -558,6 +567,9 @@ class BranchingWorld:
         return self._recall("observed", self._observe_real_world)
 
     def _observe_real_world(self) -> _Observation:
+        """Return a copy of the nodes' observed states, sharing those that have not changed since
+        the last step.
+        """
         view, position = self._world.observe(), self._position
         states = view.states
         if position is not None:
@@ -625,6 +637,7 @@ def _copy_of(state: object) -> object:
 
 
 def _is_same_result(first: Any, second: Any) -> bool:
+    """Return whether a repeated operation had the same result as when it was recorded."""
     if not isinstance(first, Step):
         return bool(first == second)
     return (first.sent, first.armed, first.log) == (second.sent, second.armed, second.log)

@@ -51,6 +51,7 @@ class ClusterCheckpoint:
         """Kill the frozen processes."""
 
     def _save_objects(self) -> None:
+        """Take a snapshot of demi's own Python objects that represent the world."""
         world, kernel = self._world, self._world.kernel
         inodes = [inode_numbers(node.synced) for node in kernel.hosts]
         lasting = [
@@ -86,6 +87,7 @@ class ClusterCheckpoint:
             process.release_locks()
 
     def _save_shared_memory(self) -> None:
+        """Save the content of each writable shared mapping that is not a file of the run."""
         seen = set()
         for process in self._processes:
             files = [mapping for mapping, _ in process.mapped_files]
@@ -140,6 +142,7 @@ class ClusterCheckpoint:
 
 
 def _kill_forks(forks: list[tuple[int, int]], owner: int) -> None:
+    """Kill the frozen processes, but only when called in the process that owns them."""
     if os.getpid() == owner:  # A forked worker has a copy of this object, but not its processes.
         for pid, memory in forks:
             kill_threads(pid, [pid], memory)
@@ -152,6 +155,7 @@ def _saved_paths(workspace: Workspace) -> tuple[str, ...]:
 
 
 def _folders_of(workspace: Workspace) -> Iterator[Folder]:
+    """Yield the folders of a workspace that a checkpoint must save, including overlays."""
     yield Folder(str(workspace.path), str(workspace.path), skipped=LAYERS)
     for merged, upper, lower in workspace.spaces.overlays():
         yield Folder(merged, upper, lower)
@@ -170,6 +174,7 @@ def _require_restorable(node: ProcessNode, processes: Sequence[FrozenProcess]) -
 
 
 def _rename_futexes(node: ProcessNode, owners: Mapping[int, int]) -> None:
+    """Change the owner ids in a node's futex queues to those of the restored processes."""
     queues = {key: queue for key, queue in node.futexes.items() if queue}
     node.futexes = {(owners.get(owner, owner), at): queue for (owner, at), queue in queues.items()}
 

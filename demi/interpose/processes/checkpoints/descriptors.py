@@ -150,6 +150,9 @@ def restore_open_files(thread: Injector, files: Iterable[OpenFile]) -> None:
 
 
 def _reopen_if_allowed(thread: Injector, file: OpenFile) -> None:
+    """Give a restored process a private description of an open file, unless it is shared or cannot
+    be opened.
+    """
     try:
         if not file.is_shared:
             _reopen(thread, file, f"/proc/self/fd/{file.number}")
@@ -159,6 +162,7 @@ def _reopen_if_allowed(thread: Injector, file: OpenFile) -> None:
 
 
 def _reopen(thread: Injector, file: OpenFile, path: str) -> None:
+    """Make a process open `path` again under the file's descriptor number."""
     opened = thread.open(path, file.flags & ~os.O_NOFOLLOW)
     thread.call("dup3", opened, file.number, file.flags & os.O_CLOEXEC)
     thread.call("close", opened)
@@ -173,6 +177,7 @@ def restore_locks(thread: Injector, files: Iterable[OpenFile]) -> None:
 
 
 def _set_lock(thread: Injector, number: int, lock: _Lock, kind: int) -> None:
+    """Make a process take or release a file lock. `kind` is F_RDLCK, F_WRLCK or F_UNLCK."""
     if lock.family == "FLOCK":
         operations = {fcntl.F_WRLCK: fcntl.LOCK_EX, fcntl.F_RDLCK: fcntl.LOCK_SH}
         thread.call("flock", number, operations.get(kind, fcntl.LOCK_UN) | fcntl.LOCK_NB)

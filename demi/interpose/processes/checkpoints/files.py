@@ -130,6 +130,7 @@ class FolderSnapshot:
                 yield from self._walk(name)
 
     def _read(self, name: str, status: os.stat_result, key: FileKey) -> _SavedFile:
+        """Return the saved form of a file or symbolic link, including its content."""
         path, saved = self.folder.path + name, _SavedFile(status, key, key, _stamp_of(status))
         if stat.S_ISREG(status.st_mode):
             saved.blocks = read_blocks(path)
@@ -139,6 +140,7 @@ class FolderSnapshot:
         return saved
 
     def _may_differ(self, saved: _SavedFile, status: os.stat_result) -> bool:
+        """Return whether a file may have changed since it was saved."""
         if _stamp_of(status) != saved.stamp:
             return True
         # An overlay keeps its files in memory, where mapped pages are written without a fault.
@@ -191,6 +193,7 @@ class FolderSnapshot:
 
 
 def _stamp_of(status: os.stat_result) -> tuple[int, int]:
+    """Return a file's inode number and change time, which show whether it was modified."""
     return status.st_ino, status.st_ctime_ns
 
 

@@ -72,6 +72,7 @@ def _pending_signals(tid: int, *, of_process: bool) -> list[bytes]:
 
 
 def _robust_list(tid: int) -> int:
+    """Return the address of a thread's robust futex list."""
     head, size = ctypes.c_ulonglong(), ctypes.c_ulonglong()
     libc().syscall(NUMBERS["get_robust_list"], tid, ctypes.byref(head), ctypes.byref(size))
     return head.value
@@ -214,6 +215,7 @@ class FrozenProcess:
         return restored
 
     def _rebuild(self, restored: RestoredProcess) -> None:
+        """Restore the limits, working directory, open files, mappings and threads of a fresh fork."""
         pid, leader = restored.pid, restored.threads[0]
         limit(pid, resource.RLIMIT_CPU, (BUSY_SECONDS, limit(pid, resource.RLIMIT_CPU)[1]))
         if os.readlink(f"/proc/{pid}/cwd").endswith(DELETED) and not self._folder.endswith(DELETED):

@@ -94,6 +94,7 @@ class Injector:
         return result
 
     def _reach_syscall_stop(self, status: int) -> None:
+        """Resume the thread until its next system call stop, noting any thread or process that it creates."""
         while status >> 8 != SYSCALL_STOP:
             _require_alive(status)
             if status >> 16 in (CLONE, FORK):

@@ -34,9 +34,11 @@ class ForkAdvice(NamedTuple):
     flag: str
 
     def apply(self, thread: Injector) -> None:
+        """Give this region its `madvise` setting again."""
         thread.call("madvise", self.start, self.size, _FORK_ADVICE[self.flag][0])
 
     def revoke(self, thread: Injector) -> None:
+        """Remove this region's `madvise` setting, so that a fork copies it."""
         thread.call("madvise", self.start, self.size, _FORK_ADVICE[self.flag][1])
 
 

@@ -15,7 +15,7 @@ from demi.interpose.processes.node import EventCounter, ProcessOutput, ProcessTi
 from demi.interpose.processes.process import NON_BLOCKING, OpenFileDescription, Thread
 from demi.interpose.processes.ptrace import (
     RDI,
-    RSI,  # fmt: skip
+    RSI,
 )
 from demi.interpose.processes.syscalls import interfaces
 from demi.interpose.processes.syscalls.basic import (

@@ -143,6 +143,8 @@ def inotify_rm_watch(thread: Thread, fd: int, number_of: int, *_: int) -> int:
 
 
 ANSWERS: dict[str, Answer] = {
-    "inotify_init": inotify_init, "inotify_init1": inotify_init1,
-    "inotify_add_watch": inotify_add_watch, "inotify_rm_watch": inotify_rm_watch,
-}  # fmt: skip
+    "inotify_init": inotify_init,
+    "inotify_init1": inotify_init1,
+    "inotify_add_watch": inotify_add_watch,
+    "inotify_rm_watch": inotify_rm_watch,
+}

@@ -77,12 +77,16 @@ def _links(host: NodeHost) -> list[bytes]:
     return [
         struct.pack("<BxHiII", 0, one.kind, one.number, one.flags, 0)
         + _attributes(
-            (3, one.name.encode() + b"\0"), (13, _word(1000)), (16, b"\0" if one.is_loopback else b"\6"),
-            (4, _word(one.mtu)), (1, one.hardware), (2, bytes(6) if one.is_loopback else b"\xff" * 6),
+            (3, one.name.encode() + b"\0"),
+            (13, _word(1000)),
+            (16, b"\0" if one.is_loopback else b"\6"),
+            (4, _word(one.mtu)),
+            (1, one.hardware),
+            (2, bytes(6) if one.is_loopback else b"\xff" * 6),
             (7, bytes(96)),  # figures that a run has not
         )
         for one in interfaces(host)
-    ]  # fmt: skip
+    ]
 
 
 def _addresses(host: NodeHost) -> list[bytes]:
@@ -120,8 +124,10 @@ def _routes(host: NodeHost) -> list[bytes]:
 
 
 _TOLD: Mapping[int, Callable[[NodeHost], list[bytes]]] = {
-    _GET_LINK: _links, _GET_ADDRESS: _addresses, _GET_ROUTE: _routes,
-}  # fmt: skip
+    _GET_LINK: _links,
+    _GET_ADDRESS: _addresses,
+    _GET_ROUTE: _routes,
+}
 
 
 class Netlink(Pollable):

@@ -374,8 +374,17 @@ def getitimer(thread: Thread, which: int, at: int, *_: int) -> int:
 
 
 ANSWERS: dict[str, Answer] = {
-    "epoll_create": epoll_create, "epoll_create1": epoll_create, "epoll_ctl": epoll_ctl,
-    "epoll_wait": epoll_wait, "epoll_pwait": epoll_pwait, "epoll_pwait2": epoll_pwait2, "poll": poll,
-    "ppoll": ppoll, "select": select, "pselect6": pselect,
-    "alarm": alarm, "setitimer": setitimer, "getitimer": getitimer,
-}  # fmt: skip
+    "epoll_create": epoll_create,
+    "epoll_create1": epoll_create,
+    "epoll_ctl": epoll_ctl,
+    "epoll_wait": epoll_wait,
+    "epoll_pwait": epoll_pwait,
+    "epoll_pwait2": epoll_pwait2,
+    "poll": poll,
+    "ppoll": ppoll,
+    "select": select,
+    "pselect6": pselect,
+    "alarm": alarm,
+    "setitimer": setitimer,
+    "getitimer": getitimer,
+}

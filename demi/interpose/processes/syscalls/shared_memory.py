@@ -128,10 +128,18 @@ def shmctl(thread: Thread, which: int, command: int, at: int, *_: int) -> int:
     owner = os.stat(segment.path)
     mode = segment.mode | (_REMOVED if segment.removed else 0)
     state = struct.pack(
-        "<i5I24xQqqqiiQ", segment.key, *(owner.st_uid, owner.st_gid) * 2, mode, segment.size,
-        segment.attached, segment.detached, segment.changed, segment.creator, segment.last,
+        "<i5I24xQqqqiiQ",
+        segment.key,
+        *(owner.st_uid, owner.st_gid) * 2,
+        mode,
+        segment.size,
+        segment.attached,
+        segment.detached,
+        segment.changed,
+        segment.creator,
+        segment.last,
         _users(node, segment),
-    )  # fmt: skip
+    )
     process.write(at, state.ljust(112, b"\0"))
     return 0
 

@@ -159,6 +159,12 @@ def read_signal(thread: Thread, thing: Signals) -> bytes:
 
 
 ANSWERS: dict[str, Answer] = {
-    "kill": kill, "tgkill": tgkill, "tkill": tkill, "pause": pause, "rt_sigsuspend": rt_sigsuspend,
-    "rt_sigtimedwait": rt_sigtimedwait, "signalfd": signalfd, "signalfd4": signalfd4,
-}  # fmt: skip
+    "kill": kill,
+    "tgkill": tgkill,
+    "tkill": tkill,
+    "pause": pause,
+    "rt_sigsuspend": rt_sigsuspend,
+    "rt_sigtimedwait": rt_sigtimedwait,
+    "signalfd": signalfd,
+    "signalfd4": signalfd4,
+}

@@ -389,10 +389,13 @@ def getsockopt(
     value = opened.options.get((level, option), bytes(4))
     if level == _SOL_SOCKET:
         known = {
-            _SO_TYPE: opened.kind, _SO_SNDBUF: _BUFFER, _SO_RCVBUF: _BUFFER, _SO_DOMAIN: opened.family,
+            _SO_TYPE: opened.kind,
+            _SO_SNDBUF: _BUFFER,
+            _SO_RCVBUF: _BUFFER,
+            _SO_DOMAIN: opened.family,
             _SO_ACCEPTCONN: int(getattr(opened.thing, "state", 0) == LISTEN),
             _SO_PROTOCOL: 0 if opened.family == UNIX else 17 if opened.kind == _DATAGRAM else 6,
-        }  # fmt: skip
+        }
         if option == _SO_ERROR:
             value = int(opened.thing.blame() if opened.thing.error else 0).to_bytes(4, "little")
         elif option == _SO_PEERCRED:
@@ -407,7 +410,16 @@ def getsockopt(
 
 
 ANSWERS: dict[str, Answer] = {
-    "socket": socket, "socketpair": socketpair, "bind": bind, "listen": listen, "accept": accept_plain,
-    "accept4": accept, "connect": connect, "getsockname": getsockname, "getpeername": getpeername,
-    "shutdown": shutdown, "setsockopt": setsockopt, "getsockopt": getsockopt,
-}  # fmt: skip
+    "socket": socket,
+    "socketpair": socketpair,
+    "bind": bind,
+    "listen": listen,
+    "accept": accept_plain,
+    "accept4": accept,
+    "connect": connect,
+    "getsockname": getsockname,
+    "getpeername": getpeername,
+    "shutdown": shutdown,
+    "setsockopt": setsockopt,
+    "getsockopt": getsockopt,
+}

@@ -207,9 +207,14 @@ _ALL = 0xFFFFFFFF
 
 _GO_IDLES = 60 * 10**9  # so long the monitor of Go sleeps while no goroutine can run
 _JAVA_IDLES = {
-    b"VM Thread", b"VM Periodic Tas", b"Monitor Deflati", b"C1 CompilerThre", b"C2 CompilerThre",
-    b"Sweeper thread", b"Common-Cleaner",
-}  # fmt: skip
+    b"VM Thread",
+    b"VM Periodic Tas",
+    b"Monitor Deflati",
+    b"C1 CompilerThre",
+    b"C2 CompilerThre",
+    b"Sweeper thread",
+    b"Common-Cleaner",
+}
 """The names of the JVM's own background threads, as the kernel truncates them."""
 
 
@@ -298,13 +303,28 @@ def _wake_op(
     process.put(other, results[how])
     woken = wake_futex(node, keys[0], number(first))
     signed = number(old)
-    if [signed == against, signed != against, signed < against, signed <= against,
-            signed > against, signed >= against][test]:  # fmt: skip
+    if [
+        signed == against,
+        signed != against,
+        signed < against,
+        signed <= against,
+        signed > against,
+        signed >= against,
+    ][test]:
         woken += wake_futex(node, keys[1], number(second))
     return woken
 
 
 ANSWERS: dict[str, Answer] = {
-    "clone": clone, "clone3": clone3, "fork": fork, "vfork": fork, "execve": execve, "execveat": execve,
-    "exit": exit_thread, "exit_group": exit_group, "wait4": wait4, "waitid": waitid, "futex": futex,
-}  # fmt: skip
+    "clone": clone,
+    "clone3": clone3,
+    "fork": fork,
+    "vfork": fork,
+    "execve": execve,
+    "execveat": execve,
+    "exit": exit_thread,
+    "exit_group": exit_group,
+    "wait4": wait4,
+    "waitid": waitid,
+    "futex": futex,
+}

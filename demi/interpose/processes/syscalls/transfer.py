@@ -488,7 +488,16 @@ def _to_file(thread: Thread, data: bytes, out: int, offset: int) -> int:
 
 
 ANSWERS: dict[str, Answer] = {
-    "read": read, "readv": readv, "write": write, "writev": writev, "recvfrom": recvfrom,
-    "sendto": sendto, "recvmsg": recvmsg, "sendmsg": sendmsg, "recvmmsg": recvmmsg,
-    "sendmmsg": sendmmsg, "sendfile": sendfile, "splice": splice,
-}  # fmt: skip
+    "read": read,
+    "readv": readv,
+    "write": write,
+    "writev": writev,
+    "recvfrom": recvfrom,
+    "sendto": sendto,
+    "recvmsg": recvmsg,
+    "sendmsg": sendmsg,
+    "recvmmsg": recvmmsg,
+    "sendmmsg": sendmmsg,
+    "sendfile": sendfile,
+    "splice": splice,
+}

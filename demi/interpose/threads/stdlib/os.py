@@ -253,15 +253,33 @@ def os_module(environ: Mapping[str, str]) -> types.ModuleType:
     vars(module).update(vars(real_os))
     own = {**real_os.environ, **environ}
     vars(module).update(
-        environ=own, getenv=own.get, urandom=urandom, pipe=_pipe, pipe2=_pipe2, read=_read,
-        write=_write, close=_close, writev=_write_many, dup=_duplicate, dup2=_duplicate,
-        getpid=lambda: FIRST_PID + here().index, kill=_kill, getppid=lambda: 1, _exit=_exit, abort=_exit,
-        register_at_fork=lambda **hooks: None, set_blocking=_set_blocking, get_blocking=_get_blocking,
-        set_inheritable=lambda fd, flag: None, get_inheritable=lambda fd: False,
-        getrandom=lambda size, flags=0: urandom(size), sched_yield=lambda: kernel().pause(),
-        cpu_count=lambda: CPUS, sched_getaffinity=lambda pid: set(range(CPUS)),
+        environ=own,
+        getenv=own.get,
+        urandom=urandom,
+        pipe=_pipe,
+        pipe2=_pipe2,
+        read=_read,
+        write=_write,
+        close=_close,
+        writev=_write_many,
+        dup=_duplicate,
+        dup2=_duplicate,
+        getpid=lambda: FIRST_PID + here().index,
+        kill=_kill,
+        getppid=lambda: 1,
+        _exit=_exit,
+        abort=_exit,
+        register_at_fork=lambda **hooks: None,
+        set_blocking=_set_blocking,
+        get_blocking=_get_blocking,
+        set_inheritable=lambda fd, flag: None,
+        get_inheritable=lambda fd: False,
+        getrandom=lambda size, flags=0: urandom(size),
+        sched_yield=lambda: kernel().pause(),
+        cpu_count=lambda: CPUS,
+        sched_getaffinity=lambda pid: set(range(CPUS)),
         **{name: _missing(name) for name in _UNSUPPORTED if hasattr(real_os, name)},
-    )  # fmt: skip
+    )
     return module
 
 

@@ -102,6 +102,7 @@ def find_held_lock(frames: Iterable[FrameType]) -> str:
 
 
 def _is_held_lock(value: object) -> bool:
+    """Return whether a value is a lock or semaphore that is currently held."""
     kind: type = type(value)
     if not _is_lock_type(kind):
         return False

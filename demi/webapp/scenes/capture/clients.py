@@ -42,9 +42,11 @@ class ClientHooks:
         }
 
     def _hook_django(self, module: Any) -> None:
+        """Patch Django's test client so that its requests are observed and can be sent again."""
         real = module.ClientHandler.__call__
 
         def call(handler: Any, environ: dict[str, Any]) -> Any:
+            """Handle a request of Django's test client, and report it to the recorder."""
             if not self._recorder.is_listening:
                 return real(handler, environ)
             if handler._middleware_chain is None:  # Load it once, instead of in every worker.
@@ -55,6 +57,7 @@ class ClientHooks:
                 request.forced_user = user._meta.label, str(user.pk)  # type: ignore[union-attr]
 
             def send(again: Request) -> Answer:
+                """Send a recorded request through Django's handler, as its forced user if it has one."""
                 if again.forced_user:  # Load the user anew, as real authentication does.
                     model = sys.modules["django.apps"].apps.get_model(again.forced_user[0])
                     handler._force_user = model._base_manager.filter(
@@ -74,12 +77,14 @@ class ClientHooks:
         module.ClientHandler.__call__ = call
 
     def _hook_werkzeug(self, module: Any) -> None:
+        """Patch Werkzeug's (and so Flask's) test client so that its requests are observed."""
         real = module.run_wsgi_app
         module.run_wsgi_app = lambda app, *rest, **options: real(
             self._observe_wsgi(app), *rest, **options
         )
 
     def _hook_webtest(self, module: Any) -> None:
+        """Patch WebTest's client so that its requests are observed."""
         real = module.TestRequest.call_application
 
         def call_application(request: Any, application: Any, *rest: Any, **options: Any) -> Any:
@@ -88,10 +93,14 @@ class ClientHooks:
         module.TestRequest.call_application = call_application
 
     def _hook_starlette(self, module: Any) -> None:
+        """Patch Starlette's `TestClient` so that its requests are observed."""
         _wrap_app(module._TestClientTransport, self._observe_asgi)
         real = module.TestClient._portal_factory
 
         def portal_factory(client: Any) -> Any:
+            """Return the client's event loop portal, making a new one in a worker, which lacks the
+            old one's thread.
+            """
             if TRACKER.gate is not None:  # The thread of the client's event loop was not forked.
                 client.portal = None
             return real(client)
@@ -99,10 +108,12 @@ class ClientHooks:
         module.TestClient._portal_factory = portal_factory
 
     def _hook_httpx(self, module: Any) -> None:
+        """Patch the ASGI and WSGI transports of httpx so that their requests are observed."""
         _wrap_app(module.ASGITransport, self._observe_asgi)
         _wrap_app(module.WSGITransport, self._observe_wsgi)
 
     def _read_environ(self, environ: dict[str, Any], app: Any) -> Request:
+        """Convert a WSGI environ to a `Request`, leaving its body readable for the application."""
         length = str(environ.get("CONTENT_LENGTH") or "0")
         body = environ["wsgi.input"].read(int(length)) if length.isdecimal() else b""
         if body:
@@ -123,7 +134,10 @@ class ClientHooks:
         return request
 
     def _observe_wsgi(self, app: Any) -> Any:
+        """Return a WSGI application that reports each request to the recorder and then calls `app`."""
+
         def observed(environ: dict[str, Any], start_response: Any) -> Any:
+            """Call the WSGI application, reporting the request and its status to the recorder."""
             if not self._recorder.is_listening:
                 return app(environ, start_response)
             request, original = self._read_environ(environ, app), dict(environ)
@@ -140,7 +154,10 @@ class ClientHooks:
         return observed
 
     def _observe_asgi(self, app: Any) -> Any:
+        """Return an ASGI application that reports each HTTP request to the recorder and then calls `app`."""
+
         async def observed(scope: dict[str, Any], receive: Any, send: Any) -> None:
+            """Call the ASGI application, reporting the request and its status to the recorder."""
             if scope["type"] != "http" or not self._recorder.is_listening:
                 await app(scope, receive, send)
                 return
@@ -162,6 +179,7 @@ class ClientHooks:
             original = {name: copy.copy(value) for name, value in scope.items()}
 
             async def receive_again() -> Any:
+                """Return the request's messages that were already read, and then any further ones."""
                 return messages.pop(0) if messages else await receive()
 
             async def note_status(message: dict[str, Any]) -> None:
@@ -196,6 +214,7 @@ def _wrap_app(transport: Any, observe: Callable[[Any], Any]) -> None:
 
 
 def _answer(status: int, headers: Iterable[tuple[str, str]], body: bytes) -> Answer:
+    """Return a response's status and its decoded JSON body, or None for a body that is not JSON."""
     if any(name.lower() == "content-type" and "json" in value for name, value in headers):
         with suppress(ValueError):
             return status, json.loads(
@@ -205,6 +224,7 @@ def _answer(status: int, headers: Iterable[tuple[str, str]], body: bytes) -> Ans
 
 
 def _environ_of(request: Request, original: dict[str, Any]) -> dict[str, Any]:
+    """Build the WSGI environ for a request, reusing the non-string entries of the test's original environ."""
     objects = {
         name: value
         for name, value in original.items()
@@ -239,6 +259,7 @@ def _note_flask_errors(gate: Gate) -> None:
 
 
 def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
+    """Send a request to a WSGI application, and return the status and the JSON body."""
     started = []
     written: list[bytes] = []
 
@@ -254,6 +275,7 @@ def _send_wsgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
 
 
 async def _send_asgi(app: Any, request: Request, original: dict[str, Any]) -> Answer:
+    """Send a request to an ASGI application, and return the status and the JSON body."""
     headers = [pair for pair in request.headers if pair[0] != "content-length"]
     headers.append(("content-length", str(len(request.body))))
     scope = original | {
@@ -268,9 +290,11 @@ async def _send_asgi(app: Any, request: Request, original: dict[str, Any]) -> An
     body = bytearray()
 
     async def receive() -> Any:
+        """Return the request body once, and then wait forever, like a client that stays connected."""
         return incoming.pop() if incoming else await asyncio.Future()
 
     async def send(message: dict[str, Any]) -> None:
+        """Collect the status, headers and body of the ASGI response."""
         if message["type"] == "http.response.start":
             start.update(message)
         body.extend(message.get("body", b""))

@@ -30,6 +30,7 @@ class DjangoSource(Source):
 
 
 def _configured_address(database: Any) -> Address:
+    """Return the server address in the settings of a Django database connection."""
     engine, default_port = _ENGINES[database.vendor]
     settings = database.settings_dict
     host = settings["OPTIONS"].get("unix_socket") or settings["HOST"] or "localhost"
@@ -43,7 +44,10 @@ def hook_cursors(module: Any) -> None:
     """Hook `django.db.backends.utils`."""
 
     def wrap(real: Any) -> Any:
+        """Wrap a cursor method so that each statement is reported before it runs."""
+
         def execute(cursor: Any, sql: Any, *arguments: Any) -> Any:
+            """Report the statement to the tracker or, in a worker, to the scheduler, and then run it."""
             database = cursor.db
             if database.vendor in _ENGINES and database.settings_dict["NAME"]:
                 if TRACKER.gate is not None:
@@ -63,10 +67,14 @@ def hook_cursors(module: Any) -> None:
 
 
 def _set_up_worker(gate: Gate) -> None:
-    """The request runs in a new thread, for which Django opens new connections by itself."""
+    """Point a worker's Django connections at the database copies.
+
+    The request runs in a new thread, for which Django opens new connections by itself.
+    """
     wrapper = sys.modules["django.db.backends.base.base"].BaseDatabaseWrapper
 
     def redirect(database: Any) -> None:
+        """Change a connection's settings so that it connects to the proxy of the database copy."""
         if database.vendor in _ENGINES:
             port = gate.port_of(_configured_address(database))
             dropped = (
@@ -90,6 +98,7 @@ def _set_up_worker(gate: Gate) -> None:
             }
 
     def announce(database: Any) -> None:
+        """Tell the scheduler which source line is about to use the database."""
         if database.vendor in _ENGINES:
             gate.announce_call()
 
@@ -109,6 +118,7 @@ def _set_up_worker(gate: Gate) -> None:
 
 
 def _call_before(owner: type, method: str, action: Any) -> None:
+    """Patch a method so that `action(instance)` runs before each call."""
     real = getattr(owner, method)
 
     def call(instance: Any, *arguments: Any, **options: Any) -> Any:

@@ -12,7 +12,10 @@ from demi.webapp.scenes.messages import IDEMPOTENCY_KEY
 
 
 class WorkerStub(Stub):
-    """Each worker has its own stub, so the scheduler must recognize a repeated idempotency key."""
+    """The stub for outgoing requests in one worker.
+
+    Each worker has its own, so the scheduler must recognize an idempotency key that two workers send.
+    """
 
     def __init__(self, rules: Sequence[StubRule]) -> None:
         super().__init__(rules)

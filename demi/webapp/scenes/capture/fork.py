@@ -28,7 +28,7 @@ from demi.webapp.scenes.messages import (
 
 
 class SceneFork:
-    """A sleeping copy of the test process. `channel` leads to it."""
+    """A sleeping fork of the test process, taken just before a request. `channel` communicates with it."""
 
     def __init__(self, send: Sender, root: str) -> None:
         self.channel, theirs = Channel.pair()
@@ -60,6 +60,7 @@ def _fork() -> int:
 
 
 def _serve(channel: Channel, send: Sender, root: str) -> None:
+    """Run the main loop of a scene's fork: start and stop workers as the scheduler requests."""
     gc.disable()
     sys.settrace(None)
     TRACKER.is_paused, TRACKER.observation = True, None

@@ -46,6 +46,7 @@ def call_functions(recorder: Recorder | None, functions: Sequence[Function]) -> 
 
 
 async def _call_async(recorder: Recorder | None, functions: Sequence[Function]) -> Any:
+    """Call and await the functions in order, as `call_functions` does for synchronous ones."""
     results = []
     for index, function in enumerate(functions):
         if recorder is None:
@@ -63,6 +64,7 @@ async def _result_of(result: Any) -> Any:
 
 
 def _request(functions: Sequence[Function], index: int) -> Request:
+    """Return the `Request` that stands for a call of the function at `index`."""
     function: Any = functions[index]
     while isinstance(function, functools.partial):
         function = function.func
@@ -72,9 +74,11 @@ def _request(functions: Sequence[Function], index: int) -> Request:
 
 
 def _sender(functions: Sequence[Function]) -> Callable[[Request], Any]:
+    """Return a function that performs a `Request` by calling the function that it stands for."""
     context = contextvars.copy_context()  # It holds, for example, Flask's application context.
 
     async def finish(result: Any) -> Answer:
+        """Await a function's result in the test's context, and convert it to a status and a body."""
         return _answer(
             await asyncio.get_running_loop().create_task(_result_of(result), context=context)
         )
@@ -87,6 +91,7 @@ def _sender(functions: Sequence[Function]) -> Callable[[Request], Any]:
 
 
 def _answer(result: Any) -> Answer:
+    """Convert a function's result to a status and a JSON body, which is None if it cannot be serialized."""
     try:
         return RETURNED, json.loads(json.dumps(result))
     except (TypeError, ValueError):

@@ -37,7 +37,7 @@ Result = TypeVar("Result")
 
 
 class Gate:
-    """What the hooks of one worker share."""
+    """A worker's connection to the scheduler, through which all its database hooks report and wait."""
 
     def __init__(
         self, channel: Channel, scene: PrepareScene, root: str, terminal: list[int]
@@ -148,6 +148,7 @@ class Gate:
         return text, describe_frames(select_frames(reversed(frames), self._root), self._root)
 
     def _open_debugger(self, frame: FrameType) -> None:
+        """Open pdb on a frame of the request, using the terminal of the `demi` command."""
         import pdb
 
         reader, writer = (

@@ -49,6 +49,7 @@ def isolate_scene(scene: PrepareScene, channel: Channel) -> None:
         _check_compiled_drivers(scene.ports.values())
 
     def refuse_outside(event: str, arguments: tuple[Any, ...]) -> None:
+        """An audit hook that refuses connections, DNS lookups and subprocesses that would leave the run."""
         if event in ("socket.connect", "socket.sendto"):
             address = arguments[1]
             if address is not None and tuple(address[:2]) not in endpoints:
@@ -73,6 +74,8 @@ def _check_compiled_drivers(ports: Collection[int]) -> None:
             )
 
     def checked(real: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap a driver's `connect` so that it accepts only the proxies of the database copies."""
+
         def connect(*arguments: Any, **options: Any) -> Any:
             if options.get("host") != LOOPBACK or int(options.get("port") or 0) not in ports:
                 raise ConnectionRefusedError(

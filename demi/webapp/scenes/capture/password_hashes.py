@@ -44,9 +44,13 @@ def speed_up_password_hashes(folder: str) -> None:
 
 
 def _remembering(function: Callable[..., Any], prefix: str) -> Callable[..., Any]:
-    """Keep results in files. `posix` reaches the real folder, past a worker's private files."""
+    """Wrap a hash function so that its results are cached in files that all workers share.
+
+    The wrapper uses `posix` directly, to bypass a worker's private file system.
+    """
 
     def call(*arguments: Any, **options: Any) -> Any:
+        """Return the cached hash for these arguments, or compute and cache it."""
         path = prefix + hashlib.sha256(repr((arguments, options)).encode()).hexdigest()
         with suppress(OSError):
             known = bytes.fromhex(posix.readlink(path))

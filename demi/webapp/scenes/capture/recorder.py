@@ -37,6 +37,8 @@ SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 
 @dataclass
 class _Scene:
+    """The state before one request of a test: the fork of the process and snapshots of its databases."""
+
     observed: Observation
     fork: SceneFork
     snapshots: list[Snapshot] = field(default_factory=list)
@@ -64,7 +66,7 @@ class Recorder:
 
     @property
     def is_listening(self) -> bool:
-        """Is a test running, and no other request?"""
+        """Whether a test is running and no other request is being observed."""
         return bool(self._test) and TRACKER.observation is None and not TRACKER.is_paused
 
     def begin_test(self, test: str) -> None:
@@ -84,6 +86,7 @@ class Recorder:
                 scene.fork.close()
 
     def _wants_scene(self, request: Request) -> bool:
+        """Return whether to fork before this request, given how its operation has behaved so far."""
         if self.wanted is not None:
             return (self._test, len(self._observations) + 1) in self.wanted
         shapes = self._shapes[request.operation]
@@ -117,7 +120,7 @@ class Recorder:
 
     @contextmanager
     def observing(self, request: Request, send: Sender) -> Iterator[Observation]:
-        """Surround the test's own request. The caller sets the status of the observation."""
+        """Return a context that observes the test's own request. The caller sets the observation's status."""
         observed = Observation(self._test, len(self._observations) + 1, request)
         if not self.is_listening:  # Another request has begun since the caller asked.
             yield observed
@@ -166,6 +169,7 @@ class Recorder:
         return True
 
     def _skip(self, observed: Observation, reason: str) -> None:
+        """Record in the report that a request was not raced, and why."""
         self.report.skips.add(Skip(reason, observed.request.operation))
 
     def _offer(self, scene: _Scene) -> None:

@@ -38,6 +38,7 @@ def hook_connections(module: Any) -> None:
     connections: weakref.WeakSet[Any] = weakref.WeakSet()
 
     def send_packed_command(connection: Any, command: Any, *arguments: Any, **options: Any) -> Any:
+        """Report a Redis command to the tracker or, in a worker, to the scheduler, and then send it."""
         if type(connection) in kinds and TRACKER.gate is not None:
             connections.add(connection)
             TRACKER.gate.announce_call()
@@ -51,12 +52,18 @@ def hook_connections(module: Any) -> None:
         return real_send(connection, command, *arguments, **options)
 
     def drop_sockets(gate: Gate) -> None:
+        """Make inherited Redis connections reconnect, without closing the sockets that the test
+        still uses.
+        """
         for connection in connections:
             gate.inherited.append(dict(vars(connection)))
             connection._sock = connection._reader = connection._writer = None
 
     def set_up_worker(gate: Gate) -> None:
+        """Make a worker's Redis connections go to the copy of their server."""
+
         def copy_of(connection: Any) -> tuple[str, int]:
+            """Return the host and port of the Redis copy for a connection, and drop its credentials."""
             port = gate.port_of(RedisSource(connection).address)
             connection.username = connection.password = connection.credential_provider = None
             return "127.0.0.1", port

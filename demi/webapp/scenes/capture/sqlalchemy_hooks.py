@@ -50,6 +50,7 @@ class SqlalchemySource(Source):
 
 
 def _configured_address(engine: Any) -> Address:
+    """Return the server address of an SQLAlchemy engine, from its URL and the `PG*` variables."""
     kind, default_port = _ENGINES[engine.dialect.name]
     url = engine.url
     environment = os.environ if kind == POSTGRES else {}
@@ -74,6 +75,7 @@ def hook_engines(sqlalchemy: Any) -> None:
     real_connect = engine.raw_connection
 
     def raw_connection(self: Any, *arguments: Any, **options: Any) -> Any:
+        """Return a DB-API connection of the engine, which in a worker leads to the database copy."""
         _sources.setdefault(self, None)
         if TRACKER.gate is not None:
             _replace_pool(self, TRACKER.gate)
@@ -89,6 +91,7 @@ def hook_sessions(module: Any) -> None:
 
 
 def _register_instances(kind: Any, instances: weakref.WeakSet[Any]) -> None:
+    """Patch a class so that each new instance is added to a weak set."""
     real = kind.__init__
 
     @functools.wraps(real)
@@ -102,6 +105,7 @@ def _register_instances(kind: Any, instances: weakref.WeakSet[Any]) -> None:
 def _before_execute(
     connection: Any, cursor: Any, sql: str, parameters: Any, context: Any, many: bool
 ) -> None:
+    """Report a statement that SQLAlchemy is about to execute, and remember transactions that have written."""
     if TRACKER.gate is not None:
         query = getattr(getattr(context, "compiled", None), "statement", None)
         TRACKER.gate.asks_row_lock = getattr(query, "_for_update_arg", None) is not None
@@ -117,6 +121,7 @@ def _before_execute(
 
 
 def _announce(connection: Any) -> None:
+    """In a worker, tell the scheduler which source line is about to use the database."""
     # A synchronous SQLite driver announces its own calls.
     if TRACKER.gate is not None and (
         connection.dialect.name != "sqlite" or connection.dialect.is_async
@@ -141,6 +146,7 @@ def _replace_pool(engine: Any, gate: Gate) -> None:
     port = gate.port_of(_configured_address(engine))
 
     def redirect(dialect: Any, record: Any, arguments: Any, options: dict[str, Any]) -> None:
+        """Change the options of a new connection so that it goes to the proxy of the copy."""
         for name in ("sslmode", "ssl", "ssl_context", "unix_socket", "unix_sock", "hostaddr"):
             options.pop(name, None)
         options.update(host="127.0.0.1", port=port)
@@ -159,6 +165,7 @@ def _set_up_worker(gate: Gate) -> None:
         def connection_for_bind(
             transaction: Any, bind: Any, *arguments: Any, **options: Any
         ) -> Any:
+            """Give a session its own connection if the test has bound it to a shared one."""
             return real(
                 transaction, bind.engine if bind in connections else bind, *arguments, **options
             )
@@ -166,6 +173,7 @@ def _set_up_worker(gate: Gate) -> None:
         orm.SessionTransaction._connection_for_bind = connection_for_bind
 
     def reset_all(gate: Gate) -> None:
+        """Detach all inherited SQLAlchemy connections and reset all sessions before a request."""
         for connection in connections:
             _detach_connection(connection, gate)
         for session in list(_sessions):

@@ -67,6 +67,7 @@ def connect(database: Any, *arguments: Any, **options: Any) -> Any:
 
 
 def _address_of(name: str) -> Address:
+    """Return the `Address` for the database name that was passed to `sqlite3.connect`."""
     if name.startswith("file:") and "memory" not in name:
         name = unquote(urlsplit(name).path)
     address = Address(SQLITE, name or ":memory:")
@@ -78,7 +79,7 @@ def _is_in_memory(address: Address) -> bool:
 
 
 class _ConnectionState(Source):
-    """What demi knows of one connection."""
+    """The address, options and setup calls of one `sqlite3` connection, from which a worker can reopen it."""
 
     def __init__(self, address: Address, connection: Any, options: dict[str, Any]) -> None:
         self.address, self.options = address, options
@@ -160,7 +161,11 @@ class _ConnectionState(Source):
 
 @cache
 def _observed_cursor(base: Any) -> Any:
+    """Return a subclass of a cursor class whose statements pass through demi."""
+
     class Cursor(base):  # type: ignore[misc]
+        """An `sqlite3` cursor that reports each statement and, in a worker, waits for the scheduler."""
+
         def execute(self, sql: str, *parameters: Any) -> Any:
             return self.connection._demi.execute(
                 sql, lambda text: base.execute(self, text, *parameters)
@@ -180,7 +185,11 @@ def _observed_cursor(base: Any) -> Any:
 
 @cache
 def _observed_connection(base: Any) -> Any:
+    """Return a subclass of a connection class whose statements and transactions pass through demi."""
+
     class Connection(base):  # type: ignore[misc]
+        """An `sqlite3` connection that reports each statement and, in a worker, uses the database copy."""
+
         _demi: _ConnectionState
 
         def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
@@ -195,6 +204,7 @@ def _observed_connection(base: Any) -> Any:
             self._end_transaction("ROLLBACK", base.rollback)
 
         def _end_transaction(self, sql: str, end: Callable[[Any], None]) -> None:
+            """Commit or roll back, in a worker only when the scheduler allows it."""
             connection = self._demi.usable_connection()
             if TRACKER.gate is not None and connection.in_transaction:
                 connection._demi.execute(sql, lambda _: end(connection))
@@ -213,10 +223,18 @@ def _observed_connection(base: Any) -> Any:
             base.close(self._demi.usable_connection())
 
     def delegate(method: str) -> Callable[..., Any]:
+        """Return the replacement for a connection method that runs statements or configures the
+        connection.
+        """
+
         def to_cursor(connection: Any, *arguments: Any) -> Any:
+            """Run the method on a new, observed cursor."""
             return getattr(connection.cursor(), method)(*arguments)
 
         def remember(connection: Any, *arguments: Any, **options: Any) -> Any:
+            """Make a configuration call, and record it so that it can be repeated on a worker's
+            connection.
+            """
             if not hasattr(connection, "_demi"):
                 return getattr(base, method)(connection, *arguments, **options)
             connection._demi.setup.append((method, arguments, options))

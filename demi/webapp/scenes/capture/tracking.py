@@ -30,7 +30,7 @@ class Source(ABC):
 
     @abstractmethod
     def snapshot(self) -> Snapshot:
-        """Read it as the test sees it, with what its open transaction has written."""
+        """Return the database's content as the test sees it, including the writes of its open transaction."""
 
 
 class Tracker:
@@ -80,6 +80,7 @@ def snapshot_server(address: Address, open_transaction: Any = None) -> Snapshot:
     from demi.webapp.scenes.databases.postgres_snapshot import snapshot_postgres
 
     def read(query: Callable[[str], list[tuple[Any, ...]]]) -> Snapshot:
+        """Take a snapshot of the PostgreSQL or MySQL database with this query function."""
         if address.engine == POSTGRES:
             return snapshot_postgres(address, query, open_transaction is not None)
         return snapshot_mysql(address, query)
@@ -98,7 +99,10 @@ def snapshot_server(address: Address, open_transaction: Any = None) -> Snapshot:
 
 
 def postgres_address(connection: Any, configured: Address) -> Address:
-    """Prefer what libpq reports, which includes its defaults, its environment and its password file."""
+    """Return the address that libpq reports for a connection, or else the configured one.
+
+    What libpq reports includes its defaults, its environment and its password file.
+    """
     info = getattr(connection, "info", None)
     if not hasattr(info, "dbname") or info is None:
         return configured
@@ -132,6 +136,8 @@ class ImportHooks(MetaPathFinder):
 
 
 class _HookedLoader:
+    """A module loader that calls a hook after the real loader has executed the module."""
+
     def __init__(self, loader: Any, hook: Callable[[Any], None]) -> None:
         self._loader, self._hook = loader, hook
 

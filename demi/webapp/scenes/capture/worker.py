@@ -55,6 +55,7 @@ def run_worker(
     gate = TRACKER.gate = Gate(channel, scene, root, descriptors[1:])
 
     def start_request(start: StartWorker) -> None:
+        """Reset the worker's state, and serve a request in a new thread."""
         gate.begin_request(start)
         for set_up in TRACKER.request_setups:
             set_up(gate)
@@ -64,6 +65,7 @@ def run_worker(
         threading.Thread(target=serve, args=(start.request,)).start()
 
     def serve(request: Request) -> None:
+        """Run one request, send its response to the scheduler, and start the next if there is one."""
         try:
             status, body = _answer(gate, send, request)
             response = Response(status, body, *gate.describe_error(status), stub.effects())
@@ -86,7 +88,10 @@ def run_worker(
 
 
 def _answer(gate: Gate, send: Sender, request: Request) -> Answer:
+    """Send a request to the application and return its status and body. An exception counts as status 500."""
+
     async def finish(pending: Awaitable[Answer]) -> Answer:
+        """Await the response and, if it is a success, run the hooks for the end of a request."""
         answer = await pending
         for end in TRACKER.request_endings if answer[0] < FIRST_REFUSAL_STATUS else ():
             if inspect.isawaitable(ending := end()):
@@ -112,6 +117,7 @@ def _revive_thread_pools() -> None:
     real_submit = ThreadPoolExecutor.submit
 
     def submit(executor: Any, /, *arguments: Any, **options: Any) -> Any:
+        """Submit work to an executor, first resetting it if its threads were lost in the fork."""
         if not all(thread.is_alive() for thread in executor._threads):
             executor._threads = set()
             executor._idle_semaphore = threading.Semaphore(0)
@@ -126,11 +132,13 @@ def _shorten_sleeps() -> None:
     real_sleep, real_async_sleep = time.sleep, asyncio.sleep
 
     def sleep(seconds: Any) -> None:
+        """Sleep only briefly, and note that the request has slept."""
         if TRACKER.gate is not None:
             TRACKER.gate.has_slept = True
         real_sleep(min(seconds, MAX_SLEEP_SECONDS))
 
     async def async_sleep(delay: float, result: Any = None) -> Any:
+        """Sleep as `asyncio.sleep` does, and note that the request has slept."""
         if TRACKER.gate is not None and delay > 0:
             TRACKER.gate.has_slept = True
         return await real_async_sleep(delay, result)

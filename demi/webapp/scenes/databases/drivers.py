@@ -48,6 +48,8 @@ class OwnConnection:
             self._loop.close()
 
     def _call(self, action: Callable[[], Any]) -> Any:
+        """Run a call of a synchronous or asynchronous driver, converting its errors to `SceneError`."""
+
         async def call() -> Any:
             result = action()
             return await result if isinstance(result, Awaitable) else result
@@ -64,6 +66,7 @@ class OwnConnection:
 
 
 def _connect_options(driver: str, address: Address, database: str) -> dict[str, Any]:
+    """Return the keyword arguments for the `connect` function of a driver."""
     options: dict[str, Any] = {"host": address.host, "port": address.port, "user": address.user}
     options["dbname" if driver.startswith("psycopg") else "database"] = database
     if address.password:

@@ -53,10 +53,12 @@ Columns = dict[str, list[tuple[str, str]]]
 
 
 def _name(name: str) -> str:
+    """Quote a MySQL identifier."""
     return quote_name(name, "`")
 
 
 def _read_columns(query: Query) -> Columns:
+    """Return the name and type of each column, by table."""
     columns: Columns = {}
     for table, column, kind in query(_COLUMNS):
         columns.setdefault(table, []).append(
@@ -87,7 +89,7 @@ def snapshot_mysql(address: Address, query: Query) -> Snapshot:
 
 
 def _names_database(sql: str, database: str) -> bool:
-    """Could this statement reach the original database from a connection to the copy?"""
+    """Return whether a statement names the original database, and so could reach it from the copy."""
     name = re.escape(database)
     qualified = rf"\b(FROM|JOIN|INTO|UPDATE|TABLE|TRUNCATE|CALL)\s+`?{name}`?\s*\."
     return (
@@ -111,6 +113,7 @@ def _dump_tables(query: Query, columns: Columns, tables: Collection[str]) -> dic
 
 
 def _as_literal(column: str, kind: str) -> str:
+    """Return an SQL expression that formats a column's value as an exact SQL literal."""
     if _BINARY_TYPE.search(kind):
         prefix, value = "", f"cast({_name(column)} as binary)"
     elif kind == "timestamp":  # Its text depends on the time zone of the session.
@@ -137,6 +140,7 @@ class MysqlCopy(ServerCopy):
             raise
 
     def _create(self, schema: list[str]) -> None:
+        """Create the copy's database and schema, and drop copies that earlier sessions abandoned."""
         self._connection = OwnConnection(self.address, "information_schema")
         self.query = query = self._connection.query
         query("show engine innodb status")  # Fail now if the privilege is missing.
@@ -216,6 +220,7 @@ class MysqlCopy(ServerCopy):
 
 
 def _drop(address: Address, name: str) -> None:
+    """Drop the MySQL database `name`."""
     with closing(OwnConnection(address, "information_schema")) as server:
         server.query(f"drop database if exists {name}")
 
@@ -226,7 +231,10 @@ _ISOLATION = re.compile(r"^\s*SET .*ISOLATION LEVEL (SERIALIZABLE|\w+ \w+)", re.
 
 
 class MysqlLink(ProxyLink):
-    """InnoDB detects a deadlock as soon as it forms, so its own choice of the victim repeats."""
+    """Relays a worker's MySQL connection to the copy, holding each statement until it is released.
+
+    InnoDB detects a deadlock as soon as it forms, so its choice of the victim is repeatable.
+    """
 
     database: MysqlCopy
 
@@ -275,6 +283,7 @@ class MysqlLink(ProxyLink):
         return packet[: start + 13] + flags.to_bytes(2, "little") + packet[start + 15 :]
 
     def _select_copy(self) -> None:
+        """Switch the server connection to the copy's database after the client has logged in."""
         command = bytes([_INIT_DB]) + self.database.name.encode()
         self.server.sendall(len(command).to_bytes(4, "little") + command)
         with self.server.makefile("rb") as stream:

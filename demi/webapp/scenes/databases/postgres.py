@@ -66,6 +66,7 @@ class PostgresCopy(ServerCopy):
             raise
 
     def _create_database(self) -> None:
+        """Create the copy's empty database, and drop copies that earlier sessions abandoned."""
         with closing(_connect_outside(self.address)) as server:
             # The name keeps other sessions from taking the new database for an abandoned one.
             server.query(f"set application_name = {self.name}")
@@ -77,7 +78,10 @@ class PostgresCopy(ServerCopy):
         self.query = self._connection.query
 
     def _create_schema(self, statements: list[str]) -> None:
-        """Objects can depend on each other in any order, so repeat what fails while there is progress."""
+        """Run the statements that create the schema, retrying failed ones for as long as others succeed.
+
+        Objects can depend on each other in any order.
+        """
         self.query("set check_function_bodies = off")
         settings = [statement for statement in statements if statement.startswith("set ")]
         for setting in (*settings, "set synchronous_commit = off"):
@@ -100,6 +104,7 @@ class PostgresCopy(ServerCopy):
             pending = list(failed)
 
     def _read_catalog(self, schema: list[str]) -> None:
+        """Load the copy's tables, columns, foreign keys, triggers and isolation level."""
         self._quoted: dict[str, str] = dict(self.query(TABLES))
         self.tables = list(self._quoted)
         by_oid = {
@@ -142,15 +147,20 @@ class PostgresCopy(ServerCopy):
         self.written.clear()
 
     def _switch_triggers(self, tables: list[str], switch: str) -> None:
+        """Enable or disable the user triggers of these tables. `switch` is "enable" or "disable"."""
         for table in sorted(self._triggered.intersection(tables)):
             self.query(f"alter table {self._quoted[table]} {switch} trigger user")
 
     def _execute_together(self, statements: list[str]) -> None:
+        """Run several modifying statements as one, so that foreign keys are checked only after all
+        of them.
+        """
         if statements:
             parts = (f"part{index} as ({text})" for index, text in enumerate(statements))
             self.query(f"with {', '.join(parts)} select 1")
 
     def _insert(self, table: str, rows: bytes) -> str:
+        """Return the INSERT statement that fills a table with the rows of a snapshot."""
         name, columns = self._quoted[table], self._columns[table]
         return (
             f"insert into {name} ({', '.join(columns)}) overriding system value"
@@ -187,15 +197,18 @@ def _connect_outside(address: Address) -> OwnConnection:
 
 
 def _drop(address: Address, name: str) -> None:
+    """Drop the PostgreSQL database `name`, disconnecting its clients."""
     with closing(_connect_outside(address)) as server:
         server.query(f"drop database if exists {name} with (force)")
 
 
 def _literal(text: str) -> str:
+    """Quote text as a PostgreSQL string literal."""
     return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
 def _message(kind: bytes, body: bytes) -> bytes:
+    """Build a message of PostgreSQL's wire protocol from its type byte and body."""
     return kind + (len(body) + 4).to_bytes(4) + body
 
 
@@ -204,7 +217,10 @@ _ISOLATION = re.compile(r"ISOLATION LEVEL (SERIALIZABLE|\w+ \w+)", re.IGNORECASE
 
 
 class PostgresLink(ProxyLink):
-    """Holds each batch of messages that executes a statement, up to its Sync, Flush or Query."""
+    """Relays a worker's PostgreSQL connection to the copy, holding each statement until it is released.
+
+    A statement is a batch of messages up to a Sync, Flush or Query.
+    """
 
     database: PostgresCopy
 
@@ -247,6 +263,7 @@ class PostgresLink(ProxyLink):
             self._has_started = True
 
     def _add_to_batch(self, kind: bytes, body: bytes) -> None:
+        """Add a client message to the current batch, and queue the batch if this message ends it."""
         self._batch += _message(kind, body)
         words = body.split(b"\0", 2)
         if kind == b"P":

@@ -104,6 +104,7 @@ class RedisCopy(ServerCopy):
         self.written.clear()
 
     def _present_tables(self) -> list[str]:
+        """Return the key patterns, which count as tables, that exist in the copy now."""
         return sorted({redis_table(_as_json(key)) for key in self.client.scan_iter()})
 
     def changed_tables(self) -> list[str]:
@@ -140,6 +141,7 @@ class RedisCopy(ServerCopy):
 
 
 def _as_json(value: Any) -> Any:
+    """Convert a Redis reply to JSON data."""
     if isinstance(value, bytes):
         return value.decode("utf-8", "backslashreplace")
     if isinstance(value, dict):
@@ -150,7 +152,10 @@ def _as_json(value: Any) -> Any:
 
 
 class RedisLink(ProxyLink):
-    """Holds each command. A MULTI block, which redis-py sends at once, is one statement."""
+    """Relays a worker's Redis connection to the copy, holding each command until it is released.
+
+    A MULTI block, which redis-py sends at once, counts as one statement.
+    """
 
     database: RedisCopy
 
@@ -169,6 +174,7 @@ class RedisLink(ProxyLink):
                 self._hold_block()
 
     def _hold_block(self) -> None:
+        """Queue the collected commands as one statement."""
         words = [[str(word) for word in read(command)] for command in self._block]
         self.queue.append((parse_redis(words), b"".join(self._block)))
         self._replies_due.append(len(self._block))

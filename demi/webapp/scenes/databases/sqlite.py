@@ -16,7 +16,10 @@ _VERSION_BYTES = slice(18, 20)  # of the file header: 1 for a rollback journal, 
 
 
 class SqliteCopy(DatabaseCopy):
-    """The copy is in WAL mode, where readers and the writer do not block each other."""
+    """A private copy of an SQLite database, in a file.
+
+    It is in WAL mode, where readers and the writer do not block each other.
+    """
 
     product = f"SQLite {sqlite3.sqlite_version}"
     isolation = "serializable inside a transaction"
@@ -33,6 +36,7 @@ class SqliteCopy(DatabaseCopy):
         return super().changed_tables()
 
     def _read_catalog(self) -> None:
+        """Reload the copy's tables, triggers and foreign keys if its schema has changed."""
         (version,) = self._connection.execute("pragma schema_version").fetchone()
         if version == self._schema_version:
             return
@@ -105,6 +109,7 @@ class SqliteCopy(DatabaseCopy):
 
 
 def _with_version(data: bytes, version: int) -> bytes:
+    """Return an SQLite file with its format version set: 1 for a rollback journal, 2 for WAL."""
     changed = bytearray(data)
     if changed:
         changed[_VERSION_BYTES] = version, version
@@ -112,7 +117,11 @@ def _with_version(data: bytes, version: int) -> bytes:
 
 
 class SqliteLink(Link):
-    """SQLite has no wire, so the worker itself asks before each statement and reports SQLITE_BUSY."""
+    """A worker's connection to an SQLite copy.
+
+    There is no wire protocol to relay, so the worker asks before each statement and reports
+    SQLITE_BUSY.
+    """
 
     database: SqliteCopy
 
@@ -130,6 +139,7 @@ class SqliteLink(Link):
         self.resume()
 
     def finish(self, outcome: SqliteOutcome) -> None:
+        """Record how the released statement ended."""
         self.is_running = self._is_busy = outcome.is_busy
         self.in_transaction = outcome.in_transaction
 
