@@ -236,7 +236,10 @@ def rests(view): pass
 def test(): pass
 """
 CANNOT_FAIL = {
-    "rest": (POLLS, "tests nothing: nothing was judged, as the system never comes to rest"),
+    "rest": (
+        POLLS,
+        "tests nothing: no invariant was checked, because the system never becomes quiescent",
+    ),
     "file": (HUNT.replace("lock.py", "lok.py"), "no file lok.py"),
     "strategy": (HUNT.replace("runs=50", "strategy='pcd'"), "did you mean 'pct'"),
     "runs": (HUNT.replace("runs=50", "runs=0"), "nothing ran"),

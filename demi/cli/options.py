@@ -150,4 +150,5 @@ def _value(option: str, default: object, words: list[str], options: Sequence[str
 
 
 def _options(context: typer.Context) -> Sequence[str]:
+    """Return the long option names of the current command."""
     return [name for param in context.command.params for name in param.opts if name[:2] == "--"]

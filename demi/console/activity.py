@@ -106,6 +106,7 @@ def unused_weight_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
 
 
 def _describe_inputs(result: HuntResult) -> str:
+    """Describe the average number of inputs and faults per run."""
     stats = result.activity
     totals = {"inputs": stats.requests(), "faults": stats.faults()}
     means = [f"{total / stats.runs:.1f} {name}" for name, total in totals.items() if total > 0]
@@ -115,6 +116,7 @@ def _describe_inputs(result: HuntResult) -> str:
 
 
 def _describe_sample(result: HuntResult) -> str:
+    """Return `any run`, or `the N sampled runs` if the statistics cover only a sample."""
     sampled = result.activity.runs
     return "any run" if sampled == result.runs else f"the {plural(sampled, 'sampled run')}"
 

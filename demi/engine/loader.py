@@ -102,7 +102,7 @@ def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
         return load_code(code, import_root, spec, name)
     if spec.startswith("--"):
         remedy = renamed_option(spec) or "put the target first, and its own options after it"
-        raise UsageError(f"{spec} stands where a target is expected", remedy=remedy)
+        raise UsageError(f"expected a target, but got the option {spec}", remedy=remedy)
     file = f"{spec}.py"
     remedy = f"{file} is here: name that" if Path(file).is_file() else _nearest(spec, known)
     raise UnknownTargetError(f"unknown target {spec!r}", remedy=remedy)
@@ -142,6 +142,7 @@ def load_recorded(name: str, given: str, configuration: Configuration) -> Loaded
 
 
 def _nearest(word: str, known: Mapping[str, str]) -> str:
+    """Suggest the known target nearest to `word`, or say that none is installed."""
     return nearest(word, known) if known else "no target is installed"
 
 

@@ -101,19 +101,20 @@ class Inconclusive(NamedTuple):
     """True if a server never responded, so that longer runs could help."""
 
 
-HINT_INSPECT_RUN = "look at one run, and mend the inputs or the services first"
+HINT_INSPECT_RUN = "inspect one run, and fix the inputs or the services first"
 
-HINT_QUERY_SERVER = "ask the server by hand, started as in the target"
+HINT_QUERY_SERVER = "start the server as the target does, and send it a request by hand"
 
 HINT_WAIT = (
-    f"if it needs time first, a target in Python takes prefix=[demi.Wait(seconds={START_SECONDS})]"
+    f"if the server needs time to start, add prefix=[demi.Wait(seconds={START_SECONDS})] to "
+    "the target"
 )
 
 HINT_LISTEN = "let it listen at 0.0.0.0"
 
-HINT_FIX_INPUT = "mend this input, or give it the data that it needs"
+HINT_FIX_INPUT = "fix this input, or create the data that it needs"
 
-HINT_LOG_IN = "--login NAME:PASSWORD, of a user that may do this"
+HINT_LOG_IN = "pass --login NAME:PASSWORD for a user who is allowed to do this"
 
 REFUSED = "no request succeeded"
 
@@ -140,7 +141,10 @@ _FORMER_NAMES = {
 
 @dataclass(slots=True)
 class RunStats:
-    """What happened in some runs. `Hunt.activity` is one of these."""
+    """Statistics of a set of runs: which events were possible and happened, and how requests were answered.
+
+    `Hunt.activity` is one of these.
+    """
 
     runs: int = 0
     possible: dict[What, int] = field(default_factory=dict)
@@ -194,7 +198,7 @@ class RunStats:
             if NONDETERMINISTIC_RESPONSES in self.inconclusive_reasons:
                 return Inconclusive(
                     NONDETERMINISTIC_RESPONSES,
-                    "let answers depend on the requests alone, not on chance or time",
+                    "make the responses depend only on the requests, not on randomness or time",
                 )
             unknown = all(status_of(one) in (401, 403) for one in self.response_counts)
             return Inconclusive(self.unanswered, HINT_LOG_IN if unknown else HINT_INSPECT_RUN)
@@ -214,12 +218,15 @@ class RunStats:
         if self.runs < MIN_RUNS_FOR_VERDICT:
             return None
         if not self.runs_with_choice and len(self.run_digests) == 1:
-            why = "there is only one run: nothing in it is ever a choice, and nothing is drawn"
+            why = (
+                "all runs are identical: there is never a choice of events, and no input is random"
+            )
             return Inconclusive(
                 why, "give the target inputs (@target.input), faults=[...] or more nodes"
             )
         if self.never_quiescent_runs == self.runs:
-            why = f"nothing was judged, as the system never comes to rest{self._describe_busiest_timer()}"
+            timer = self._describe_busiest_timer()
+            why = f"no invariant was checked, because the system never becomes quiescent{timer}"
             remedy = "check after every step instead (@target.invariant); more steps do not help"
             return Inconclusive(why, remedy)
         if self.unanswered:
@@ -254,7 +261,7 @@ class RunStats:
     def always_rejected(self) -> str:
         """A sentence about an operation that should succeed but was always rejected, or an empty one."""
         found = [
-            (one.cause != BY_INPUT, f"{name} never ended well, so it was not tested: {one.why}")
+            (one.cause != BY_INPUT, f"{name} never succeeded, so it was not tested: {one.why}")
             for name, (often, one) in self.refusals.items()
             if one.cause == BY_INPUT or (one.cause == BY_STATE and often >= MIN_REJECTIONS)
         ]
@@ -297,7 +304,7 @@ class RunStats:
 
     @property
     def newest(self) -> int:
-        """The last run that showed a kind of state for the first time; -1 for none."""
+        """The number of the last run that reached a new abstract state, or -1 if none did."""
         return max(self.states.values(), default=-1)
 
     def recent_new_states(self, runs: int) -> tuple[int, int]:
@@ -313,14 +320,14 @@ class RunStats:
 
     @property
     def inputs(self) -> int:
-        """How many inputs and faults happened."""
+        """The number of inputs and faults that happened."""
         return sum(count for (kind, _), count in self.happened.items() if kind in (INPUT, FAULT))
 
     @property
     def never(self) -> tuple[str, ...]:
-        """`message Vote`, `timer lease`, ...: what was possible and happened in no run.
+        """The events that were possible but happened in no run, such as `message Vote` or `timer lease`.
 
-        A second thread of one name (`worker.2`) says nothing that the first does not.
+        A numbered thread such as `worker.2` is left out if `worker` was possible too.
         """
         return tuple(
             f"{kind} {label}"
@@ -338,12 +345,12 @@ class RunStats:
 
     @property
     def never_applied(self) -> tuple[str, ...]:
-        """Invariants that had nothing to judge in any run."""
+        """The names of the invariants whose premise never held in any run."""
         return tuple(sorted(name for name, runs in self.vacuous.items() if runs == self.runs))
 
     @property
     def never_shown(self) -> tuple[str, ...]:
-        """Services of which invariants saw nothing in any run."""
+        """The names of the services whose state was empty for the invariants in every run."""
         return tuple(
             sorted(name for name, runs in self.unobserved_nodes.items() if runs == self.runs)
         )
@@ -435,6 +442,7 @@ def _commonest(logged: Mapping[str, int], beginning: str = "") -> str:
 
 
 def _add(mine: dict[Any, int], theirs: dict[Any, int]) -> None:
+    """Add the counts of `theirs` to `mine`."""
     for key, count in theirs.items():
         mine[key] = mine.get(key, 0) + count
 
@@ -633,6 +641,7 @@ _ENDS = {OK: "200 ", FAIL: "a refusal of ", INFO: UNKNOWN}
 
 
 def _describe_external(external: External) -> What:
+    """Return the category (input or fault) and the name under which an external event is counted."""
     if external.kind == Kind.INJECT:
         return INPUT, external.label
     return FAULT, external.kind.name.lower()

@@ -65,7 +65,7 @@ _NUMBERS = re.compile(r"\w*\d\w*")
 
 @dataclass(frozen=True, slots=True)
 class _Episode:
-    """What is drawn once for a whole episode."""
+    """The randomly drawn parameters of one episode: its focus nodes, actions, duration and intensity."""
 
     focus: str
     partner: str
@@ -124,6 +124,9 @@ class Episodes:
     # ---- the parts of a run
 
     def _run(self) -> Iterator[Event]:
+        """Yield the events of the whole run: the prefix, episodes with recovery between them, and
+        the postfix.
+        """
         profile = self._profile
         fixed = number((*profile.prefix, *profile.postfix))
         self._stem_counts.update(item.stem for item in fixed if isinstance(item, External))
@@ -217,6 +220,7 @@ class Episodes:
     # ---- drawing
 
     def _draw_episode(self) -> _Episode:
+        """Draw the parameters of the next episode, usually focused on the busiest node."""
         draws, names = self._draws, self._world.names
         busiest = self._senders.busiest(names)
         focus = busiest if busiest and draws.below(5) else draws.choice(names)
@@ -239,6 +243,9 @@ class Episodes:
         others = set(names) - {episode.focus, episode.partner}
 
         def misses(action: Sequence[External]) -> tuple[bool, bool]:
+            """Return whether an action misses the node that it should hit, and whether it names
+            unrelated nodes.
+            """
             named = (name for one in action for name in (*one.nodes, *string_arguments(one)))
             return any(subject not in one.nodes for one in action), not others.isdisjoint(named)
 
@@ -277,6 +284,7 @@ class Episodes:
         return now_of(self._world) + STEP_SECONDS * self._session.steps
 
     def _next_in_order(self) -> Event | None:
+        """Return the next message or timer of the default schedule, or None."""
         enabled = self._world.enabled()
         return self._order.first(
             [event for event in enabled if event[0] == Kind.DELIVER],

@@ -84,15 +84,21 @@ def pick_choice(choices: Sequence[Choice], draws: Draws) -> Choice:
 
 @dataclass(frozen=True, slots=True)
 class FuzzPlan:
-    """What to hunt.
+    """The parameters of a random search.
 
-    strategy, depth: see `make_strategy`.  seed: of run 0; run i uses seed + i.
-    wanted: fingerprint prefix that counts as found; "" for any.  events_min: shorter violating runs
-    are passed over (to record an original of a given size).  each: keep one violation of each
-    fingerprint, and count the others.  only: invariants that count, all where none is named.
-    vary: settings that each run draws from these values.  links: those in use, as far as they are known, for
-    each combination of settings.  strict: possible violations and notes count as failures.
-    reported: fingerprints of the possible violations that have been shown, which no longer pause the search.
+    Attributes:
+        strategy: The name of the strategy; see `make_strategy`.
+        depth: The bug depth for PCT and deviate.
+        seed: The seed of run 0; run i uses `seed + i`.
+        wanted: Count only violations whose fingerprint has this prefix; "" for any.
+        events_min: Ignore violating runs shorter than this, to record an original of a given size.
+        each: Keep one violation of each fingerprint, and count the others.
+        only: The invariants that count; all if empty.
+        vary: Settings that each run draws from these values.
+        links: The links known to carry messages, for each combination of settings.
+        strict: Count possible violations and notes as failures.
+        reported: The fingerprints of possible violations already shown, which no longer pause the
+            search.
     """
 
     profile: Profile
@@ -165,6 +171,7 @@ def program_of(subject: Subject, plan: FuzzPlan, number: int) -> Program:
         return Program()
 
     def links() -> frozenset[Link]:
+        """Return the links that carry messages under the current settings, computing them once."""
         known, config = plan.links, repr(sorted(subject.config.items()))
         if config not in known:
             known[config] = links_of(subject)

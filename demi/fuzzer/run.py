@@ -115,18 +115,22 @@ def search(
     settled: Callable[[HuntResult], None] | None = None,
     look: bool = False,
 ) -> Generator[HuntProgress, None, HuntResult]:
-    """Make runs 0..runs-1; yields how far it is, returns what came of them.
+    """Execute runs 0 to `runs - 1` of a random search, yielding progress and returning the result.
 
-    seconds: wall limit, 0 for none.  keep: violations to collect.
-    inline: one worker is this process, which a run can then end.
-    cover: count classes and states for the progress, at some 5 % of the speed.
-    engine: does the blocks, instead of `workers` processes on this machine.
-    before: what the first runs gave, which are not made again; the answer is that of one undisturbed hunt.
-    settled: gets every few seconds, and when the hunt is ended early, what can be such a `before`.
-    look: end after some runs where these show that more of them cannot find anything; see `Activity.blind`.
-    Ctrl-C ends it with what was found, and so does the DemiError of the lowest run that ended in one;
-    it is raised when nothing was found before.  A run that ends in a ContractError is one of `refused`
-    and the hunt goes on; where every run ends so, the first of these errors is raised.
+    Ctrl-C ends the search with what was found. So does the DemiError of the lowest run that ends in
+    one; it is raised if nothing was found before. A run that ends in a ContractError is counted in
+    `refused` and the search continues, but if every run ends so, the first of these errors is raised.
+
+    Args:
+        seconds: The wall-clock limit; 0 for none.
+        keep: The number of violations to collect.
+        inline: Run a single worker in this process, which a run can then crash.
+        cover: Count schedule classes and states for the progress, which costs about 5 % of the speed.
+        engine: Executes the blocks instead of `workers` local processes.
+        before: The result of the first runs, which are not repeated.
+        settled: Called every few seconds, and on an early end, with a result that can serve as
+            `before`.
+        look: End early if the first runs show that more of them cannot find anything.
     """
     campaign = BlockTally(runs, keep, plan.each, before, look)
     interrupted = False
@@ -162,6 +166,7 @@ def search(
 def _alone(
     make: Callable[[], Subject], plan: FuzzPlan, campaign: BlockTally, seconds: float, cover: bool
 ) -> Generator[HuntProgress]:
+    """Execute the blocks of a search in this process, yielding progress after each."""
     with make() as subject:  # a slow start leaves time for runs
         deadline = time.monotonic() + seconds if seconds else math.inf
         coverage = Coverage(subject.world) if cover else None
@@ -182,6 +187,7 @@ def _alone(
 def _pool(
     engine: TaskEngine[RunSpan, Block], plan: FuzzPlan, campaign: BlockTally, seconds: float
 ) -> Generator[HuntProgress]:
+    """Distribute the blocks of a search over workers, yielding progress as results arrive."""
     deadline = time.monotonic() + seconds if seconds else math.inf
     todo: list[tuple[int, int]] = []  # what slow blocks gave back, lowest first
     runs = BLOCK_RUNS
@@ -221,6 +227,7 @@ def _rest(block: Block, alone: bool) -> list[tuple[int, int]]:
 def _next_span(
     campaign: BlockTally, todo: list[tuple[int, int]], runs: int
 ) -> tuple[int, int] | None:
+    """Return the next range of run numbers to execute, unfinished ones first, or None if there is none."""
     limit = campaign.limit()
     if todo and todo[0][0] < limit:
         return todo.pop(0)
@@ -238,6 +245,7 @@ def blocks(
     coverage = Coverage(subject.world) if cover else None
 
     def work(span: RunSpan) -> Block:
+        """Execute a range of runs, and return their block of results."""
         block = Block(span.first, span.last, span.first)
         fill_block(subject, plan, block, keep, coverage, span.seconds, span.longest)
         return block
@@ -347,6 +355,7 @@ def _one(
 
 
 def _both(one: Observer | None, other: Observer | None) -> Observer | None:
+    """Combine two optional observers into one."""
     return Observers(one, other) if one is not None and other is not None else one or other
 
 

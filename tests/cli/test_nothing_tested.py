@@ -64,7 +64,7 @@ def rests(view): return None
 """
 CASES = {
     "invariant": (NODES + INPUT, "the target has no invariant", "--expect crash"),
-    "order": (NODES + HOLDS, "there is only one run", "demi run"),
+    "order": (NODES + HOLDS, "all runs are identical", "demi run"),
     "path": (
         SERVICES.replace("PORT", "80").replace("PATH", "/itemz"),
         r"no request was answered well: (\d+) of \1 got 404 GET /itemz",
@@ -77,7 +77,7 @@ CASES = {
     ),
     "rest": (
         POLLS,
-        "nothing was judged, as the system never comes to rest: look fires 40 times in a run",
+        "no invariant was checked, because the system never becomes quiescent: look fires 40 times in a run",
         "demi run",
     ),
 }
@@ -185,7 +185,7 @@ def test_python_says_so_too() -> None:
     space: dict[str, Any] = {}
     exec(NODES + HOLDS, space)
     found = demi_package.fuzz(space["target"], runs=20)
-    assert found.runs == 20 and found.blind.startswith("there is only one run")
+    assert found.runs == 20 and found.blind.startswith("all runs are identical")
     exec(NODES + INPUT + HOLDS, space)
     assert demi_package.fuzz(space["target"], runs=20).blind == ""
 

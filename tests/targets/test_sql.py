@@ -65,7 +65,7 @@ def _hunt(**changed: Any) -> demi.Hunt:
 def test_a_transaction_with_a_typo_was_not_tested() -> None:
     hunt = _hunt(transactions={"look": ["select 1"], "leave": ["update doctor set on_cal = false"]})
     assert hunt.blind == (
-        "leave never ended well, so it was not tested:"
+        "leave never succeeded, so it was not tested:"
         ' 42703 column "on_cal" of relation "doctor" does not exist'
     )
 

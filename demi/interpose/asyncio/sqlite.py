@@ -113,6 +113,7 @@ def _without_frames(method: Callable[..., Any]) -> Any:
 
     @functools.wraps(method)
     def call(*args: Any, **options: Any) -> Any:
+        """Call the method, and remove this module's frames from any traceback."""
         try:
             return method(*args, **options)
         except BaseException as error:
@@ -140,6 +141,7 @@ class SqliteCursor(sqlite3.Cursor):
 
     @_without_frames
     def execute(self, sql: str, *args: Any) -> Any:
+        """Execute a statement, under the scheduler if a host opened the connection."""
         self._returned_rows = None
         if not _is_scheduled(self.connection):
             return super().execute(sql, *args)
@@ -149,11 +151,13 @@ class SqliteCursor(sqlite3.Cursor):
         return self
 
     def _execute_and_fetch(self, sql: str, *args: Any) -> None:
+        """Execute a statement with RETURNING, and buffer its rows so that it finishes at once."""
         super().execute(sql, *args)
         self._returned_rows = deque(super().fetchall())
 
     @_without_frames
     def executemany(self, sql: str, *args: Any) -> Any:
+        """Execute a statement for many rows, as one scheduled operation."""
         if not _is_scheduled(self.connection):
             return super().executemany(sql, *args)
         # A statement that finds the database locked is tried again, with the same rows.
@@ -162,6 +166,7 @@ class SqliteCursor(sqlite3.Cursor):
 
     @_without_frames
     def executescript(self, sql: str) -> Any:
+        """Execute a script, scheduling each of its statements separately."""
         connection = self.connection
         if not _is_scheduled(connection):
             return super().executescript(sql)
@@ -225,6 +230,7 @@ class SqliteConnection(sqlite3.Connection):
 
     @_without_frames
     def __init__(self, database: Any, *args: Any, **options: Any) -> None:
+        """Open the run's copy of the database inside a host, and the real one otherwise."""
         host = HOST.get()
         databases = _databases_of(host)
         if host is None or databases is None:
@@ -249,6 +255,7 @@ class SqliteConnection(sqlite3.Connection):
 
     @_without_frames
     def cursor(self, factory: Any = None) -> Any:
+        """Create a cursor whose statements run under the scheduler."""
         _check_thread(self)
         return super().cursor(_scheduled_class(factory or SqliteCursor, SqliteCursor))
 
@@ -266,6 +273,7 @@ class SqliteConnection(sqlite3.Connection):
 
     @_without_frames
     def commit(self) -> None:
+        """Commit, as a scheduled statement if a transaction is open."""
         _check_thread(self)
         commit = super().commit
         if self.in_transaction and _is_scheduled(self):
@@ -275,6 +283,7 @@ class SqliteConnection(sqlite3.Connection):
 
     @_without_frames
     def rollback(self) -> None:
+        """Roll back, and wake the threads that wait for the database."""
         _check_thread(self)
         if self.in_transaction and _is_scheduled(self):
             _log("ROLLBACK")
@@ -283,12 +292,14 @@ class SqliteConnection(sqlite3.Connection):
 
     @_without_frames
     def close(self) -> None:
+        """Close the connection, and wake the threads that wait for the database."""
         _check_thread(self)
         super().close()
         _wake_waiting_threads(self)
 
     @_without_frames
     def __exit__(self, kind: Any, *error: Any) -> Any:
+        """Commit the transaction, or roll it back after an exception."""
         if kind is not None:
             self.rollback()
             return False
@@ -315,6 +326,7 @@ def _scheduled_class(factory: Any, replacement: Any) -> Any:
 
 @functools.lru_cache(maxsize=64)
 def _combine(factory: Any, replacement: type) -> type:
+    """Create a subclass of a user's factory class and of demi's replacement class."""
     return type(factory.__name__, (factory, replacement), {"__module__": factory.__module__})
 
 
@@ -350,6 +362,7 @@ def _call_time_function(name: str, *args: Any) -> Any:
 
 
 def _random_bytes(count: int) -> bytes:
+    """Return random bytes from the running host's stream, for SQLite's random functions."""
     host = HOST.get()
     return bytes(count) if host is None else host.entropy(count)
 
@@ -391,6 +404,7 @@ def _check_thread(connection: SqliteConnection) -> None:
 
 
 def _log(sql: str, changed: bool = False) -> None:
+    """Record an SQL statement with its request and source line."""
     if (databases := _databases_of(HOST.get())) is not None:
         databases.statements.append(Statement(request_label(), sql, application_line(), changed))
 

@@ -18,6 +18,8 @@ _MAGIC = b"\x7fELF\2"
 
 
 class _Segment(NamedTuple):
+    """An ELF program header."""
+
     kind: int
     flags: int
     offset: int
@@ -27,6 +29,8 @@ class _Segment(NamedTuple):
 
 
 class _Section(NamedTuple):
+    """An ELF section header."""
+
     name: int
     kind: int
     flags: int
@@ -57,6 +61,7 @@ class ElfFile:
         ]
 
     def _string(self, table: int, offset: int) -> str:
+        """Return the string at `offset` in the string table section number `table`."""
         start = self._sections[table].offset + offset
         return self._image[start : self._image.find(b"\0", start)].decode("utf-8", "replace")
 
@@ -74,6 +79,7 @@ class ElfFile:
                         yield section.link, name, info & 15, address
 
     def _named(self, name: str) -> Iterator[_Section]:
+        """Yield the sections with this name."""
         return (one for one in self._sections if self._string(self._names, one.name) == name)
 
     def section(self, name: str) -> bytes:

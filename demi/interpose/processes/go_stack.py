@@ -75,9 +75,11 @@ class _LineTable:
         return spans
 
     def _string(self, start: int) -> str:
+        """Return the null-terminated string at offset `start`."""
         return self._data[start : self._data.index(b"\0", start)].decode("utf-8", "replace")
 
     def _varints(self, position: int) -> Iterator[int]:
+        """Yield the variable-length integers that start at `position`."""
         value = shift = 0
         for byte in memoryview(self._data)[position:]:
             value, shift = value | (byte & 0x7F) << shift, shift + 7
@@ -100,6 +102,7 @@ class _LineTable:
 
 @lru_cache(4)
 def _line_table(elf: ElfFile) -> _LineTable | None:
+    """Return the Go line table of an ELF file, or None if it has none in a known format."""
     data = elf.section(".gopclntab")
     if data[:4] not in _RECORD_BYTES:
         return None

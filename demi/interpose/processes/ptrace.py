@@ -1,13 +1,11 @@
-"""ptrace from plain Python, and the filter of system calls that are trapped.  x86-64 Linux only.
+"""Use ptrace from Python, and build the seccomp filter that selects the trapped calls (x86-64 Linux).
 
-A trapped call costs four system calls of ours (set registers, continue, wait, get
-registers), and four foreign calls from Python cost more than the call that they answer; so sixty bytes of
-machine code make a list of system calls, one after another, until one fails.
+Answering a trapped call takes four system calls: set registers, continue, wait and get registers. Four
+foreign calls from Python would cost more than the answer, so a small piece of machine code executes a
+list of system calls until one fails.
 
-What a file can do is left to the kernel at full speed: `read` and its kin trap only for descriptors that the
-supervisor gave, which have numbers that no file of the program can get.
-
-Not here: which thread runs (`supervisor.py`), what its calls mean (`calls`).
+File I/O is left to the kernel at full speed: `read` and similar calls trap only for simulated
+descriptors, whose numbers no real file of the program can get.
 """
 
 from __future__ import annotations
@@ -23,11 +21,13 @@ from functools import cache
 from typing import Any
 
 FIRST_FD = 512
-"""Descriptors from here on are ours; the limit of open files keeps the kernel below."""
+"""The first simulated descriptor; the limit on open files keeps the kernel's descriptors below it."""
 MORE_FILES, MOST_FILES = 1536, 4096
-"""Between these are files of a program that has more than fit below; it is told of the second limit."""
+"""The range for the real files of a program that needs more; it is told the upper end as its limit."""
 OWN_CODE, OWN_CODE_SIZE, OWN_ROOM = 0x10000, 16384, 1024
-"""Where a program has the code of `own_answers.py`: the lowest address that Linux allows; room for a copy."""
+"""The address (the lowest that Linux allows) and size of the code of `own_answers.py`, and the size
+of one copy.
+"""
 _LOAD, _EQUAL, _AT_LEAST, _ABOVE, _ANY_OF, _AND, _RETURN = 0x20, 0x15, 0x35, 0x25, 0x45, 0x54, 0x06
 _ALLOW, _TRACE, _REFUSE = 0x7FFF0000, 0x7FF00000, 0x00050000
 _X86_64 = 0xC000003E
@@ -83,7 +83,7 @@ _SECOND, _SECOND_FROM = (
     424,
 )
 NAMES = dict(enumerate(_FIRST.split())) | dict(enumerate(_SECOND.split(), _SECOND_FROM))
-"""Number -> name of every system call."""
+"""The name of every system call, by number."""
 NUMBERS = {name: number for number, name in NAMES.items()}
 _FILES_AND_MEMORY = """
     mprotect munmap brk rt_sigaction rt_sigprocmask rt_sigreturn pread64 pwrite64 access mremap mincore
@@ -98,19 +98,20 @@ _FILES_AND_MEMORY = """
     copy_file_range preadv2 pwritev2 pkey_mprotect pkey_alloc pkey_free faccessat2 process_madvise
 """
 KERNEL = _FILES_AND_MEMORY.split()
-"""The kernel answers these: what they give follows from the files and the memory of the program."""
+"""The calls left to the kernel, because their results depend only on the program's files and memory."""
 _SHARED = "read write close lseek ioctl readv writev dup fcntl"
 BY_DESCRIPTOR = _SHARED.split()
-"""These trap only for descriptors of ours, and for the first three."""
+"""The calls that trap only for simulated descriptors and the standard three."""
 
 
 def _step(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
+    """Encode one BPF instruction."""
     return struct.pack("HBBI", code, yes, no, value)
 
 
 @cache
 def filter_program() -> bytes:
-    """Instructions for seccomp: a call stops the thread for its tracer, unless it is one for the kernel."""
+    """Return the seccomp BPF program that traps every system call not left to the kernel."""
     made = [
         _step(_LOAD, 4), _step(_EQUAL, _X86_64, 1, 0), _step(_RETURN, _REFUSE | ENOSYS),
         _step(_LOAD, 0),
@@ -137,7 +138,7 @@ def filter_program() -> bytes:
 
 
 def filter_of(first: int, last: int) -> bytes:
-    """Instructions that are added for descriptors: a filter may only be more strict than those before."""
+    """Return an additional seccomp filter that traps the descriptors from `first` to `last`."""
     traced = BY_DESCRIPTOR
     made = [_step(_LOAD, 0)]
     made += [_step(_EQUAL, NUMBERS[name], len(traced) - i) for i, name in enumerate(traced)]
@@ -171,7 +172,7 @@ SETOPTIONS, GETEVENTMSG, GETSIGINFO, SETSIGINFO = 0x4200, 0x4201, 0x4202, 0x4203
 _GETSIGMASK, _SETSIGMASK = 0x420A, 0x420B
 _GET_CALL_INFO, _CALL_INFO, _ENTRY = 0x420E, 88, 1  # the size of what it tells; its first byte
 OPTIONS = 0x01 | 0x02 | 0x04 | 0x08 | 0x10 | 0x20 | 0x80 | 0x100000
-"""System calls marked, fork, vfork, clone, exec, vfork done, seccomp; killed when the tracer ends."""
+"""The ptrace options: mark system call stops; trace fork, vfork, clone, exec and seccomp; kill on exit."""
 FORK, VFORK, CLONE, EXEC, VFORK_DONE, SECCOMP = 1, 2, 3, 4, 5, 7
 WALL = 0x40000000
 RBP = 4
@@ -191,19 +192,19 @@ R10, R9, R8, RAX, RCX, RDX, RSI, RDI, NR, RIP, FLAGS, RSP = (
 )
 WORDS = 27
 CALL = struct.Struct("<56x3Q16x4Q")
-"""Of the registers at a call: r10, r9, r8, rdx, rsi, rdi, and its number."""
+"""Unpacks r10, r9, r8, rdx, rsi, rdi and the call number from a thread's registers."""
 SKIPPED = 0xFFFF_FFFF_FFFF_FFFF
 _ARGUMENTS = RDI, RSI, RDX, R10, R8, R9
 BELOW_STACK = 256
-"""Bytes below the stack pointer of a stopped thread from where on it keeps nothing."""
+"""The distance below a stopped thread's stack pointer from which memory is unused (the red zone)."""
 SYSCALL_SIZE = 2
-"""Bytes of the instruction that makes a system call; a thread that is stopped there is behind it."""
+"""The length of the `syscall` instruction; a thread stopped at a call points just past it."""
 SYSCALL_STOP = signal.SIGTRAP | 0x80
 
 
 @cache
 def libc() -> Any:
-    """The C library of this process."""
+    """Return the C library, with the signatures of `ptrace` and `syscall` declared."""
     library = ctypes.CDLL(None, use_errno=True)
     library.ptrace.restype = ctypes.c_long
     library.ptrace.argtypes = [ctypes.c_long, ctypes.c_long, ctypes.c_void_p, ctypes.c_void_p]
@@ -213,6 +214,9 @@ def libc() -> Any:
 
 @cache
 def _machine() -> tuple[mmap.mmap, Any, Any]:
+    """Load the helper machine code; return its memory and the functions that run calls and start a
+    process.
+    """
     memory = mmap.mmap(-1, mmap.PAGESIZE, prot=mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC)
     memory.write(_CODE + _BEGIN)
     start = ctypes.addressof(ctypes.c_char.from_buffer(memory))
@@ -222,7 +226,7 @@ def _machine() -> tuple[mmap.mmap, Any, Any]:
 
 
 def function_at(address: int, result: Any) -> Any:
-    """Machine code as a function of references and small numbers.  result: a type of `ctypes`, or None."""
+    """Wrap the machine code at `address` as a ctypes function with the given result type, or None."""
     function: Any = ctypes.CFUNCTYPE(result)(address)
     function.argtypes = None  # to convert them would take as long as a system call
     return function
@@ -230,41 +234,42 @@ def function_at(address: int, result: Any) -> Any:
 
 @cache
 def executable(code: bytes) -> Any:
-    """Machine code that this process may run: what begins there keeps it in memory."""
+    """Copy machine code into executable memory, and return an object that keeps it mapped."""
     memory = mmap.mmap(-1, len(code), prot=mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC)
     memory.write(code)
     return ctypes.c_char.from_buffer(memory)
 
 
 def _listed(calls: Sequence[tuple[int, ...]]) -> Any:
+    """Pack system calls into an array of eight words each: the number, six arguments and the result."""
     words = [word for call in calls for word in (*call, *[0] * (8 - len(call)))]
     return (ctypes.c_longlong * len(words))(*words)
 
 
 def current_core() -> int:
-    """The core that this thread runs on."""
+    """Return the CPU core that this thread is running on."""
     core = ctypes.c_uint()
     libc().syscall(NUMBERS["getcpu"], ctypes.byref(core), None, None)
     return core.value
 
 
 def make_calls(*calls: tuple[int, ...]) -> None:
-    """Make system calls (number, arguments), one after another until one fails, without Python between."""
+    """Execute system calls, given as (number, *arguments), in machine code until one fails."""
     listed = _listed(calls)
     _machine()[1](listed, len(calls))
 
 
 _STACK = 64  # calls whose room is the stack
 OWN = 1 << 62
-"""As an argument of a call of `begin_process`: the id of that process."""
+"""A placeholder in the arguments of `begin_process` for the id of the new process."""
 
 
 def begin_process(calls: Sequence[tuple[int, ...]]) -> tuple[int, Any]:
-    """A new process makes system calls, one after another until one fails; the last makes it a program.
+    """Start a process that executes a list of system calls, the last of which is `execve`.
 
-    Until then it runs in the memory of this process, so nothing is copied, which would take longer than many
-    programs run.  Returns its id, and the list of calls: eight words each, of which the last is what it gave.
-    Both have to be kept until it is a program or gone.
+    Until then it shares this process's memory, because copying would take longer than many programs
+    run. Returns its id and the array of calls, in which the last word of each call is its result. The
+    caller must keep the array until the process has called `execve` or ended.
     """
     listed = _listed([*calls, *[(0,)] * _STACK])
     at = listed[:].index(OWN)
@@ -278,11 +283,13 @@ def begin_process(calls: Sequence[tuple[int, ...]]) -> tuple[int, Any]:
 
 
 class Registers:
-    """One traced thread: its registers while it is stopped, and the way to let it go on.
+    """The ptrace handle of one thread: its registers while it is stopped, and ways to resume it.
 
-    regs: 27 words, as in `struct user_regs_struct`.  status: of the last stop, as `wait` gives it.
-    at_calls: it stops where any call begins and ends, and not only at those that are trapped.
-    base: the address of the calls of ours that answer one: `regs` are set, it goes on, stops, and is read.
+    Attributes:
+        regs: The 27 words of `struct user_regs_struct`.
+        at_calls: Whether it stops at the entry and exit of every call, not only at trapped ones.
+        base: The address of the prepared system calls that set its registers, resume it, wait, and read
+            them again.
     """
 
     __slots__ = (
@@ -316,7 +323,7 @@ class Registers:
         self._run = _machine()[1]
 
     def answer(self, result: int) -> int:
-        """The trapped call is not made and gives `result`; the status of the next stop."""
+        """Skip the trapped call, make it return `result`, and return the wait status of the next stop."""
         regs = self.regs
         regs[NR] = SKIPPED
         regs[RAX] = result
@@ -325,9 +332,12 @@ class Registers:
         return self._status.value if self._calls[23] > 0 else self._wait()
 
     def go_on(self, sig: int = 0, *, changed: bool = False, to_exit: bool = False) -> int:
-        """The thread goes on as it is, or with changed registers; the status of its next stop.
+        """Resume the thread and return the wait status of its next stop.
 
-        sig: a signal that it is given.  to_exit: only to the end of the call that it makes.
+        Args:
+            sig: A signal to deliver.
+            changed: Whether to write the modified registers first.
+            to_exit: Whether to stop again at the end of its current call.
         """
         calls = self._calls
         self._made = False
@@ -338,24 +348,24 @@ class Registers:
         return self._status.value if calls[23] > 0 else self._wait()
 
     def step_singly(self, on: bool) -> None:
-        """From now on the thread stops after each instruction; off: it runs again."""
+        """Switch single-stepping on or off."""
         self._resume = self._calls[9] = SINGLE_STEP if on else SYSCALL if self.at_calls else CONT
 
     def stop_at_calls(self, every: bool) -> None:
-        """Set `at_calls`."""
+        """Set whether the thread stops at the entry and exit of every system call."""
         self.at_calls = every
         self._resume = self._calls[9] = SYSCALL if every else CONT
 
     def begins_call(self) -> bool:
-        """Is the thread, which stopped at a call, at its beginning?"""
+        """Return whether the thread, stopped at a system call, is at its entry and not its exit."""
         info = ctypes.create_string_buffer(_CALL_INFO)
         libc().ptrace(_GET_CALL_INFO, self.tid, _CALL_INFO, ctypes.addressof(info))
         return info.raw[0] == _ENTRY
 
     def perform(self) -> int:
-        """The trapped call is made, with the registers as they are now; what it gives.
+        """Let the kernel execute the trapped call with the current registers, and return its result.
 
-        The thread stops at its end, and `answer` lets it go on as after any other call.
+        The thread stops at the end of the call, and `answer` resumes it as usual.
         """
         status = self.go_on(changed=True, to_exit=True)
         while status >> 8 != SYSCALL_STOP and status & 0x7F == 0x7F:  # a signal: it comes again
@@ -365,9 +375,9 @@ class Registers:
         return signed(self.regs[RAX])
 
     def make(self, name: str, *arguments: int, ended: bool = False) -> int:
-        """Another call in place of the trapped one; what it gives.  It must not wait.
+        """Execute another, non-blocking system call in place of the trapped one, and return its result.
 
-        ended: there is no trapped call, as the last one of the thread is over.
+        Pass `ended` if the thread's last call is already over.
         """
         regs, again = self.regs, self._made or ended
         kept: Any = regs[:]
@@ -390,9 +400,10 @@ class Registers:
         return result
 
     def inject(self, number: int, *arguments: int) -> int:
-        """A thread that is behind a call makes another one, trapped or not; what it gives.  It must not wait.
+        """Make a thread that has finished a call execute another, non-blocking one; return its result.
 
-        Its registers stay as they are here."""
+        Its registers are preserved.
+        """
         regs = self.regs
         kept: Any = regs[:]
         for register, value in zip(_ARGUMENTS, arguments, strict=False):
@@ -406,42 +417,42 @@ class Registers:
         return result
 
     def repeat(self, regs: list[Any]) -> None:
-        """The thread, which is behind a call, is about to make it, with the registers that it had there."""
+        """Set the registers so that a thread after a call executes the call saved in `regs` again."""
         self.regs[:] = regs
         self.regs[RIP], self.regs[RAX], self.regs[NR] = regs[RIP] - 2, regs[NR], SKIPPED
 
     def is_answered(self) -> None:
-        """Somebody else has made the calls of `answer`."""
+        """Note that machine code has answered the thread's call in place of `answer`."""
         self._made = False
 
     def await_stop(self) -> int:
-        """The status of a stop for which the wait was interrupted."""
+        """Finish a wait that was interrupted, and return the status of the stop."""
         return self._wait()
 
     @property
     def is_made(self) -> bool:
-        """Is the thread at the end of its trapped call, or of another one in its place?"""
+        """Whether the thread is at the exit of its trapped call, or of one made in its place."""
         return self._made
 
     def put(self) -> None:
-        """Write the registers of a stopped thread."""
+        """Write `regs` to the stopped thread."""
         self._run(self._from[0], 1)
 
     def look(self) -> None:
-        """Read the registers of a stopped thread."""
+        """Read `regs` from the stopped thread."""
         self._run(self._from[3], 1)
 
     def leave(self, *, to_exit: bool = False) -> None:
-        """The thread goes on, and nobody waits for it yet."""
+        """Resume the thread without waiting for its next stop."""
         libc().ptrace(SYSCALL if to_exit else CONT, self.tid, None, None)
 
     def stopped(self) -> int:
-        """Wait for the next stop."""
+        """Wait for the thread's next stop and return its status."""
         self._run(self._from[2], 2)
         return self._status.value if self._calls[23] > 0 else self._wait()
 
     def _wait(self) -> int:
-        """A signal to this process interrupted the wait: Python handles it, and the wait goes on."""
+        """Keep waiting after a signal has interrupted the wait, and return the status of the stop."""
         while self._calls[23] == -4:
             self._run(self._from[2], 2)
         if self._calls[23] < 0:  # the thread is gone: as if it had been killed
@@ -449,14 +460,14 @@ class Registers:
         return self._status.value
 
     def message(self) -> int:
-        """What a stop for an event tells: the new thread."""
+        """Return the message of a ptrace event stop, which is the id of the new thread."""
         found = ctypes.c_ulong()
         libc().ptrace(GETEVENTMSG, self.tid, None, ctypes.addressof(found))
         return found.value
 
 
 def signed(word: int) -> int:
-    """64 bits as a signed number."""
+    """Interpret a 64-bit word as a signed integer."""
     return word - (1 << 64) if word >> 63 else word
 
 
@@ -476,10 +487,10 @@ _PRLIMIT, _SETRESUID, _SETRESGID, _SAME = 302, 117, 119, -1
 
 
 def limit(pid: int, what: int, new: tuple[int, int] | None = None) -> tuple[int, int]:
-    """A limit of a process (`prlimit`): what it was; new: what it is from now on.
+    """Return a process's resource limit, and replace it with `new` if that is given (`prlimit`).
 
-    In containers root may not do this to a process of another user: there the kernel wants the same real ids,
-    so this thread has them for a moment.
+    In a container, root may not do this for another user's process, so this thread briefly takes that
+    user's real ids.
     """
     try:
         return resource.prlimit(pid, what) if new is None else resource.prlimit(pid, what, new)

@@ -58,19 +58,19 @@ SHORT_SLEEPS = 500  # that may end before the next timeout: a runtime sleeps lik
 
 REST = 300 * 10**9
 
-"""Nanoseconds after which nodes are at rest that only look at their clocks: they sent and printed nothing.
-Runtimes and libraries do so for ever, and what servers wait for themselves is mostly sooner."""
+"""The nanoseconds without a message or output after which nodes that only poll their clocks count as idle."""
 
 HELD = 0.25
 
-"""Seconds that a thread is set aside at most.  Busy machines do that; a longer wait is the fault `pause`."""
+"""The longest time in seconds for which a thread stays preempted; a longer wait is the fault `pause`."""
 
 SILENCE = 5 * 10**9
 
 POLLS = 200_000_000, 1_100_000_000
 
-"""Nanoseconds: after that silence, timeouts that are so far apart are those of a server that polls, as
-`http.server` does; hundreds of them come before it is at rest.  Of quicker ones there would be thousands."""
+"""The range of intervals, in nanoseconds, by which a polling server such as `http.server` is
+recognized after a long silence.
+"""
 
 _TIMERS = TIMER, -1, -1, -1  # before all of them
 
@@ -82,21 +82,25 @@ _DELIVERY = int(DELIVERY_SECONDS * 1e9)
 
 
 def processes(world: World) -> ProcessWorld | None:
-    """Return a world as a `ProcessWorld`, or None if it is of another kind."""
+    """Return the world if it is a `ProcessWorld`, whose system calls can be compared, else None."""
     return world if isinstance(world, ProcessWorld) else None
 
 
 class ProcessWorld(ProcessInspection):
-    """A World of programs.
+    """A world whose nodes are unmodified programs, run as traced processes.
 
-    servers: node name -> Server.  observe(name, speech): what invariants see of a node, given what its
-    programs said; by default the fields that its patterns found, and the history of its operations.
-    inputs: label -> args -> what the node is given: a line of text, an operation (a dict, which the
-    program reads as a line of JSON and answers by one), or, where no program runs, a command. beside:
-    files of commands that are found here are copied into the folders of the nodes. decoder(port) -> how
-    to cut the streams of connections to a port; by default HTTP is recognized. timers: ordered or
-    bounded(SECONDS); see `demi/interpose/network/model.py`. one_machine: see `NodePorts`.
-    Raises TargetError where processes cannot be intercepted.
+    Raises TargetError if processes cannot be intercepted on this machine.
+
+    Attributes:
+        servers: The `Server` of each node, by name.
+        observe: Takes a node's name and its `NodeOutput`, and returns what invariants see. By default
+            they see the fields that its patterns matched and the history of its operations.
+        inputs: For each label, a function from args to the input: a line of text, an operation (a dict,
+            sent and answered as a line of JSON), or a command for a node without a program.
+        decoder: Returns the decoder for connections to a port; by default the protocol is detected.
+        timers: `ordered` or `bounded(SECONDS)`; see `demi/interpose/network/model.py`.
+        beside: The folder from which files named in commands are copied to the nodes.
+        one_machine: Whether all nodes share one loopback interface.
     """
 
     def __init__(
@@ -116,7 +120,7 @@ class ProcessWorld(ProcessInspection):
         self._policy = parse_policy(timers)
         if self._policy.word == "free":
             raise TargetError(
-                "processes share one clock, so their timers are not free",
+                "processes share one clock, so the timer policy cannot be `free`",
                 remedy="use timers='ordered' or 'bounded(0.25)'",
             )
         self.capabilities = Capabilities(
@@ -154,14 +158,14 @@ class ProcessWorld(ProcessInspection):
         self.assertions, self.function_coverage = AssertionLog(), {}
 
     def _make_kernel(self) -> Supervisor:
-        """What lets the programs run."""
+        """Create the supervisor that runs the programs, after checking that this machine supports it."""
         require_support()
         return Supervisor(self.names)
 
     # ---- the life of a run
 
     def reset(self, seed: int) -> Step:
-        """Start over; every process has run until it waits."""
+        """Start a new run, and run every program until it waits."""
         self.seed = seed
         self.note_silent_ports()
         self._place = self._place or Workspace()
@@ -276,8 +280,10 @@ class ProcessWorld(ProcessInspection):
         )
 
     def _last_log_lines(self) -> dict[str, str]:
-        """Servers that clients asked and that answered nobody -> what each said last; where all answered,
-        or none was asked, the same of clients, too."""
+        """Return the last output line of each server that answered no client.
+
+        If there is none, the clients and all servers that were asked are included.
+        """
         clients = {node for node, speech in enumerate(self.speech) if speech.journal.events}
         asked = {node for node, sender, _ in self._arrived if sender in clients}
         asked |= {node for node, _ in self.net.refused}
@@ -314,12 +320,12 @@ class ProcessWorld(ProcessInspection):
         return events[:middle] + timers + events[middle:] if timers else events
 
     def _held_until(self) -> float:
-        """Seconds at which a thread that was set aside has to go on; a paused node has no such time."""
+        """Return the time by which the longest-preempted thread must resume, ignoring paused nodes."""
         since = [self._since[one] for one in self._aside if one[1] not in self.paused]
         return min(since, default=inf) + HELD
 
     def _first_timers(self) -> list[Event]:
-        """Those of the nodes that wake first, in order: what `_may_fire` gives, at half its cost."""
+        """Return the clock events of the nodes that wake first; a faster `_may_fire` for ordered timers."""
         found: list[Event] = []
         first = inf
         for node, event in self._clocks.items():
@@ -328,7 +334,7 @@ class ProcessWorld(ProcessInspection):
         return found
 
     def _early_timers(self, deliveries: bool) -> list[Event]:
-        """Those that may go off, where timeouts may be early."""
+        """Return the clock events that may fire under a policy that lets timers fire early."""
         armed = {
             (node, self._slot): (event[3], CLOCK, self._due[node])
             for node, event in self._clocks.items()
@@ -367,29 +373,33 @@ class ProcessWorld(ProcessInspection):
         return self.kernel.hosts[self.index[node]].stalled_until > self.kernel.clock.now
 
     def _working(self, node: int) -> list[tuple[str, int]] | None:
-        """See `CallTree`."""
+        """Return the calls that a node worked on in this step, for `CallTree`."""
         calls: list[tuple[str, int]] | None = self.kernel.hosts[node].work.calls()
         return calls
 
     def due(self, event: Event) -> float:
-        """When the clock of a node moves next by itself, in virtual seconds; a thread goes on at once."""
+        """Return the virtual time at which a clock event is due, or 0 for a thread that is ready to
+        resume.
+        """
         return 0.0 if event[2] == TURN else self._due[event[1]]
 
     def overlaps(self, event: Event) -> bool:
-        """Does a server get what another request may overtake, before one of the calls that follow?"""
+        """Return whether an event delivers data to a server, whose handling another request could
+        overtake.
+        """
         if event[0] != DELIVER or not self._servers[event[1]].words:
             return False
         return self.packet(event).label not in _NO_DATA
 
     def workers(self, event: Event) -> int:
-        """How many workers of a server could take the connection that an event opens; 0 for other events."""
+        """Return how many workers could accept the connection that an event opens; 0 for other events."""
         host = self.kernel.hosts[event[1]]
         if event[0] != DELIVER or not host.up:
             return 0
         return workers_of(host) if isinstance(self.packet(event).args, PendingConnection) else 0
 
     def late(self, node: int, seconds: float | None) -> None:
-        """All processes have one clock, which has gone on."""
+        """Resume a paused node; its clock needs no adjustment, because all processes share one."""
         self.links.wakes(node)
 
     def allowed(self, event: Event) -> bool:
@@ -398,12 +408,14 @@ class ProcessWorld(ProcessInspection):
         return at < len(events) and events[at] == event
 
     def by_turns(self, interruptions: Sequence[int]) -> None:
-        """For the rest of the run a request is an event from each of `NOTICED` calls to the next, until so
-        many other events came between them, by node."""
+        """Preempt request handling at each `NOTICED` system call for the rest of the run.
+
+        `interruptions` limits, for each node, how many other events may come in between.
+        """
         self._interruptions = [*interruptions]
 
     def _next_turn(self, event: Event) -> None:
-        """An exploration by turns goes on with this event."""
+        """Schedule the next preemption of `by_turns` for an event, and count its node's interruptions."""
         node, left = event[1], self._interruptions
         goes_on = event in self._aside
         if left[node] and not goes_on and any(one[1] == node for one in self._aside):
@@ -421,6 +433,7 @@ class ProcessWorld(ProcessInspection):
             return self._take(event)
 
     def _take(self, event: Event) -> Step:
+        """Execute an enabled event, while pinned to one core."""
         step = self.current = self.links.step = Step(event)
         kind, node, _, _ = event
         host, clock = self.kernel.hosts[node], self.kernel.clock
@@ -462,6 +475,7 @@ class ProcessWorld(ProcessInspection):
         return step
 
     def _fire_timer(self, event: Event, host: ProcessNode) -> None:
+        """Execute a node's clock event by letting time pass to its next timeout."""
         node = event[1]
         if self._timers_race_until >= 0 and self._is_overtaking(node):
             self._note_overtaking(event)
@@ -488,7 +502,7 @@ class ProcessWorld(ProcessInspection):
             self._condition = text
 
     def _deliver(self, event: Event, host: ProcessNode) -> None:
-        """A message arrives at a node."""
+        """Deliver a message to a node, and run the node until it waits."""
         node = event[1]
         lane, packet = self.links.take(event)
         if packet.args is not None and host.up and workers_of(host) > 1:
@@ -507,9 +521,9 @@ class ProcessWorld(ProcessInspection):
             self.settle(node)
 
     def _time_passes(self, node: int) -> None:
-        """The next timeout of a node, and those that follow closely as long as it shows nothing.
+        """Advance to a node's next timeout, and on through closely following ones while nothing is visible.
 
-        Short sleeps that end before it come first, and what they lead to may be all that happens.
+        Short sleeps that end earlier are handled first, and their effects may end the step.
         """
         host, clock, step = self.kernel.hosts[node], self.kernel.clock, self.current
         due, naps = host.earliest() or 0, 0 if self.rules.drowsy else SHORT_SLEEPS
@@ -539,16 +553,17 @@ class ProcessWorld(ProcessInspection):
             due = following
 
     def _needs_monitor(self, node: int) -> bool:
-        """See `time_monitors`; one that is needed wakes with the next event."""
+        """Return whether a Go monitor thread must wake after all, and schedule it; see `time_monitors`."""
         host = self.kernel.hosts[node]
         if needed := time_monitors(host):
             self.wakes_at(node, host.earliest())
         return needed
 
     def _only_polls(self, node: int, due: int, began: int) -> bool:
-        """May the next timeout of a node be part of an event that began at a time, and has shown nothing?
+        """Return whether a node's next timeout is idle polling that can be merged into the current event.
 
-        After a long silence it may, where nothing else comes before it; events grow with the silence.
+        This applies after a long silence if nothing else is due first; events get longer with the
+        silence.
         """
         silence = began - self._active
         if silence < SILENCE or due > began + silence // 4 or self.rules.drowsy:
@@ -566,7 +581,7 @@ class ProcessWorld(ProcessInspection):
         return self._view
 
     def close(self) -> None:
-        """End all processes and remove their files."""
+        """Kill all processes and remove their files."""
         self.kernel.reset(0)
         if self._place is not None:
             self._place.close()

@@ -52,7 +52,8 @@ def pin(seed: str) -> None:
         return
     if not (seed.isascii() and seed.isdigit() and int(seed[:18]) <= SEED_MAX):
         raise UsageError(
-            f"{seed[:20]!r} is not a hash seed", remedy=f"a number from 0 to {SEED_MAX}, as text"
+            f"{seed[:20]!r} is not a hash seed",
+            remedy=f"give a number from 0 to {SEED_MAX}, as a string",
         )
     if sys.flags.ignore_environment:
         require(seed)
@@ -116,6 +117,7 @@ def seed_numpy(seed: int, entropy: Callable[[int], int] = random_bits) -> None:
 
 
 def _seed_loaded(generators: Any, seed: int, entropy: Callable[[int], int]) -> None:
+    """Seed numpy's global generator, and make new generators draw their seeds from `entropy`."""
     generators.seed(seed % 2**32)
     vars(sys.modules[_NUMPY_BIT_GENERATOR])["randbits"] = entropy
 
@@ -151,6 +153,7 @@ def close_for_runs() -> None:
 
 
 def _set_zone(name: str | None) -> None:
+    """Set the process's time zone, or unset `TZ` for None."""
     if name is None:
         os.environ.pop("TZ", None)
     else:
@@ -249,6 +252,7 @@ class ImportLimit:
             signal.setitimer(signal.ITIMER_REAL, left or interval, interval)  # 0: it was just due
 
     def _stop(self, number: int, frame: types.FrameType | None) -> None:
+        """Handle the alarm by raising TargetError where the import is stuck."""
         if frame is not None and frame.f_code is ImportLimit.__exit__.__code__:
             return  # it has just ended
         raise TargetError(

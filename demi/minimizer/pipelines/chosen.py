@@ -1,25 +1,19 @@
-"""Pipelines that minimize what was chosen, inputs and events out of turn, and leave deliveries as they come.
+"""Define pipelines that minimize only the choices of a run and let deliveries follow a default order.
 
-*Inputs*, for systems that are judged at rest.  What a network does between two inputs matters only if the
-plainest schedule (everything in flight arrives, oldest first, before the next input) no longer shows the
-bug; where it does, a run of 60 inputs is a list of 60 things, and no delivery has to be chosen.  Where it
-does not, inputs leave while the recorded order of deliveries is kept, and what a candidate leaves in flight
-still arrives at its end, or the system would never be at rest.  Then the system itself becomes smaller, and
-its inputs simpler, as the target proposes.  After STS (SIGCOMM'14), which had to guess when a network is at
-rest.
+Inputs, for systems that are checked at quiescence. If the plain schedule (deliver everything, oldest
+first, before the next input) still shows the bug, only the inputs need minimizing. Otherwise inputs are
+removed while the recorded delivery order is kept, and messages left in flight are delivered at the end.
+Then the system is made smaller and its inputs simpler. This follows STS (SIGCOMM 2014).
 
-*Deviations*, for systems that need most of their events.  A cluster that boots, elects and sends heartbeats
-breaks when one of a thousand messages is left out, but hardly any of them was chosen: they come in the
-ordinary order (`strategies/deviate.py`).  Events out of turn go first, then inputs, by ddmin; the others keep
-their moments.  An interruption goes if what overtakes it can as well come sooner.  Then every wait is made as
-short as it can be.  At the end every chosen event is left out once more, alone, and what happens then is kept
-beside it.  In the trace the key `chosen` of the footer names these events.  After delay-bounded scheduling
-(Emmi, Qadeer, Rakamaric, POPL'11).
+Deviations, for systems that need most of their events. A cluster that boots, elects and sends
+heartbeats breaks if one message is left out, but almost all messages arrive in the default order
+(`strategies/deviate.py`). The events that deviate from that order are removed first, then inputs, by
+ddmin; the rest keep their times. Then interruptions are removed and waits shortened. Finally each
+chosen event is removed alone for the certificate, and the footer's `chosen` key lists them. This
+follows delay-bounded scheduling (Emmi, Qadeer and Rakamaric, POPL 2011).
 
-*Inputs or deviations*, for systems judged at rest whose nodes never stop talking: the former where the
-plainest schedule shows the bug, and the latter where it does not.
-
-Not here: leaving out ordinary events; the default pipeline does that.
+Inputs or deviations, for systems that are checked at quiescence but never stop sending: the first
+pipeline if the plain schedule shows the bug, and otherwise the second.
 """
 
 from __future__ import annotations
@@ -62,8 +56,9 @@ DRAIN_MAX = 20_000  # deliveries in a row without an input: a storm
 
 
 class Settled(Lenient):
-    """Lenient replay that lets the system come to rest: at the end, and, in a plan of inputs only,
-    before each of them.
+    """A lenient replay that runs the system to quiescence at the end.
+
+    If the plan consists only of inputs, it also does so before each input.
     """
 
     name = "settled"
@@ -92,7 +87,7 @@ class Settled(Lenient):
         return oldest
 
     def _oldest(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        """What is in flight longest; None at rest."""
+        """Return the internal event that has been pending longest, or None at quiescence."""
         inside = [event for event in enabled if event[0] < FIRST_EXTERNAL]
         self._drained += 1
         if not inside or self._drained > DRAIN_MAX:
@@ -101,10 +96,11 @@ class Settled(Lenient):
 
 
 def plain_inputs(problem: Problem, run: ShorterRun) -> Asking:
-    """Fewer inputs, each candidate under the plain schedule; `run` when that shows nothing."""
+    """Minimize the inputs under the plain schedule; return `run` if that schedule does not fail."""
     groups = atoms(run)
 
     def plan_of(kept: Sequence[Positions]) -> Candidate:
+        """Return the plan that consists only of the `kept` inputs."""
         wanted = {at for group in kept for at in group}
         return tuple([want for at, want in enumerate(run.plan) if at in wanted])
 
@@ -119,9 +115,9 @@ def plain_inputs(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def settled(problem: Problem, plan: Candidate) -> Lenient:
-    """Let candidates come to rest; a certificate is about what happens without more events.
+    """Return the strategy that replays a candidate to quiescence, except while certifying.
 
-    Where the plain schedule shows the bug, smaller systems and simpler inputs are tried under it too.
+    If the plain schedule shows the bug, smaller systems and simpler inputs are tried under it too.
     """
     mask = problem.subject.target.mask
     if problem.stage == "certify":
@@ -132,9 +128,9 @@ def settled(problem: Problem, plan: Candidate) -> Lenient:
 
 
 def _postponed(problem: Problem, run: ShorterRun) -> ShorterRun | Asking:
-    """Leave deliveries for the end; those that come after the violation are gone.
+    """Postpone deliveries to the end of the run, so that those after the violation disappear.
 
-    Not of a plain schedule: it has no surprises, which is worth more than fewer steps.
+    A plain schedule is left alone, because being predictable matters more than being short.
     """
     if problem.known.plain:
         return run
@@ -142,12 +138,12 @@ def _postponed(problem: Problem, run: ShorterRun) -> ShorterRun | Asking:
 
 
 def _in_the_recorded_order(problem: Problem, run: ShorterRun) -> ShorterRun | Asking:
-    """Where the plain schedule shows nothing; otherwise inputs are minimal already."""
+    """Remove inputs while keeping the recorded delivery order, unless the plain schedule fails."""
     return run if problem.known.plain else external_ddmin(problem, run)
 
 
 def certify_inputs(problem: Problem) -> Questioning[Whys]:
-    """Of a long run under the plain schedule, such as a storm, only the inputs were chosen and are tried."""
+    """Certify the best run; for a long run under the plain schedule, test only its inputs."""
     if not problem.known.plain or len(problem.best.plan) <= CERTIFIED_MAX:
         return (yield from certified(problem))
     while True:
@@ -161,7 +157,7 @@ def certify_inputs(problem: Problem) -> Questioning[Whys]:
 
 
 def _without_inputs(problem: Problem, run: ShorterRun, states: States) -> Questioning[Whys | None]:
-    """One Why for each input, or None as soon as a smaller run fails too."""
+    """Return a `RemovalResult` for each input, or None as soon as a smaller run also fails."""
     kept = {
         at: [i for i in without(run, at) if run.plan[i].external is not None]
         for at, want in enumerate(run.plan)
@@ -177,7 +173,8 @@ def _without_inputs(problem: Problem, run: ShorterRun, states: States) -> Questi
 
 
 INPUTS = Pipeline(
-    "inputs under a plain schedule, then inputs in the recorded one: for systems judged at rest",
+    "minimizes the inputs under a plain schedule, then under the recorded one; for systems "
+    "that are checked at quiescence",
     once={"sooner": ask_sooner, "plain": plain_inputs, "system": leave_out, "simpler": simplify},
     rounds={"externals": external_ddmin, "internals": _postponed},
     repeated={
@@ -206,6 +203,7 @@ SHORT = 40  # events; they fit on a screen
 
 
 def _observed(problem: Problem, run: ShorterRun) -> Deviations:
+    """Execute a run again, observing which of its events deviate from the default order."""
     finder = Deviations(problem.subject.world)
     choices = [want.choice for want in run.plan]
     problem.spend(1)
@@ -214,7 +212,7 @@ def _observed(problem: Problem, run: ShorterRun) -> Deviations:
 
 
 def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """The run as its inputs and what came out of turn."""
+    """Mark the run's inputs and its deviations from the default order as its chosen events."""
     finder = _observed(problem, run)
     found = finder.found()
     inputs = [event.moment[0] for _, event in found if event.external is not None]
@@ -225,29 +223,31 @@ def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
 
 
 def remove_deviations(problem: Problem, run: ShorterRun) -> Asking:
-    """Let events take their ordinary turn."""
+    """Remove deviations from the default order with ddmin, keeping all inputs."""
     out_of_turn = [one for one in run.moments if one.external is None]
     inputs = [one for one in run.moments if one.external is not None]
     if not out_of_turn:
         return run
 
     def plan_of(kept: Sequence[Chosen]) -> list[Chosen]:
+        """Return all inputs and the `kept` deviations, in order of time."""
         return _in_order([*inputs, *kept])
 
     return (yield from fewest(run, halves(out_of_turn), plan_of, _scheduled(problem)))
 
 
 def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
-    """Leave out inputs and faults, each with its atomic group."""
+    """Remove inputs and faults, each together with its atomic group."""
     follow = _scheduled(problem)
 
     def plan_of(kept: Sequence[Group]) -> list[Chosen]:
+        """Return all deviations and the `kept` groups of inputs, in order of time."""
         return _in_order([*others, *(one for group in kept for one in group)])
 
     def fewer(start: int) -> Iterator[tuple[tuple[int, list[Group]], list[Chosen]]]:
-        """One group less, from there on; then with those behind it closed up.
+        """Yield the plans without one group, from `start` on, also with the later groups moved earlier.
 
-        The first ones are closed up once more: they may only have delayed what was left out since.
+        Earlier groups are retried only in that second form, since they may have served only as a delay.
         """
         for at in (*range(start, len(groups)), *range(start)):
             rest, closed = groups[:at] + groups[at + 1 :], _closed_up(groups, at)
@@ -268,19 +268,18 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _outside(run: ShorterRun) -> list[Group]:
+    """Return the atomic groups of externals among a run's chosen events."""
     return [group for group in groups_of(run.moments) if group[0].external is not None]
 
 
 def _closed_up(groups: Sequence[Group], at: int) -> list[Group]:
-    """The other groups; those behind this one come sooner, so that the next has its moment.
-
-    Two inputs that have to come together do so with or without a third before them.
-    """
+    """Return the groups without group `at`, with the later ones moved earlier to close the gap."""
     time, count = groups[at][0].moment
     behind = [one.moment for group in groups[at + 1 :] for one in group]
     next_time, next_count = min(behind, default=(time, count))
 
     def sooner(one: Chosen) -> Chosen:
+        """Move a chosen event earlier by the gap that the removed group leaves."""
         if next_time > time:
             return replace(one, moment=(one.moment[0] - (next_time - time), one.moment[1]))
         if one.moment[0] > time:
@@ -292,7 +291,7 @@ def _closed_up(groups: Sequence[Group], at: int) -> list[Group]:
 
 
 def remove_interruptions(problem: Problem, run: ShorterRun) -> Asking:
-    """Leave out interruptions that only keep a node waiting until an input has come."""
+    """Remove interruptions that only keep a node waiting until an input arrives."""
     while any(map(_interrupts, problem.best.moments[:-1])):
         best = problem.best
         plans = _uninterrupted(best, _observed(problem, best).events)
@@ -302,14 +301,14 @@ def remove_interruptions(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _interrupts(one: Chosen) -> bool:
-    """Is it an interruption, and not one that aims a fault?"""
+    """Return whether a chosen event is an interruption that is not part of a fault's group."""
     return one.external is not None and one.external.label == INTERRUPT and not one.external.group
 
 
 def _uninterrupted(
     run: ShorterRun, events: Sequence[Chosen]
 ) -> Iterator[tuple[None, list[Chosen]]]:
-    """Without one interruption, the last input before its node goes on ever sooner.  events: all."""
+    """Yield plans without one interruption, in which the input that overtook the node comes earlier."""
     chosen = {at: events[at] for at in run.chosen or ()}
     names = [(name.node, name.label) for name in (parse_id(one.name) for one in events)]
     for at, one in chosen.items():
@@ -324,7 +323,7 @@ def _uninterrupted(
 
 
 def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
-    """Each event as early as the run still fails, with all that follow it; a short run stays as it is."""
+    """Move each chosen event and its successors as early as the run still fails; skip short runs."""
     if len(run.plan) <= SHORT:
         return run
     # An event that moves into a shared warm-up would cost a cold start for every try.
@@ -350,6 +349,7 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _earlier(events: Sequence[Chosen], at: int, seconds: float) -> list[Chosen]:
+    """Return the events with those from position `at` on moved `seconds` earlier."""
     return [
         replace(one, moment=(max(0.0, one.moment[0] - seconds), 0)) if here >= at else one
         for here, one in enumerate(events)
@@ -357,7 +357,7 @@ def _earlier(events: Sequence[Chosen], at: int, seconds: float) -> list[Chosen]:
 
 
 def certify_chosen(problem: Problem) -> Questioning[Whys]:
-    """One Why for each chosen event of the best run, None for the others."""
+    """Return a `RemovalResult` for each chosen event of the best run, and None for the other events."""
     while True:
         whys = yield from _attempt(problem)
         if whys is not None:
@@ -365,7 +365,7 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
 
 
 def _attempt(problem: Problem) -> Questioning[Whys | None]:
-    """The certificate of the best run, or None as soon as a smaller one fails too."""
+    """Return the certificate of the best run, or None as soon as a smaller run also fails."""
     best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
     whole = problem.ended(problem.attempt(follow(events)))
     positions = best.chosen or ()
@@ -389,11 +389,12 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
 
 
 def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
+    """Sort chosen events by their time."""
     return sorted(events, key=lambda one: one.moment)
 
 
 def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
-    """How a plan of chosen events is followed."""
+    """Return a function that builds the strategy for replaying a list of chosen events."""
     steps = len(problem.first.plan)
     if steps > LONG_RUN_STEPS:
         steps = int(LONG_RUN_SLACK * len(problem.best.plan)) + LONG_RUN_STEPS // 2
@@ -401,7 +402,7 @@ def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
 
 
 DEVIATIONS = Pipeline(
-    "inputs and events out of turn, the rest in the ordinary order: for clusters of processes",
+    "minimizes the inputs and the deviations from the default order; for clusters of processes",
     once={
         "deviations": read_deviations,
         "episodes": remove_episodes,
@@ -415,16 +416,18 @@ DEVIATIONS = Pipeline(
 
 
 def _if_plain(work: Pass, shown: bool) -> Pass:
-    """The pass where the plain schedule shows the bug, or only where it does not."""
+    """Wrap a pass so that it runs only if the plain schedule shows the bug (or, with False, does not)."""
     return lambda problem, run: work(problem, run) if problem.known.plain is shown else run
 
 
 def _certify_either(problem: Problem) -> Questioning[Whys]:
+    """Certify the inputs if the plain schedule shows the bug, and otherwise the chosen events."""
     return certify_inputs(problem) if problem.known.plain else certify_chosen(problem)
 
 
 EITHER = Pipeline(
-    "inputs under a plain schedule, or else what came out of turn: for nodes that never stop talking",
+    "minimizes the inputs under a plain schedule if possible, else the deviations; for nodes "
+    "that never stop sending",
     once={
         "sooner": ask_sooner,
         "plain": plain_inputs,

@@ -27,7 +27,7 @@ STRATEGIES = {
     "alternating": "demi.scheduler.strategies.mixed:Alternating",
 }
 
-"""Name -> a function (profile, depth of the bug for PCT and deviate) -> Strategy."""
+"""Maps each strategy's name to its factory, which takes the profile and the bug depth for PCT and deviate."""
 
 TIMER = int(Kind.TIMER)
 _Item = TypeVar("_Item")
@@ -124,9 +124,10 @@ class Weights:
         return weight >= self.top or draws.unit() * self.top < weight
 
     def priority(self, event: Event, draws: Draws) -> float:
-        """A random priority in [0, 1) that is likelier to be high for a heavier class.
+        """Return a random priority in [0, 1) that tends to be higher for a class with a higher weight.
 
-        u^(1/w) makes the chance to be the highest proportional to w (Efraimidis, Spirakis 2006).
+        With u^(1/w), the probability of being the highest is proportional to w (Efraimidis and
+        Spirakis, 2006).
         """
         if not self._by_class:
             return draws.unit()

@@ -38,7 +38,7 @@ Due = tuple[bool, float, int]
 
 
 class OrdinaryOrder:
-    """Tracks the age of all pending events. It must be given every step of the run."""
+    """Computes the default schedule, in which events happen oldest first. It must be given every step."""
 
     __slots__ = ("_age", "_count", "_world")
 
@@ -78,7 +78,7 @@ class OrdinaryOrder:
 
 
 Moment = tuple[float, int]
-"""Virtual seconds, and how many events have happened since that time was reached."""
+"""A point in a run: the virtual time in seconds, and the number of events since that time was reached."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,9 +188,10 @@ def _cover(pairs: list[tuple[int, int]]) -> set[int]:
 
 
 class Scheduled(Lenient):
-    """Follows the default schedule, except that the events of `plan` happen at their moments.
+    """A strategy that follows the default schedule, except that the events of `plan` happen at their
+    moments.
 
-    A planned event waits for its moment, and is left out if it does not exist by then. After a run,
+    A planned event waits for its moment, and is skipped if it does not exist by then. After a run,
     `taken` holds those that happened, with their actual moments, and `positions` their steps.
     """
 
@@ -244,9 +245,11 @@ class Scheduled(Lenient):
         return planned
 
     def _busiest(self) -> str:
+        """Return the name of the node that has recently sent the most messages."""
         return self._senders.busiest(self._world.names)
 
     def _note(self, step: Step) -> None:
+        """Update the event order, the clock and the event names with a step."""
         self._senders.note(step)
         self._order.note(step)
         self._clock.passed()
@@ -268,6 +271,7 @@ class Scheduled(Lenient):
         return [event for event in events if self._namer.name(event) not in self._waits]
 
     def _find(self, one: Chosen, enabled: Sequence[Event]) -> Event | None:
+        """Return the event of this run that corresponds to a planned one, or None if it cannot happen now."""
         if isinstance(one.choice, External):
             return self._outside(one.choice)
         assert self._namer is not None  # it was asked for
@@ -276,7 +280,10 @@ class Scheduled(Lenient):
 
 
 class Deviate:
-    """Makes up to `deviations` deviations within `length` steps, and picks their events by `weights`."""
+    """A strategy that follows the default schedule with up to `deviations` random deviations.
+
+    They fall within the first `length` steps, and their events are picked by `weights`.
+    """
 
     name = "deviate"
     offers = False

@@ -45,7 +45,7 @@ def _without_numbers(label: str) -> str:
 
 @dataclass(slots=True)
 class KindStats:
-    """What is known about one kind of step."""
+    """Statistics about one kind of step, collected from runs with the default schedule."""
 
     count: int = 0
     """The most steps of this kind in one run."""
@@ -59,7 +59,7 @@ class KindStats:
 
 @dataclass(slots=True)
 class PlaceStats:
-    """What is known about one place at which a thread can be preempted."""
+    """Statistics about one code location at which a thread can be preempted."""
 
     node: int
     name: str
@@ -74,7 +74,10 @@ class PlaceStats:
 
 @dataclass(slots=True)
 class RunShape:
-    """What some ordinary runs have shown. Its dictionaries are in the order of first sight."""
+    """The length, kinds of steps and preemption points of a target's runs, collected before a search.
+
+    Its dictionaries are in the order of first appearance.
+    """
 
     runs: int = 0
     length: int = 0
@@ -128,6 +131,7 @@ class ShapeRecorder:
         self._step_visits.clear()
 
     def _add_visits(self, kind: StepKind) -> None:
+        """Add the preemption points that the last step passed to the shape."""
         shape = self._shape
         for key, count in Counter(visit[:2] for visit in self._step_visits).items():
             if key[1] == POLL_PLACE:

@@ -136,9 +136,9 @@ def test_sockets_and_options_that_no_node_has_are_refused_by_name() -> None:
     finally:
         world.close()
     assert told == [
-        "n1 asks for sockets of UDP-Lite, which it does not have",
-        "n1 asks for sockets of the family VSOCK, which it does not have",
-        "n1 asks for the socket option IPV6_RECVTCLASS, which it does not have",
+        "n1 asked for sockets of UDP-Lite, which demi does not provide",
+        "n1 asked for sockets of the family VSOCK, which demi does not provide",
+        "n1 asked for the socket option IPV6_RECVTCLASS, which demi does not provide",
         "programs do without these features, which is usually harmless",
     ]
 

@@ -138,7 +138,7 @@ def test_an_operation_that_is_meant_to_succeed_and_never_does_was_not_tested() -
         return {"fail": "no such column", "cause": "input"}
 
     hunt = demi.fuzz(target, runs=1, workers=1)
-    assert hunt.blind == "close never ended well, so it was not tested: no such column"
+    assert hunt.blind == "close never succeeded, so it was not tested: no such column"
 
 
 def test_a_server_at_127_0_0_1_is_the_first_thing_that_is_said() -> None:

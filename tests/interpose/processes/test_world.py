@@ -233,7 +233,7 @@ def test_a_program_that_never_rests_is_named(
     for module in (launch, stops):
         monkeypatch.setattr(module, "BUSY_SECONDS", 1)
     world = ProcessWorld({"n1": Server("./spin")}, beside=programs)
-    with pytest.raises(demi.TargetError, match=r"n1 ran for .* does not come to rest") as raised:
+    with pytest.raises(demi.TargetError, match=r"n1 used .* and never became idle") as raised:
         world.reset(0)
     assert raised.value.where.startswith("main (spin) <")
     world.close()
@@ -276,16 +276,20 @@ def test_nothing_is_left_when_demi_is_killed(programs: Path) -> None:
         ),
         (
             "absent",
-            "ended at its start: exit 1, without io_uring_setup",
+            "exited while starting: exit 1, without io_uring_setup",
             r"no ring \(it asked for io_uring_setup",
         ),
-        ("terminal", "ended at its start: exit 1", r"no output \(it asked for a terminal"),
-        ("asks", "ended at its start: exit 1", r"^bad: settings: Inappropriate ioctl for device$"),
+        ("terminal", "exited while starting: exit 1", r"no output \(it asked for a terminal"),
+        (
+            "asks",
+            "exited while starting: exit 1",
+            r"^bad: settings: Inappropriate ioctl for device$",
+        ),
         ("forks", "programs of n1 are more than 8 processes", "^$"),
-        ("exit", "ended at its start: exit 3", r"^bad: no configuration$"),
+        ("exit", "exited while starting: exit 3", r"^bad: no configuration$"),
         (
             "background",
-            "ended at its start: exit 0 .*must run in the foreground",
+            "exited while starting: exit 0 .*must run in the foreground",
             r"^bad: no output$",
         ),
         ("flood", "made 1,000 system calls in one step", r"^getppid \(libc.* < main \(bad\) <"),
@@ -311,7 +315,7 @@ def test_a_program_that_cannot_be_served_is_named_with_its_place(
         os.close(one)
 
 
-READS = "n2 reads /sys/class/rtc/rtc0/time, which says how this machine is: runs may differ"
+READS = "n2 reads /sys/class/rtc/rtc0/time, which describes the real machine, so runs may differ"
 
 
 POLLS = """
@@ -369,8 +373,8 @@ def test_what_a_program_does_outside_of_its_folder_is_named(
     try:
         world.reset(0)
         assert world.notices.take() == (
-            "n1 writes /var/tmp/demi-outside, outside of its folder: it stays from run to run",
-            "n1 writes /var/tmp/demi-outside/x, outside of its folder: it stays from run to run",
+            "n1 writes /var/tmp/demi-outside, which is outside its folder and persists from run to run",
+            "n1 writes /var/tmp/demi-outside/x, which is outside its folder and persists from run to run",
             READS,
         )
         with pytest.raises(demi.TargetError) as raised:

@@ -81,6 +81,10 @@ def _is_written_in_python(kind: type) -> bool:
 
 @cache
 def _layout_of(kind: type) -> _Layout:
+    """Return where a class's instances keep their state.
+
+    Raises CheckpointError if part of it is hidden in C.
+    """
     slots: list[types.MemberDescriptorType] = []
     for base in kind.__mro__:
         if _is_written_in_python(base):
@@ -203,6 +207,7 @@ def _read_slot(slot: types.MemberDescriptorType, item: object) -> object:
 
 
 def _references_of_callable(function: Any) -> Iterable[object]:
+    """Return the objects that a partial, a closure of demi or a bound method refers to."""
     if isinstance(function, partial):
         return function.func, *function.args, *function.keywords.values()
     if isinstance(function, types.FunctionType):

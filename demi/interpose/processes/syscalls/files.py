@@ -1,9 +1,7 @@
-"""Files: opened, synced, and changed by name.
+"""Answer the calls that open, sync and change files by name.
 
-What a machine says of itself is read from a few paths, and a run leaves its folder only by a
-path, so the calls that name files are trapped, and the rest of a file's life is left to the kernel.
-
-Not here: what a power loss leaves (`demi/machine/synced.py`), descriptors (`descriptors.py`).
+A program learns about the machine, and can leave its folder, only through paths. The calls that take a
+path are therefore trapped, and all other file operations are left to the kernel.
 """
 
 from __future__ import annotations
@@ -57,19 +55,25 @@ _CLOCK = "/sys/class/rtc/"
 
 
 def openat(thread: Thread, folder: int, path: int, flags: int, *_: int) -> int | None:
+    """Answer `openat`, substituting simulated system files."""
     return _open(thread, folder, path, flags, RSI)
 
 
 def open_file(thread: Thread, path: int, flags: int, *_: int) -> int | None:
+    """Answer `open`, substituting simulated system files."""
     return _open(thread, _HERE, path, flags, RDI)
 
 
 def creat(thread: Thread, path: int, *_: int) -> int | None:
+    """Answer `creat`."""
     return _open(thread, _HERE, path, _WRITES, RDI)
 
 
 def _open(thread: Thread, folder: int, path: int, flags: int, register: int) -> int | None:
-    """Open another file in its place, if there is one."""
+    """Open a path, or the simulated device, named pipe or substitute file that replaces it.
+
+    `register` is the register that holds the path argument.
+    """
     process, node = thread.process, node_of(thread)
     given = process.text(path)
     node.opened.add(given)
@@ -135,20 +139,20 @@ def _open_machine_file(thread: Thread, path: str, flags: int, register: int) -> 
 
 
 def _meant(node: ProcessNode, process: Process, path: str) -> str:
-    """The path by which the kernel knows a file.  A node is in no group whose pressure it could watch."""
+    """Translate a program's path to the real one: virtual ids in `/proc`, and no cgroup pressure files."""
     if path.startswith("/proc/"):  # by its number or as `self`
         return translate(node, process, path)
     return NOWHERE if path.endswith(".pressure") and path.startswith("/sys/") else path
 
 
 def _is_full(process: Process) -> bool:
-    """Has it nearly all the files that have numbers below ours?"""
+    """Return whether a process has used nearly all descriptor numbers below the simulated ones."""
     process.opens = max(0, FIRST_FD - _SPARE - len(os.listdir(f"/proc/{process.pid}/fd")))
     return not process.opens
 
 
 def _open_one_more(thread: Thread, flags: int) -> int:
-    """Open a file, which gets a number above ours where there is none below."""
+    """Execute an `open`, moving the file above the simulated descriptors if none is free below them."""
     machine, pid = thread.machine, thread.process.pid
     result = machine.perform()
     if result != -errno.EMFILE:
@@ -166,7 +170,7 @@ def _open_one_more(thread: Thread, flags: int) -> int:
 
 
 def _instead(node: ProcessNode, process: Process, asked: str, flags: int) -> str | None:
-    """What is opened in the place of a path; None: what it names."""
+    """Return the path to open in place of `asked`, or None to open that path itself."""
     if not flags & (_WRITES | os.O_PATH):
         if asked.rstrip("/") == "/proc":
             return list_processes(node)
@@ -178,12 +182,12 @@ def _instead(node: ProcessNode, process: Process, asked: str, flags: int) -> str
 
 
 def _full(process: Process, folder: int, path: str) -> str:
-    """A path in an open folder from the root on."""
+    """Return the absolute form of a path that is relative to a folder descriptor."""
     return path if path.startswith("/") else f"{_place(process, number(folder))}/{path}"
 
 
 def _note_stray(thread: Thread, folder: int, path: str) -> None:
-    """A program changes what has this path: is it outside of the folder of its run?"""
+    """Note that a program has changed a file, and record the path if it is outside the run's folder."""
     process, node = thread.process, node_of(thread)
     node.changed = True
     if not path.startswith("/"):
@@ -194,7 +198,7 @@ def _note_stray(thread: Thread, folder: int, path: str) -> None:
 
 
 def _place(process: Process, folder: int) -> str:
-    """The path of an open folder, or of the one where the process is; empty where there is none."""
+    """Return the path of a folder descriptor or of the working directory, or "" if it has none."""
     try:
         return os.readlink(f"/proc/{process.pid}/" + ("cwd" if folder == _HERE else f"fd/{folder}"))
     except OSError:
@@ -202,12 +206,13 @@ def _place(process: Process, folder: int) -> str:
 
 
 def _changes(*named: tuple[int | None, int]) -> Answer:
-    """The answer to a call that changes files by name.
+    """Return the handler for a call that changes files by name.
 
-    named: which of its arguments is a folder, or None, and which a path in it.
+    Each item of `named` gives the positions of a folder argument (or None) and of a path argument.
     """
 
     def change(thread: Thread, *arguments: int) -> int:
+        """Record the paths that the call changes, and pass it to the kernel."""
         for folder, path in named:
             beside = _HERE if folder is None else arguments[folder]
             _note_stray(thread, beside, thread.process.text(arguments[path]))
@@ -217,7 +222,7 @@ def _changes(*named: tuple[int | None, int]) -> Answer:
 
 
 def mknodat(thread: Thread, folder: int, path: int, mode: int, *_: int) -> int:
-    """The kernel makes the file."""
+    """Answer `mknodat` through the kernel, remembering any named pipe that it creates."""
     if not stat.S_ISFIFO(mode):
         return PASS
     result, process = thread.machine.perform(), thread.process
@@ -229,11 +234,12 @@ def mknodat(thread: Thread, folder: int, path: int, mode: int, *_: int) -> int:
 
 
 def mknod(thread: Thread, path: int, mode: int, *_: int) -> int:
+    """Answer `mknod`; see `mknodat`."""
     return mknodat(thread, _HERE, path, mode)
 
 
 def fsync(thread: Thread, fd: int, *_: int) -> int:
-    """What a process wrote survives its end without it, but no power loss."""
+    """Answer `fsync` by saving the file's state for a later power loss, or fail if the disk is faulty."""
     node = node_of(thread)
     place = f"/proc/{thread.process.pid}/fd/{number(fd)}"
     try:
@@ -251,17 +257,18 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
 
 
 def begin_to_write(thread: Thread, *_: int) -> int:
-    """`sync_file_range` promises nothing after a crash."""
+    """Answer `sync_file_range` by doing nothing, since it guarantees no durability."""
     return 0
 
 
 def sync(thread: Thread, *_: int) -> int:
+    """Answer `sync` by saving the state of all the node's files for a later power loss."""
     node_of(thread).synced.sync_all()
     return 0
 
 
 def mmap(thread: Thread, at: int, size: int, rights: int, flags: int, fd: int, offset: int) -> int:
-    """Memory with code."""
+    """Execute an executable `mmap`, then patch the random-number instructions in the mapped code."""
     if flags & _NO_FILE:
         return PASS
     result = thread.machine.perform()
@@ -272,7 +279,7 @@ def mmap(thread: Thread, at: int, size: int, rights: int, flags: int, fd: int, o
 
 
 def msync(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
-    """A file in memory is written, or will be some time."""
+    """Answer `msync`; with MS_SYNC, save the mapped file's state for a later power loss."""
     if not flags & _NOW:
         return 0
     if node_of(thread).disk_fails == errno.EIO:
