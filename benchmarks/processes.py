@@ -100,7 +100,7 @@ SYSTEMS: dict[str, Callable[[], Target]] = {
     "etcd": lambda: etcd.target.target,
     "patroni": lambda: patroni.target.target,
     "rabbitmq": lambda: rabbitmq.target.target,
-    "spark": lambda: apache_spark.target.target,
+    "spark": lambda: apache_spark.target,
 }
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from glob import glob
 from importlib.util import find_spec
 
@@ -17,6 +18,7 @@ from demi.authoring.faults import input as put
 from demi.authoring.programs import processes
 from demi.core.errors import TargetError
 from demi.core.events import Wait
+from demi.core.invariant import View
 from demi.history.operations import OK, Operation
 from demi.interpose.processes.program import Server
 from demi.servers.installed import require_program
@@ -76,7 +78,7 @@ def _driver() -> Server:
     )
 
 
-target = processes(
+_builder = processes(
     "apache_spark",
     {
         "master": _master,
@@ -85,25 +87,36 @@ target = processes(
         "driver": _driver,
     },
     timers="ordered",
-    prefix=[put("driver", "count", {"numbers": 10}), Wait(seconds=15)],
+    prefix=[
+        put("driver", "count", {"numbers": 10}),
+        Wait(condition="first_job_is_over", seconds=300),
+    ],
     items=(1, 3),
     spacing=(0, 40),
-    steps=1200,
+    steps=1000,
 )
-target.fault("crash_stop", "w1")
-target.fault("cut", "w1", "w2", weight=0.5)
+_builder.fault("crash_stop", "w1")
+_builder.fault("cut", "w1", "w2", weight=0.5)
 
 
-@target.input("driver", weight=2, numbers=[10, 100, 1000])
+@_builder.input("driver", weight=2, numbers=[10, 100, 1000])
 def count(numbers: int) -> dict[str, int]:
     """Run a job that counts the distinct numbers in two copies of a range."""
     return {"numbers": numbers}
 
 
-@target.history
+@_builder.history
 def right_results(operations: Sequence[Operation]) -> str | None:
     """A job that succeeds has counted each number once, whatever had to be computed again."""
     for job in operations:
         if job.status == OK and job.result != job.argument:
             return f"{job.text}, but there are {job.argument} distinct numbers"
     return None
+
+
+def first_job_is_over(view: View) -> bool:
+    """Return whether the driver has answered once, so that Spark has started and loaded its classes."""
+    return len(view["driver"].history) > 1
+
+
+target = replace(_builder.target, conditions={"first_job_is_over": first_job_is_over})
