@@ -74,10 +74,21 @@ def is_stable(path: str) -> bool:
     return _STABLE.match(path) is not None
 
 
+def is_jvm_counter_file(node: ProcessNode, path: str) -> bool:
+    """Return whether a path is where a JVM publishes its counters, which it can also do without.
+
+    The file is named after the process id, which is the same in all nodes and workers. Without private
+    mounts they would share it.
+    """
+    return path.startswith("/tmp/hsperfdata_") and not node.network.rules.host_shows_through
+
+
 def is_hidden(node: ProcessNode, path: str) -> bool:
     """Tell whether a file of the host, for which a node has no replacement, must seem not to exist."""
     if path.startswith("/dev/"):  # Patroni, for example, would arm the host's watchdog
         return _DEVICES.match(path) is None
+    if is_jvm_counter_file(node, path):
+        return True
     if node.network.rules.host_shows_through or not path.startswith("/proc/"):
         return False
     if _PROCESS_COUNTERS.match(path):

@@ -58,6 +58,14 @@ def test_libraries_without_bytecode_are_compiled_outside_the_run(tmp_path: Path)
     assert [path.name for path in libraries.iterdir()] == ["library.py"]
 
 
+def test_a_jvm_cannot_publish_its_counters_where_other_nodes_do() -> None:
+    server = Server(
+        ["sh", "-c", "mkdir /tmp/hsperfdata_demi_test 2> /dev/null; echo $?"], ends=True
+    )
+    with closing(ProcessWorld({"n1": server})) as world:
+        assert world.reset(0).log[0] == "1"
+
+
 def test_a_go_panic_is_named_by_its_first_line() -> None:
     output = "panic: log not found\n\ngoroutine 1 [running]:\n" + "main.f()\n" * 9
     with closing(

@@ -18,6 +18,7 @@ from demi.interpose.processes.machine_files import (
     RANDOM_DEVICES,
     RandomDevice,
     is_hidden,
+    is_jvm_counter_file,
     is_stable,
 )
 from demi.interpose.processes.node import ProcessNode
@@ -215,7 +216,10 @@ def _changes(*named: tuple[int | None, int]) -> Answer:
         """Record the paths that the call changes, and pass it to the kernel."""
         for folder, path in named:
             beside = _HERE if folder is None else arguments[folder]
-            _note_stray(thread, beside, thread.process.text(arguments[path]))
+            name = thread.process.text(arguments[path])
+            if is_jvm_counter_file(node_of(thread), name):
+                return -errno.EACCES
+            _note_stray(thread, beside, name)
         return PASS
 
     return change
