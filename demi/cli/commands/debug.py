@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated
 
@@ -113,7 +114,7 @@ def debug(
                 where="--listen",
                 remedy="leave it out, and demi opens pdb or gdb",
             )
-        if nodes is None and not gdb:
+        if nodes is None and not gdb and not any(map(_GDB_COMMAND.match, do or ())):
             code = _debug_python_process(job, visit, do, break_, has_step=bool(at), node=node)
             if code is not None:
                 return code
@@ -208,7 +209,7 @@ def _debug_python_process(
     debugger = python_process.PythonProcessDebugger(job.subject, world, trace, read, write)
     ended = debugger.run(goal)
     if ended.stopped:
-        return report_end(job, ended, "".join(printed), lenient=True)
+        return report_end(job, ended, "".join(printed), lenient=True, place=visit._asdict())
     if break_:
         remedy = (
             "name a line that runs; a program that replaces PYTHONPATH or uses -I cannot be stopped"
@@ -254,6 +255,10 @@ def _debug_in_editor(job: ReplayJob, nodes: Inside, step: int, port: int) -> int
     return ExitCode.OK
 
 
+_GDB_COMMAND = re.compile(
+    r"(info|monitor|thread|frame|finish|watch|print|disassemble) |reverse-|x/"
+)
+"""Commands that pdb does not have. Scripts that use them on a Python process keep getting gdb."""
 _BREAK_REMEDY = "name FILE:LINE or a function of the program"
 
 
@@ -303,13 +308,20 @@ def _debug_program(
     return ExitCode.OK
 
 
-def report_end(job: ReplayJob, ended: VisitEnd, said: str, lenient: bool) -> int:
+def report_end(
+    job: ReplayJob,
+    ended: VisitEnd,
+    said: str,
+    lenient: bool,
+    place: Mapping[str, object] | None = None,
+) -> int:
     """Report how the run ended after the debugger, and return the exit code.
 
-    `said` is the captured output of the prompt.
+    `said` is the captured output of the prompt, and `place` has further keys for the JSON data.
     """
+    place = place or {}
     if ended.left:
-        job.session.writer.emit(Message("debug", {"text": said, "left": True}))
+        job.session.writer.emit(Message("debug", {**place, "text": said, "left": True}))
         return ExitCode.OK
     divergence = ended.divergence
     if divergence is not None and not ended.changed and not lenient:
@@ -338,6 +350,7 @@ def report_end(job: ReplayJob, ended: VisitEnd, said: str, lenient: bool) -> int
         "changed": divergence is not None,
         "absent": ended.absent,
         "step": divergence.step + 1 if divergence else None,
+        **place,
     }
     job.session.writer.emit(Message("debug", data, tuple(lines)))
     return ExitCode.OK
