@@ -94,6 +94,20 @@ def test_each_security_scheme_is_followed(scheme, proof):
     assert outcome_of(prober, "POST /notes") == Outcome.ACCEPTED
 
 
+def test_a_token_is_obtained_with_basic_authentication():
+    def server(state, method, path, headers, body):
+        if path == "/tokens":
+            return (200, {"access_token": "t0k"}) if BASIC in headers.values() else (401, {})
+        return (201, {}) if "Bearer t0k" in headers.values() else (401, {})
+
+    document = secured({"type": "http", "scheme": "bearer"})
+    document["components"]["securitySchemes"]["basic"] = {"type": "http", "scheme": "basic"}
+    document["paths"]["/tokens"] = {"post": {"security": [{"basic": []}], "responses": {}}}
+    del document["paths"]["/users/login"]
+    prober = prober_of(document, server, users=[("ann@x.org", "pw")])
+    assert outcome_of(prober, "POST /notes") == Outcome.ACCEPTED
+
+
 def test_a_given_header_is_sent_and_a_malformed_one_is_refused():
     def server(state, method, path, headers, body):
         return (201, {}) if headers.get("x-key") == "a: b" else (401, {})

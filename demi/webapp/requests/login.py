@@ -113,6 +113,7 @@ class Authentication:
         components = resolve(document, document.get("components"))
         declared = resolve(document, components.get("securitySchemes")).values()
         self._schemes = [resolve(document, scheme) for scheme in declared]
+        self._has_basic = any(str(each.get("scheme")).lower() == "basic" for each in self._schemes)
         self._posts = [operation for operation in operations if operation.method == "POST"]
         self._pages = {operation.path for operation in operations if operation.method == "GET"}
         self.placements = self._list_placements()
@@ -232,7 +233,8 @@ class Authentication:
             word = post.last_segment.lower()
             if "{" in post.path or _LOGOUT.search(word) or _RECOVERY.search(word) or post in found:
                 continue
-            if (_LOGIN.search(word) and self._takes_password(post)) or (
+            takes_basic = self._has_basic and post.secured and not post.request_fields
+            if (_LOGIN.search(word) and (takes_basic or self._takes_password(post))) or (
                 _LOGIN_PAGE.fullmatch(word) and (self._may_have_form(post) or post.secured)
             ):
                 found.append(post)
@@ -255,13 +257,12 @@ class Authentication:
 
     def _list_methods(self) -> Iterator[LoginMethod]:
         """Yield the possible ways to log in, the likeliest first."""
-        has_basic = any(str(scheme.get("scheme")).lower() == "basic" for scheme in self._schemes)
         is_inferred = any(not post.documented for post in self._posts)
         if self.given_users:
             yield from (LoginMethod(Scheme.LOGIN, login) for login in self.logins)
             clients = self._token_operation("clientCredentials")
             yield from (LoginMethod(Scheme.CLIENT, endpoint) for endpoint in clients)
-            if has_basic or is_inferred or not self.logins:
+            if self._has_basic or is_inferred or not self.logins:
                 yield LoginMethod(Scheme.BASIC)
             return
         if "authorization" in self._headers:
@@ -280,11 +281,11 @@ class Authentication:
             for login in self.logins:
                 for by_email in (prefers_email, not prefers_email):
                     yield LoginMethod(Scheme.LOGIN, login, register, by_email)
-            if has_basic or (is_inferred and self.logins):
+            if self._has_basic or (is_inferred and self.logins):
                 yield LoginMethod(Scheme.BASIC, None, register, prefers_email)
             if any(post.secured for post in self._posts) or _REGISTRATION.search(register.path):
                 yield LoginMethod(Scheme.LOGIN, None, register)
-        if has_basic:
+        if self._has_basic:
             yield LoginMethod(Scheme.BASIC)
 
 
