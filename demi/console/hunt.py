@@ -117,6 +117,7 @@ class HuntReporter:
     def _show_progress(self, progress: HuntProgress) -> None:
         job, line = self._job, self._progress
         assert job is not None  # `SearchStarted` comes first
+        self._session.show_notices(progress.start_notices)
         stats = progress_stats(progress, job, line.elapsed)
         line.publish(stats)
         line.update(describe_search(self._prepared.loaded.target.name, job.plan.seed, stats))

@@ -112,6 +112,8 @@ class HuntProgress:
     found: tuple[FoundRun, ...] = ()
     classes: int = 0
     states: int = 0
+    start_notices: tuple[str, ...] = ()
+    """What workers have reported before their first run, such as the result of a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,6 +189,7 @@ class BlockTally:
         self.ran = before.runs
         self.blocks: list[Block] = []
         self._classes: set[int] = set()
+        self._start_notices: tuple[str, ...] = ()
         self._states: set[int] = set()
         self._limit = runs
         self._row = 0  # where too many refused runs in a row end; 0 for nowhere
@@ -196,6 +199,8 @@ class BlockTally:
         self.blocks.append(block)
         self.steps += sum(block.sizes)
         self.ran += block.done - block.first
+        if block.done == block.first and not self._start_notices:
+            self._start_notices = tuple(text for _, text in block.notices)
         if block.whole:
             self._limit = min(self._limit, block.whole)
         self._classes.update(block.classes)
@@ -216,7 +221,8 @@ class BlockTally:
     def so_far(self) -> HuntProgress:
         """What there is to tell in between."""
         found = tuple(self._found()[: self.keep])
-        return HuntProgress(self.ran, self.steps, found, len(self._classes), len(self._states))
+        classes, states = len(self._classes), len(self._states)
+        return HuntProgress(self.ran, self.steps, found, classes, states, self._start_notices)
 
     def limit(self) -> int:
         """No run from this number on can change the answer."""

@@ -99,8 +99,10 @@ class ServiceHunt:
         began = time.monotonic()
         block = Block(span.first, span.last, span.first)
         try:
+            # The first block has no runs, so that the user learns at once how the login went.
+            last = span.first if self._ordering is None else span.last
             ordering = self._ready()
-            for number in range(span.first, span.last):
+            for number in range(span.first, last):
                 ordering.visit(number)
                 block.whole = ordering.pass_length if self._once else 0
                 if len(block.found) >= self._keep or (block.whole and number >= block.whole):
