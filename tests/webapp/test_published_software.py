@@ -25,7 +25,17 @@ def install(folder: Path, *packages: str) -> Path:
     """Install demi beside some packages, as a user would, and return the folder of their programs."""
     uv, programs = [sys.executable, "-m", "uv", "--quiet"], folder / "environment/bin"
     subprocess.run([*uv, "venv", "--python", sys.executable, programs.parent], check=True)
-    command = [*uv, "pip", "install", "--python", programs / "python", "-e", REPOSITORY, *packages]
+    command = [
+        *uv,
+        "pip",
+        "install",
+        "--compile-bytecode",
+        "--python",
+        programs / "python",
+        "-e",
+        REPOSITORY,
+        *packages,
+    ]
     subprocess.run(command, check=True)
     return programs
 
