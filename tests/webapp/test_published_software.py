@@ -100,8 +100,8 @@ KINTO_ADMIN = """
 from pyramid.request import Request
 from wsgi import app
 
-account = {"data": {"password": "secret"}}
-Request.blank("/v1/accounts/admin", method="PUT", json=account).get_response(app)
+account = b'{"data": {"password": "secret"}}'
+Request.blank("/v1/accounts/admin", method="PUT", body=account, content_type="application/json").send(app)
 """
 
 
