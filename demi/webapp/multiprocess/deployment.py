@@ -115,6 +115,8 @@ class Deployment:
         named = re.search(r"(?:uvicorn|gunicorn|hypercorn|flask).*?\s([\w.]+:[\w.()]+)", said, re.S)
         if named:
             return named[1] + "()" * ("--factory" in said)
+        if module := re.search(r"flask.*?--app[ =](\w[\w.]*?)(?:\.py)?\s", said):
+            return f"{module[1]}:app"
         script = re.search(r"python[\d.]*\s+([\w/]+)\.py\b", said)
         return f"{script[1].replace('/', '.')}:app" if script and script[1] != "manage" else ""
 
