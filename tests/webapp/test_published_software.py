@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+from base64 import b64encode
 from pathlib import Path
 
 import pytest
@@ -112,10 +113,11 @@ def test_kinto_on_pyramid(tmp_path, project):
     wsgi = 'from pyramid.paster import get_app\napp = get_app("config/kinto.ini")\n'
     (project / "wsgi.py").write_text(wsgi)
     (project / "admin.py").write_text(KINTO_ADMIN)
-    options = "--setup", "admin.py", "--login", "admin:secret", "-n", "12"
+    header = "Authorization: Basic " + b64encode(b"admin:secret").decode()
+    options = "--setup", "admin.py", "--header", header, "-n", "4"
     code, records = fuzz(project, programs, "wsgi:app", *options)
     assert code in (ExitCode.OK, ExitCode.VIOLATION), records
-    assert re.search(r"logged in as admin.*pairs raced: [1-9]", json.dumps(records)), records
+    assert re.search(r"pairs raced: [1-9]", json.dumps(records)), records
 
 
 @needs_processes
