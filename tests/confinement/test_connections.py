@@ -107,7 +107,7 @@ def test_an_application_reaches_no_server(client, when, transport, site):
     assert server.connections == 0
     if (client, when) == ("asyncpg", "at_import"):
         # Only a process may call `asyncio.run` during an import, so it was started as one.
-        assert "5 nodes" in output
+        assert "strategy switch" in output
         return
     assert f"a connection to {server.address} was blocked, asked from {DIALING_LINE}" in output
     is_database = client in DATABASE_CLIENTS or transport == "unix"  # The socket's name says so.
