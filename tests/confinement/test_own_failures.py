@@ -6,10 +6,13 @@ import json
 import shutil
 import subprocess
 import sys
+import tempfile
+from pathlib import Path
 
 import pytest
 
 from demi.interpose.processes.launch import missing
+from demi.webapp.multiprocess.project import copy_project
 
 pytestmark = pytest.mark.slow
 
@@ -66,3 +69,12 @@ def test_a_full_temporary_disk_is_reported_as_that(site, source, size):
     errors = [record for record in records if record["type"] == "error"]
     assert code == 2 and len(errors) == 1, output
     assert "TMPDIR" in errors[0]["remedy"], errors
+
+
+def test_a_temporary_folder_inside_the_project_is_not_copied_into_itself(tmp_path, monkeypatch):
+    (tmp_path / "tmp").mkdir()
+    (tmp_path / "app.py").touch()
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "tmp"))
+    copy = Path(copy_project(tmp_path))
+    assert copy.is_relative_to(tmp_path)
+    assert sorted(path.name for path in copy.rglob("*")) == ["app.py", "tmp"]

@@ -468,7 +468,8 @@ class NodeOutput:
 PLACES = 100
 
 
-_REMOVE = 'read -r x; for x in 1 2 3; do rm -rf -- "$0" && exit; chmod -R u+rwX "$0"; sleep 1; done'
+_REMOVE = """read -r x
+for x in 1 2 3; do rm -rf -- "$0" 2>/dev/null && exit; chmod -R u+rwX "$0"; sleep 1; done"""
 """What a shell does when the process that wrote to its input is gone, however that ended."""
 
 

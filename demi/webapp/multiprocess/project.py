@@ -51,7 +51,8 @@ def _copy(folder: Path, root: Path) -> Path:
     """Copy a project to a temporary folder, linking its dependencies, and return the top folder."""
     top = ScratchFolder("demi-sources-").path  # It holds `.env`, so it must not outlast a kill.
     copy = top / folder.relative_to(root)
-    ignored = shutil.ignore_patterns(*_LEFT_OUT, *_LINKED)
+    # The temporary folder may lie inside the project, and the copy must not contain itself.
+    ignored = shutil.ignore_patterns(*_LEFT_OUT, *_LINKED, top.name)
     try:
         shutil.copytree(folder, copy, symlinks=True, ignore=ignored, dirs_exist_ok=True)
         linked = [folder / name for name in _LINKED if (folder / name).is_dir()]
