@@ -36,7 +36,7 @@ from typing import TYPE_CHECKING, Any
 
 from demi.confinement.scratch import remove_tree
 from demi.confinement.shadow import Shadow
-from demi.core.errors import EnvironmentFailure, TargetError
+from demi.core.errors import EnvironmentFailure, TargetError, reports_full_disk
 from demi.core.world import Reply
 from demi.history.operations import FAIL, INFO, OK, Journal
 from demi.interpose.processes.launch import Command, ids_of
@@ -356,6 +356,8 @@ def write_files(server: Server, folder: Path, beside: Path, addresses: Mapping[s
                 beside / server.folder, folder, True, copy_function=copy_data, dirs_exist_ok=True
             )
         except OSError as error:
+            if reports_full_disk(str(error)):
+                raise EnvironmentFailure.full_disk("copy a node's files", str(folder)) from None
             raise TargetError(f"cannot copy the folder {server.folder!r}: {error}"[:300]) from None
     copy_files(server.words, folder, beside)
     for name, text in server.files.items():
