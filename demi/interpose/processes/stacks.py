@@ -19,6 +19,7 @@ from demi.interpose.processes.ptrace import RIP, RSP, SYSCALL_SIZE
 from demi.interpose.processes.python_stack import PythonInterpreter
 
 FRAMES_SHOWN = 8
+_DEBUGGER_AGENT = "/debugger/agent/sitecustomize.py"
 _STACK_BYTES_SEARCHED = 16_384
 _STANDARD_LIBRARY = re.compile(r"^<|/lib(64)?/python3\.\d+t?/(?!(site|dist)-packages/)")
 _GO_STANDARD_FUNCTION = re.compile(
@@ -49,6 +50,10 @@ def python_frames(thread: Thread) -> list[str]:
     """Describe the innermost Python frames of a thread as `main (worker.py:14)`; none without Python."""
     runtime = runtime_of(thread.process)
     points = runtime.stack(thread) if isinstance(runtime, PythonInterpreter) else []
+    in_debugger = [
+        index for index, point in enumerate(points) if point.path.endswith(_DEBUGGER_AGENT)
+    ]
+    points = points[max(in_debugger, default=-1) + 1 :]
     own = [point for point in points[1:] if not is_standard_library(point)]
     return [
         f"{point.function} ({os.path.basename(point.path)}:{point.line})"
