@@ -60,12 +60,12 @@ MUTANTS = (
     ),
     Mutant(
         "bounds: one timer of a node too many",
-        "dpor/__init__.py", "[event[1]] >= self._per_node", "[event[1]] > self._per_node",
+        "dpor/bounds.py", "[event[1]] >= self._per_node", "[event[1]] > self._per_node",
         "tests/dpor/test_questions.py",
     ),
     Mutant(
         "bounds: one crash, drop or timer too many",
-        "dpor/__init__.py", "self._counts[kind] >= most", "self._counts[kind] > most",
+        "dpor/bounds.py", "self._counts[kind] >= most", "self._counts[kind] > most",
         "tests/dpor/test_questions.py",
     ),
     Mutant(
@@ -95,12 +95,12 @@ MUTANTS = (
     ),
     Mutant(
         "causal: a message that is lost teaches its receiver",
-        "interpose/network/__init__.py", "        self._known[node] = before\n", "        pass\n",
+        "interpose/network/delivery.py", "        self._known[node] = before\n", "        pass\n",
         "tests/interpose/test_network.py",
     ),
     Mutant(
         "oracle: another violation is accepted",
-        "minimizer/problem.py", "if found.fingerprint != self.fingerprint:", "if False:",
+        "minimizer/problem.py", " and run.violation.fingerprint != self.fingerprint:", " and False:",
         "tests/minimizer/test_minimize.py",
     ),
     Mutant(
@@ -116,7 +116,7 @@ MUTANTS = (
     ),
     Mutant(
         "model: a mailbox gives any of its messages",
-        "interpose/network/__init__.py", " and self._inbox[event[1]][0] == event", "",
+        "interpose/network/delivery.py", " and self._inbox[event[1]][0] == event", "",
         "tests/interpose/test_network.py",
     ),
     Mutant(
@@ -134,13 +134,13 @@ MUTANTS = (
     ),
     Mutant(
         "stateful: what invariants remember is forgotten",
-        "dpor/state_identity.py", "            memory, numbers.of_text(canonical(parts.order))",
-        "            0, numbers.of_text(canonical(parts.order))",
+        "dpor/state_identity.py", "memory,\n            numbers.of_text(",
+        "0,\n            numbers.of_text(",
         "tests/dpor/test_stateful.py",
     ),
     Mutant(
         "stateful with symmetry: what invariants remember is forgotten",
-        "dpor/state_identity.py", "moved, sent, remembered,", "moved, sent, 0,",
+        "dpor/state_identity.py", "sent,\n            remembered,", "sent,\n            0,",
         "tests/dpor/test_stateful.py",
     ),
     Mutant(

@@ -72,7 +72,7 @@ def test_leads_to_without_a_premise_does_not_silently_check_nothing() -> None:
 
 def test_the_kind_of_a_state_is_a_plain_value() -> None:
     target = demi.actors("one", {"a": demi.Node})
-    with pytest.raises(TargetError, match="takes 0 arguments"):
+    with pytest.raises(TargetError, match="takes 0 positional arguments"):
         target.abstract(lambda: 1)  # type: ignore[misc, arg-type]
     target.abstract(lambda view: object())
     with pytest.raises(TargetError, match="but it is <object"):
