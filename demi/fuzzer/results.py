@@ -19,9 +19,9 @@ REFUSED_MAX = 20  # runs in a row that end in an error: the target does not work
 
 @dataclass(frozen=True, slots=True)
 class FoundRun:
-    """A violating run: its number in the hunt, its seed, and what broke.
+    """A violating run of a search, with its number, seed and violation.
 
-    trace: where it follows a run of an earlier hunt, and not from the number.
+    `trace` is set if the run was replayed from an earlier search instead of generated from its number.
     """
 
     number: int
@@ -59,17 +59,22 @@ def merge_advisories(advisories: Iterable[Advisory]) -> tuple[Advisory, ...]:
 
 @dataclass(slots=True)
 class Block:
-    """The outcome of runs first..done-1 of a block first..last-1.
+    """The outcome of a batch of runs, numbered `first` to `last - 1`, of which those below `done` finished.
 
-    sizes, ends: steps of each run, and why it ended (None: in an error).  others: run numbers and
-    fingerprints.  error: what run `done` raised.
-    refused: run numbers and what the program was refused there.
-    activity: run numbers and what happened there, of the runs that are in the sample.
-    classes, states: hashes that are new to this process, if they are counted.
-    notices: run numbers and what came up there first in this process.  seconds: that it took.
-    whole: with so many runs everything is tried once; 0 where there is no such number.
-    unfinished: what happened in run `done`, for which there was no time.
-    advisories: by fingerprint and severity, the first run that showed it and the numbers of all.
+    Attributes:
+        sizes: The number of steps of each run.
+        ends: Why each run ended; None for an error.
+        activity: The number and statistics of each run that is in the observed sample.
+        others: The number and fingerprint of each violating run that is not in `found`.
+        refused: The number and error of each run in which the program broke the runtime's rules.
+        error: What run `done` raised.
+        notices: Each notice that is new to this process, with the number of its run.
+        classes: The hashes of schedule classes that are new to this process, if coverage is counted.
+        states: The same for node states.
+        seconds: The time that the block took.
+        whole: The number of runs after which everything has been tried; 0 if there is none.
+        unfinished: The statistics of run `done`, if it was abandoned for lack of time.
+        advisories: By fingerprint and severity, the first run that showed it and the numbers of all.
     """
 
     first: int
@@ -96,15 +101,16 @@ class Block:
 
     @property
     def settled(self) -> bool:
-        """Nothing of it is left to run."""
+        """Whether the block has no runs left, because all are done or one raised an error."""
         return self.done >= self.last or self.error is not None
 
 
 @dataclass(frozen=True, slots=True)
 class HuntProgress:
-    """A hunt in between: runs finished, steps taken, violations.
+    """The progress of a running search: finished runs, steps and violations.
 
-    classes, states: how many different ones were seen; 0 unless they are counted.
+    `classes` and `states` count distinct schedule classes and node states; they are 0 unless coverage
+    is on.
     """
 
     runs: int
@@ -127,15 +133,23 @@ class RefusedRuns:
 
 @dataclass(frozen=True, slots=True)
 class HuntResult:
-    """runs: all runs 0..runs-1 finished, in `steps` steps.  found: violations kept, by run number.
+    """The result of a random search.
 
-    others: fingerprints that were not wanted, or all of them where one of each was, with how often.
-    interrupted: Ctrl-C ended it.
-    refused: what runs ended in that the program made impossible; gave_up: too many of those in a row.
-    error: what ended it after something was found.  notices: what the worlds had to say, sorted.
-    ends: why runs ended -> how many.  activity: what happened in a sample of them.
-    blind: why more such runs show nothing, where that is so.
-    advisories: violations that do not fail the search, the most severe first.
+    Attributes:
+        runs: The number of runs; all from 0 to `runs - 1` finished.
+        steps: Their total number of steps.
+        found: The violations that were kept, ordered by run number.
+        others: How often each unwanted fingerprint occurred, or each fingerprint if one of each was
+            wanted.
+        interrupted: Whether Ctrl-C ended the search.
+        refused: The runs that ended because the program broke the runtime's rules, grouped by error.
+        gave_up: Whether the search ended after too many such runs in a row.
+        error: The error that ended the search after something was found.
+        notices: The notices of the worlds, sorted.
+        ends: How many runs ended for each reason.
+        activity: The statistics of a sample of the runs.
+        blind: Why more runs like these cannot find anything, if that is so.
+        advisories: Violations that do not fail the search, the most severe first.
     """
 
     runs: int
@@ -155,7 +169,7 @@ class HuntResult:
 
     @property
     def lost(self) -> int:
-        """How many runs ended in an error."""
+        """The number of runs that ended in an error of the program."""
         return sum(one.count for one in self.refused)
 
 
@@ -163,10 +177,10 @@ NOTHING = HuntResult(0, 0, (), {})
 
 
 class BlockTally:
-    """Collects blocks in any order and says what is settled.  before: of the runs that were made already.
+    """Merges the blocks of a search, which arrive in any order, into a result that is independent of it.
 
-    late: the time was up before all runs were made.
-    look: end behind `LOOK_RUNS` runs if these show that no more can find anything.
+    `before` is the result of runs made earlier. With `look`, the search ends after `LOOK_RUNS` runs if
+    they show that it cannot find anything. `late` is set if time ran out before all runs were made.
     """
 
     def __init__(
@@ -195,7 +209,7 @@ class BlockTally:
         self._row = 0  # where too many refused runs in a row end; 0 for nowhere
 
     def add(self, block: Block) -> None:
-        """A block came back."""
+        """Add a finished block, and lower the run limit if its results make later runs unnecessary."""
         self.blocks.append(block)
         self.steps += sum(block.sizes)
         self.ran += block.done - block.first
@@ -219,17 +233,17 @@ class BlockTally:
             self._limit = min([self.runs, *early, *enough, *failed, *row])
 
     def so_far(self) -> HuntProgress:
-        """What there is to tell in between."""
+        """Return the progress so far."""
         found = tuple(self._found()[: self.keep])
         classes, states = len(self._classes), len(self._states)
         return HuntProgress(self.ran, self.steps, found, classes, states, self._start_notices)
 
     def limit(self) -> int:
-        """No run from this number on can change the answer."""
+        """Return the first run number that can no longer change the result."""
         return self._limit
 
     def error(self) -> DemiError | None:
-        """What ended the hunt, unless enough was found before."""
+        """Return the error that ended the search, unless enough violations were found before it."""
         failed = [block for block in self.blocks if block.error and block.done <= self._limit]
         found = self._found()
         if not failed or (len(found) >= self.keep and found[self.keep - 1].number < self._limit):
@@ -237,11 +251,11 @@ class BlockTally:
         return min(failed, key=lambda block: block.done).error
 
     def result(self, *, interrupted: bool, timed_out: bool) -> HuntResult:
-        """The answer over the runs 0..n-1 without a gap (an interrupt may leave gaps above)."""
+        """Return the result of the runs up to the first gap, which an interrupt may have left."""
         return self._up_to(min(self._end(), self.limit()), interrupted, timed_out)
 
     def settled(self) -> HuntResult:
-        """The answer over the runs made so far without a gap, from which another hunt can go on."""
+        """Return the result of the runs up to the first gap, in a form from which a search can resume."""
         end = min(self._end(), self.limit())
         refused = {number for number, _ in self._refused()}
         while end - 1 in refused:  # so that a row of them is seen whole
@@ -249,7 +263,7 @@ class BlockTally:
         return self._up_to(end, False, False)
 
     def _end(self) -> int:
-        """All runs below this one were made."""
+        """Return the number of the first run that has not been made."""
         end = self._before.runs
         for block in sorted(self.blocks, key=lambda one: one.first):
             if block.first > end:
@@ -258,7 +272,7 @@ class BlockTally:
         return end
 
     def _up_to(self, limit: int, interrupted: bool, timed_out: bool) -> HuntResult:
-        """Of the runs below a limit, which were all made."""
+        """Return the result of the runs below `limit`, all of which have been made."""
         early = interrupted or timed_out  # then what was found beyond a gap is kept as well
         kept = [f for f in self._found() if early or f.number < limit]
         others: dict[str, int] = {}
@@ -307,14 +321,16 @@ class BlockTally:
         )
 
     def _activity(self, limit: int) -> RunStats:
-        """What happened in the runs below a limit."""
+        """Return the combined statistics of the sampled runs below `limit`."""
         seen = [one for block in self.blocks for one in block.activity if one[0] < limit]
         return combined(activity for _, activity in sorted(seen, key=_number))
 
     def _refused(self) -> list[tuple[int, ContractError]]:
+        """Return the number and error of each run that broke the runtime's rules, in order."""
         return sorted((r for b in self.blocks for r in b.refused), key=lambda one: one[0])
 
     def _found(self) -> list[FoundRun]:
+        """Return the violating runs in order; only the first of each group if one of each is wanted."""
         found = sorted((f for b in self.blocks for f in b.found), key=lambda f: f.number)
         found = [*self._before.found, *found]
         if not self._each:
@@ -326,11 +342,12 @@ class BlockTally:
 
 
 def _number(one: tuple[int, RunStats]) -> int:
+    """Return the run number of a pair, as a sort key."""
     return one[0]
 
 
 def row_end(numbers: list[int]) -> int:
-    """The run behind the first REFUSED_MAX that follow one another; 0 without such a row."""
+    """Return the run number after the first `REFUSED_MAX` consecutive numbers, or 0 if there are none."""
     length = 0
     for at, number in enumerate(numbers):
         length = length + 1 if at and numbers[at - 1] == number - 1 else 1
@@ -340,9 +357,10 @@ def row_end(numbers: list[int]) -> int:
 
 
 def joined(before: HuntResult, later: HuntResult) -> HuntResult:
-    """The answer over all runs, of a hunt that went on.  `later` has the violations of both."""
+    """Combine the results from before and after a search was resumed. `later` has the violations of both."""
 
     def added(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
+        """Return the sum of two dictionaries of counts, sorted by key."""
         return dict(sorted((Counter(one) + Counter(other)).items()))
 
     refused = {(type(one.error).__name__, one.error.where): one for one in before.refused}
@@ -365,7 +383,7 @@ def joined(before: HuntResult, later: HuntResult) -> HuntResult:
 
 
 def grouped(refused: list[tuple[int, ContractError]]) -> tuple[RefusedRuns, ...]:
-    """One for each kind of error and place in the program, in the order of their first runs."""
+    """Group failed runs by the type and location of their error, in the order of first occurrence."""
     groups: dict[tuple[str, str], RefusedRuns] = {}
     for number, error in refused:
         key = type(error).__name__, error.where

@@ -37,7 +37,7 @@ def hunted(form: str, folder: Path, runs: int) -> tuple[Target, HuntResult]:
     )
 
 
-@pytest.mark.parametrize(("form", "why"), [("closed", "401"), ("chance", "respond differently")])
+@pytest.mark.parametrize(("form", "why"), [("closed", "401"), ("chance", "get other answers")])
 def test_where_nothing_can_be_judged_that_is_the_answer(
     form: str, why: str, tmp_path: Path
 ) -> None:
