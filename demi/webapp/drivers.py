@@ -39,6 +39,11 @@ class WebDriver(DefaultDriver):
 
     def why_inconclusive(self, result: HuntResult) -> Inconclusive | None:
         funnel = Funnel.of(result.activity.funnel)
+        if funnel is not None and funnel.unchecked:
+            return Inconclusive(
+                f"{funnel.unchecked[0]} was not checked, because a process ended or stopped responding",
+                "see the note on it, and check that the workers survive when they are started by hand",
+            )
         if funnel is None or not funnel.failed or funnel.pairs or funnel.wrote or funnel.accepted:
             return None
         return Inconclusive(

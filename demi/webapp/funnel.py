@@ -26,6 +26,7 @@ EARLY_RUNS = 30
 FAILURES_SHOWN = 12
 NAMES_SHOWN = 6
 _KNOWN, _PAIR, _LEFT_OUT, _COMPLETE = "known", "pair", "left out", "complete"
+_UNCHECKED = "unchecked"
 
 
 class LoginError(TargetError):
@@ -138,6 +139,11 @@ def _describe_chance(prober: Prober) -> list[str]:
     return [note] if varying else []
 
 
+def record_unchecked(operations: str) -> RunStats:
+    """Return the fact that a failure of the system kept a scenario from being checked."""
+    return RunStats(funnel={json.dumps([_UNCHECKED, operations]): 1})
+
+
 class FunnelRecorder:
     """Turns what a worker has learned into counts that the search merges and stores.
 
@@ -196,6 +202,8 @@ class Funnel:
     pairs: int
     left_out: dict[str, str]
     complete: bool
+    unchecked: list[str]
+    """The concurrent operations of each scenario that `record_unchecked` was called for."""
 
     @classmethod
     def of(cls, keys: Mapping[str, int]) -> Funnel | None:
@@ -215,6 +223,7 @@ class Funnel:
             len(facts[_PAIR]),
             dict(facts[_LEFT_OUT]),
             bool(facts[_COMPLETE]),
+            [operations for (operations,) in facts[_UNCHECKED]],
         )
 
     def describe_coverage(self) -> str:

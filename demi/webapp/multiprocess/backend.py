@@ -523,7 +523,14 @@ class ProcessBackend:
     def _shift_clocks(self, seconds: float) -> None:
         """Move the clocks of all servers by `seconds`."""
         self._skew += seconds
-        for name in self.deployment.servers if seconds else ():
+        # Redis times a worker's blocking pop by the wall clock, so after setting that back it never ends.
+        brokers = [
+            name
+            for name, node in self.deployment.databases.items()
+            if self.deployment.workers and node.kind in ("redis", "valkey")
+        ]
+        shifted = [name for name in self.deployment.servers if name not in brokers]
+        for name in shifted if seconds else ():
             self._offer((name, "skew", {"seconds": seconds}))
             self._step()
 

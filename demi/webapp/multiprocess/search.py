@@ -27,7 +27,7 @@ from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import Trace
 from demi.webapp.accepted import AcceptedList
 from demi.webapp.config import RULES
-from demi.webapp.funnel import FunnelRecorder, describe_start
+from demi.webapp.funnel import FunnelRecorder, describe_start, record_unchecked
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.confirmation import MAX_SWITCH_DEPTH, Confirmer, Suspect
@@ -178,6 +178,10 @@ class ServiceHunt:
             except DemiError as error:
                 names = " + ".join(request["operation"] for request in scenario.at_once)
                 self._system.world.notices.add(f"{names} was not checked: {error.what}")
+                if (
+                    self._deployment.workers
+                ):  # a worker that dies may have lost the very job that races
+                    block.activity.append((number, record_unchecked(names)))
                 self._system.restart()
                 block.sizes.append(0)
                 block.ends.append(None)
