@@ -158,7 +158,7 @@ def judge_replay(
 ) -> Reproduction:
     """Interpret the JSON messages of `demi replay`, by their type or topic, and its exit code."""
     if "summary" not in messages and fingerprint == ENDS_PROCESS:
-        return Reproduction(STILL, "its run ends the process")
+        return Reproduction(STILL, "replaying it still crashes the process")
     if "summary" not in messages or code not in (ExitCode.OK, ExitCode.VIOLATION):
         error = messages.get("error", {"what": f"the process exited with {code}", "remedy": ""})
         return Reproduction(UNCLEAR, str(error["what"]), str(error["remedy"]))

@@ -84,7 +84,7 @@ def toggle_calls(model: ViewerModel) -> None:
         model.note = (
             long
             if has_calls(model)
-            else "there is no request tree, because this is not a single trace with requests"
+            else "the request tree needs one trace that has calls between services"
         )
         return
     entries = tuple(source.entry(at) for at in range(len(source)))

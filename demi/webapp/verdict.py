@@ -51,7 +51,7 @@ def describe_unused_entries(accepted: AcceptedList, details: Iterable[Detail]) -
 
 
 class WebChecker:
-    """Checks the concurrent runs of one application.
+    """Checks that each concurrent run of an application ends as some sequential order does.
 
     Args:
         run: Makes sequential runs; None if `recorded` contains them.

@@ -40,6 +40,7 @@ def spark_home() -> str:
 
 
 def _environment(node: str) -> dict[str, str]:
+    """Return the environment variables of a node's Spark process."""
     require_program("java")
     return {
         "SPARK_HOME": spark_home(),

@@ -30,6 +30,7 @@ class NodeStream(io.TextIOBase):
     line_buffering = write_through = True
 
     def __init__(self, name: str, receive: Callable[[str], None]) -> None:
+        """Make a stream with a name such as `stdout`, which passes its output to `receive`."""
         self.name, self._receive = f"<{name}>", receive
 
     def reconfigure(self, **options: Any) -> None:

@@ -73,6 +73,7 @@ class WallBudget:
         self.begin()
 
     def __exit__(self, *_: object) -> None:
+        """Stop timing this step, and return to the budget of the enclosing one."""
         _ALARM.step = self._outer
 
     def stop(self, frame: types.FrameType | None) -> None:

@@ -112,7 +112,7 @@ class Racer:
         if response.status != expected:
             cause = f" ({response.error})" if response.error else ""
             raise SceneError(
-                f"on the copy it is answered {response.status} instead of {expected}{cause}"
+                f"on the database copy, its status is {response.status} instead of {expected}{cause}"
             )
         if not record.writes_of(0):
             raise SceneError("on the copy it writes nothing")

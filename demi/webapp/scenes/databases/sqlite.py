@@ -135,6 +135,7 @@ class SqliteLink(Link):
         return self.statement
 
     def release(self) -> None:
+        """Let the worker execute the statement that was held back."""
         self.statement = None
         self.resume()
 
