@@ -23,7 +23,10 @@ MAX_FAILED_SEARCHES = 6
 _NEAR_BYTES, _CHUNK_BYTES, _WORD_BYTES = 2048, 1 << 15, 8
 _MAX_REGION_BYTES, _MAX_CACHE_ENTRIES = 1 << 36, 50_000
 _HIGH_BITS = bytes(byte >> 7 for byte in range(256))
+_MAX_REMEMBERED_CANDIDATES = 1_000_000
 
+_first_tried: dict[bytes, int] = {}
+"""The candidates of all searches so far, each with its position in the order of their first trial."""
 _secrets_by_record: dict[bytes, bytes] = {}
 _candidates_by_chunk: dict[tuple[int, int], list[bytes]] = {}
 
@@ -61,22 +64,36 @@ def _candidates(processes: Sequence[Process], query: SecretQuery) -> Iterator[by
     """Yield the possible secrets in the memory of some processes, the likeliest ones first."""
     if len(_candidates_by_chunk) > _MAX_CACHE_ENTRIES:
         _candidates_by_chunk.clear()
-    tried: set[bytes] = set()
-    for candidates in _candidate_groups(processes, query):
-        new = [candidate for candidate in candidates if candidate not in tried]
-        tried.update(new)
-        yield from new
-
-
-def _candidate_groups(processes: Sequence[Process], query: SecretQuery) -> Iterator[list[bytes]]:
-    size, parts = query.size, []
-    for process in processes:  # OpenSSL keeps the secrets of TLS 1.3 next to the client's random.
+    if len(_first_tried) > _MAX_REMEMBERED_CANDIDATES:
+        _first_tried.clear()
+    # A secret is as young as its connection, so strings that earlier searches have tried come last.
+    known_before, older = len(_first_tried), set[bytes]()
+    parts: list[bytes] = []
+    for process in processes:
         for part in _resident_memory(process):
             parts.append(part)
-            for found in re.finditer(re.escape(query.client_random), part):
-                start = max(0, found.start() - _NEAR_BYTES) // _WORD_BYTES * _WORD_BYTES
-                for shift in (0, _WORD_BYTES // 2):
-                    yield _random_strings(part[start + shift : found.end() + _NEAR_BYTES], size)
+            yield from _near_client_random(part, query)
+    for candidates in _candidates_by_chunks(parts, query.size):
+        for candidate in candidates:
+            if candidate not in _first_tried:
+                _first_tried[candidate] = len(_first_tried)
+                yield candidate
+            elif _first_tried[candidate] < known_before:
+                older.add(candidate)
+    yield from sorted(older, key=_first_tried.__getitem__, reverse=True)
+
+
+def _near_client_random(memory: bytes, query: SecretQuery) -> Iterator[bytes]:
+    """Yield the candidates around the client's random, where OpenSSL keeps the secrets of TLS 1.3."""
+    for found in re.finditer(re.escape(query.client_random), memory):
+        start = max(0, found.start() - _NEAR_BYTES) // _WORD_BYTES * _WORD_BYTES
+        for shift in (0, _WORD_BYTES // 2):
+            yield from _random_strings(
+                memory[start + shift : found.end() + _NEAR_BYTES], query.size
+            )
+
+
+def _candidates_by_chunks(parts: Sequence[bytes], size: int) -> Iterator[list[bytes]]:
     unchanged = []
     for part in parts:  # A new secret is usually in memory that has changed since the last search.
         for start in range(0, len(part), _CHUNK_BYTES):
