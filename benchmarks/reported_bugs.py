@@ -14,7 +14,6 @@ import json
 import os
 import resource
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -80,7 +79,7 @@ def search(name: str, libraries: Path, seed: int, seconds: float) -> str:
         while process.poll() is None and cpu_seconds_of_tree(process.pid) < seconds:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(1)
-        process.send_signal(signal.SIGINT)
+        process.terminate()  # A job in the background of a script ignores SIGINT.
         process.wait()
         output.seek(0)
         messages = [json.loads(line) for line in output]
