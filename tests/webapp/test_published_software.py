@@ -125,11 +125,7 @@ def test_kinto_on_pyramid(tmp_path, project):
 @pytest.mark.parametrize(
     ("packages", "arguments"),
     [
-        pytest.param(
-            "celery==5.7.0 packaging redis flask pyyaml",
-            ["compose.yaml"],
-            marks=pytest.mark.xfail(reason="its jobs run, but their race is missed"),
-        ),
+        ("celery==5.7.0 packaging redis flask pyyaml", ["compose.yaml"]),
         ("rq==3.1.0 flask", ["with_rq:app", "--worker", "rq worker"]),
         ("arq==0.25.0 fastapi uvicorn", ["with_arq:app", "--worker", "arq with_arq.Settings"]),
     ],

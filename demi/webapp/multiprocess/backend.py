@@ -109,6 +109,7 @@ class ProcessBackend:
         self._logins: dict[str, _Login] = {}
         self._skew = 0.0
         self._is_fresh = False
+        self._workers_go_last = False
         self._listener: Heard | None = None
         self._heard: Heard | None = None
 
@@ -201,9 +202,20 @@ class ProcessBackend:
         strategy.begin(self.world, 0, boot or Step(BOOT))
         self._strategy, self._last = strategy, None
 
+    def _candidates(self) -> Sequence[Event]:
+        """Return the enabled events, without the workers' messages while these have to wait."""
+        enabled: Sequence[Event] = self.world.enabled()
+        if not self._workers_go_last:
+            return enabled
+        workers = {self.world.index[name] for name in self.deployment.workers}
+        others = [
+            event for event in enabled if event[0] != Kind.DELIVER or workers.isdisjoint(event[1:3])
+        ]
+        return others if any(event[0] != Kind.TIMER for event in others) else enabled
+
     def _step(self) -> None:
         """Execute the next event; raise NoAnswerError if there is none or a program fails."""
-        event = self._strategy.choose(self.world.enabled(), self._last)
+        event = self._strategy.choose(self._candidates(), self._last)
         if event is None:
             raise NoAnswerError("nothing can happen any more")
         if self._observer is not None:
@@ -444,17 +456,21 @@ class ProcessBackend:
         try:
             session, setup = self._set_up(scenario, log_in_again=shift > 0)
             results, printed, self._heard = {}, len(self.service_output()), self._listener
+            # Otherwise a job could overlap the next request, and this run would excuse their race.
+            self._workers_go_last = variant == BACK_TO_BACK
             for position in order:
                 results[position] = self._send(session, scenario.at_once[position])
                 if variant != BACK_TO_BACK:
                     self._settle()
                     self._wait_for_workers(JOB_SECONDS)
+            self._workers_go_last = False
             if self._heard is not None:
                 self._heard.output.extend(self.service_output()[printed:])
                 self._heard = None
             concurrent = tuple(map(results.get, range(len(scenario.at_once))))
             return ServiceRun(setup, concurrent, self._finish(scenario, session))
         finally:
+            self._workers_go_last = False
             self._shift_clocks(-shift)
 
     def _including_jobs(self, switch: Switch) -> JobSwitch:
