@@ -94,7 +94,7 @@ _builder = processes(
     ],
     items=(1, 3),
     spacing=(0, 40),
-    steps=4000,
+    steps=2000,  # About half of them are the warm-up.
 )
 _builder.fault("crash_stop", "w1")
 _builder.fault("cut", "w1", "w2", weight=0.5)
