@@ -318,7 +318,7 @@ class _ProcessBuilder(TargetBuilder):
                 profile = replace(
                     profile, strategy=EPISODES, steps=options.get("steps", EPISODE_STEPS)
                 )
-        if self._adapter.announces_setup(config):
+        if self._adapter.announces_setup({**self._settings, **config}):
             wait = Wait(condition=SETUP_COMPLETE, seconds=MAX_SETUP_SECONDS)
             profile = replace(profile, prefix=(wait, *profile.prefix))
         return profile
@@ -331,7 +331,7 @@ class _ProcessBuilder(TargetBuilder):
         def invariants(config: Config) -> Sequence[Invariant]:
             return [
                 *plain.invariants(config),
-                *[Assertions()] * bool(self._adapter.sdk_files(config)),
+                *[Assertions()] * bool(self._adapter.sdk_files({**self._settings, **config})),
             ]
 
         return replace(plain, invariants=invariants, conditions={SETUP_COMPLETE: is_set_up})
