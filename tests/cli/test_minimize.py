@@ -164,7 +164,7 @@ def test_a_trace_of_a_release_in_which_it_fails_no_more(demi: Demi, recorded: Pa
     assert not list(demi.folder.glob("*.min.jsonl"))
     by_majority = demi("minimize", recorded, *TOY, "--repeat", 3)
     assert by_majority.code == 4
-    assert "in 0 of 3" in " ".join(by_majority.err.split())
+    assert "in only 0 of 3" in " ".join(by_majority.err.split())
 
 
 def test_a_trace_of_a_release_in_which_it_still_fails(demi: Demi, recorded: Path) -> None:

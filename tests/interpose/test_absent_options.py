@@ -64,7 +64,7 @@ def test_processes_get_an_error_and_a_notice(program: Path) -> None:
         (notice,) = world.notices.take()
     finally:
         world.close()
-    assert notice.startswith("n1 asks for the socket option IP_ADD_MEMBERSHIP")
+    assert notice.startswith("n1 asked for the socket option IP_ADD_MEMBERSHIP")
     assert "setsockopt" in notice
 
 

@@ -132,6 +132,6 @@ def test_threads_of_compiled_code_are_told_of(monkeypatch: pytest.MonkeyPatch) -
     libc, thread = ctypes.CDLL(None), ctypes.c_ulong()
     libc.pthread_create(ctypes.byref(thread), None, libc.usleep, ctypes.c_void_p(300_000))
     (text,) = notices.take()
-    assert text.startswith("compiled code (kafka) has started threads of its own")
+    assert text.startswith("compiled code (kafka) has started its own threads")
     libc.pthread_join(thread, None)
     assert notices.take() == ()

@@ -81,7 +81,7 @@ def test_a_flaky_failure_is_shrunk_to_what_makes_it_likely() -> None:
 
 def test_a_failure_by_chance_is_refused_with_its_rate() -> None:
     subject = Subject(flaky(0.1), {})
-    with pytest.raises(DivergenceError, match=r"in \d of 9 \(\d+-\d+ %\) runs only"):
+    with pytest.raises(DivergenceError, match=r"in only \d of 9 \(\d+-\d+ %\) runs"):
         minimize_repeated(subject, failing(subject), 9)
 
 

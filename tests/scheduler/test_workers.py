@@ -101,7 +101,7 @@ def test_a_subtree_that_kills_its_process_each_time_is_an_error() -> None:
             if os.getpid() != PARENT:
                 os._exit(9)
 
-    with pytest.raises(TargetError, match="ends its process each time: exit code 9"):
+    with pytest.raises(TargetError, match="kills its worker process every time: exit code 9"):
         explore_processes(
             lambda: subject_of(lambda: ActorWorld({"a": Deadly})), Program(), workers=2
         )

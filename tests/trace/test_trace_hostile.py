@@ -83,7 +83,7 @@ def test_the_file_that_the_others_spoil_is_good() -> None:
         (lines(HEADER, ENTRY, FOOTER | {"verdict": "\x1b[1mfine"}), 3, "no such verdict"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": {}} | {"verdict": 1}), 3, "must be str"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": {"step": 0}}), 3, "a violation needs"),
-        (lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"step": 5}}), 3, "at step 5"),
+        (lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"step": 5}}), 3, "refers to step 5"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"step": 1e300}}), 3, "needs"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"nodes": [{}]}}), 3, "needs"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": [1]}), 3, "'violation' must be"),

@@ -411,7 +411,7 @@ async def news(socket): pass
     ("source", "said"),
     [
         (CLOSED, "no request that changes something succeeds: POST /items got 401"),
-        (CHANCE, "so nothing is said of: POST /items 200 or 500"),
+        (CHANCE, "so they are not checked: POST /items 200 or 500"),
         (SOCKET, "WebSockets are not tried: /news"),
     ],
 )

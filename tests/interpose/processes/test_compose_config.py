@@ -46,7 +46,7 @@ def test_a_file_of_variables_is_read_as_compose_reads_it() -> None:
         ("A=1\nfoo bar", ".env:2", "no variable: 'foo bar'"),
         ('\n\nK="abc\nX=1', ".env:3", 'K: the quote " is not closed'),
         ("K=${Z:?give it}", ".env:1", "K: the variable Z is needed: give it"),
-        ("K=${Z", ".env:1", "is not closed; \\$\\$ stands for a dollar"),
+        ("K=${Z", ".env:1", "is not closed; write \\$\\$ for a literal dollar"),
     ],
 )
 def test_a_line_that_is_no_variable_is_named(text: str, where: str, said: str) -> None:

@@ -75,11 +75,11 @@ def test_files_have_text_with_addresses_or_any_bytes() -> None:
             *("echo 'do not start this as root'; exit 1", "it refuses root", 'user="NAME"'),
             marks=pytest.mark.skipif(os.getuid() != 0, reason="only root gets this advice"),
         ),
-        ("echo 'no /root/x'; exit 1", "at its start: exit 1", "by hand"),
+        ("echo 'no /root/x'; exit 1", "while starting: exit 1", "by hand"),
         (
             f"exec {sys.executable} -Sc 'import socket; socket.socket(40)'",
             "family VSOCK",
-            "turn off the feature",
+            "switch off",
         ),
         ("exec mongod --dbpath .", "mongod is not installed", "conda-forge mongodb"),
     ],
@@ -97,8 +97,8 @@ def test_a_server_that_does_not_start_says_why(script: str, said: str, remedy: s
 @pytest.mark.parametrize(
     ("prefix", "remedy"),
     [
-        ([], "takes prefix=[demi.Wait(seconds=30)]"),
-        ([demi.Wait(seconds=30)], "target; a wait of 30 s at the beginning did not help"),
+        ([], "prefix=[demi.Wait(seconds=30)] to the target"),
+        ([demi.Wait(seconds=30)], "by hand; a wait of 30 s at the beginning did not help"),
     ],
 )
 def test_one_run_in_which_nothing_was_answered_says_so_with_the_servers_last_words(
