@@ -18,6 +18,8 @@ from demi.interpose.notices import Notices
 from demi.interpose.processes.node import ProcessNode
 from demi.interpose.processes.process import Process, mapped
 
+CALLS_PER_SEARCH = 1000
+"""A search costs about as much as so many system calls."""
 MAX_FAILED_SEARCHES = 6
 """In one run, between two nodes. A library that discards its secrets would cost a scan per connection."""
 _NEAR_BYTES, _CHUNK_BYTES, _WORD_BYTES = 2048, 1 << 15, 8
@@ -36,6 +38,8 @@ class SecretFinder:
 
     def __init__(self, nodes: Sequence[ProcessNode], notices: Notices) -> None:
         self._nodes, self._notices = nodes, notices
+        self.searches = 0
+        """How many secrets were asked for, whether or not a cache had them."""
         self._failures = Counter[tuple[int, int]]()
 
     def find(self, client: int, server: int, query: SecretQuery) -> bytes | None:
@@ -45,6 +49,7 @@ class SecretFinder:
             return None
         if self._failures[client, server] >= MAX_FAILED_SEARCHES:
             return None
+        self.searches += 1
         ends = [self._nodes[client], self._nodes[server]]
         # A server often starts a process for each connection, so the newest ones come first.
         processes = [process for node in ends for process in reversed(node.processes)]

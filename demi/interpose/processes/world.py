@@ -42,6 +42,7 @@ from demi.interpose.processes.start_date import (
 )
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.targeted_faults import AimedFaults
+from demi.interpose.processes.tls_secrets import CALLS_PER_SEARCH
 from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.machine.lanes import MODEL
 from demi.machine.tcp import ENDLESS, PACKET
@@ -234,7 +235,8 @@ class ProcessWorld(ProcessInspection):
 
     def count_system_calls(self) -> int:
         """See `SupportsBranching`."""
-        return self.kernel.traps - self._calls_before_run
+        searches = CALLS_PER_SEARCH * self._secrets.searches
+        return self.kernel.traps - self._calls_before_run + searches
 
     @property
     def workspace(self) -> Workspace:
