@@ -291,6 +291,8 @@ class BranchingWorld:
     def _perform(self, operation: _Operation) -> Any:
         """Call an operation on the real world, and return its result."""
         self.cold_starts += operation.method == "reset"
+        if operation.method == "take":
+            self._world.observe()  # A view that is made after a step cannot tell what the step touched.
         return getattr(self._world, operation.method)(*operation.arguments)
 
     def _stop_recording(self) -> None:
