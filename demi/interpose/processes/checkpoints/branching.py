@@ -577,9 +577,11 @@ class BranchingWorld:
         if position is not None:
             states = [*states]
             earlier = position.parent.answers.get("observed") if position.parent else None
+            # Transition invariants expect a new object for the node of a step, even if it is equal.
+            stepped = position.result.event[1] if position.operation.method == "take" else -1
             for node, state in enumerate(states):
                 # A target's `observe` may return the node's log itself, which goes on growing.
-                is_same = earlier is not None and earlier.states[node] == state
+                is_same = node != stepped and earlier is not None and earlier.states[node] == state
                 states[node] = earlier.states[node] if earlier and is_same else _copy_of(state)
         return _Observation(states, view.touched, frozenset(view.finished_nodes()))
 
