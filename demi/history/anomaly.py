@@ -78,6 +78,8 @@ class Difference:
     """The position of the concurrent request concerned, or None for state."""
     values: tuple[str, str] | None = None
     """For state, what the concurrent and what the sequential run left."""
+    shows_in_responses: bool = False
+    """For state, whether responses differ as well, which is not listed as a difference of its own."""
 
     @property
     def place(self) -> str:
@@ -157,7 +159,8 @@ class Anomaly:
         options of users contain it.
         """
         grades = {entry.grade for entry in self.differences if entry.request is not None}
-        kind = "error" if Grade.ERROR in grades else "answers" if grades else "wrong state"
+        has_responses = bool(grades) or any(entry.shows_in_responses for entry in self.differences)
+        kind = "error" if Grade.ERROR in grades else "answers" if has_responses else "wrong state"
         names = sorted({request["operation"] for request in self.scenario.at_once})
         return f"{kind}: {' + '.join(names)}"
 

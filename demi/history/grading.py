@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from itertools import combinations, permutations
 from typing import Any
@@ -240,6 +241,8 @@ class _RunGrader:
         for position in self._results:
             responses += self._compare_response(position, order, expected, comparison, unlike)
         serious = [difference for difference in responses if difference.grade > Grade.NOTE]
+        if is_state_wrong and responses:
+            found = [replace(difference, shows_in_responses=True) for difference in found]
         return found + (serious if serious or is_state_wrong else responses)
 
     def _describe_state(
