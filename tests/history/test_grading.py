@@ -338,3 +338,14 @@ def test_a_race_is_named_by_its_own_statements_wherever_they_move(tmp_path):
     name = name_sources([f"{tmp_path}/a.py:3"])
     assert name.startswith("spend:")
     assert name == name_sources([f"{tmp_path}/b.py:5"]) != name_sources([f"{tmp_path}/a.py:2"])
+
+
+@pytest.mark.parametrize(("shows", "kind"), [(True, "answers"), (False, "wrong state")])
+def test_the_released_fingerprint_says_whether_responses_differ_too(shows, kind):
+    def count(c):
+        n = c.row["n"]
+        yield
+        c.row["n"] = n + 1
+        return 200, {"n": n + 1} if shows else None
+
+    assert Service(count).anomalies()[0].operations_key.partition(":")[0] == kind
