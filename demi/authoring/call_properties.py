@@ -85,7 +85,8 @@ def compensated(reserve: str, by: Sequence[str], key: str = "") -> Rule:
     call.
 
     Args:
-        reserve, by: Call patterns, as in `calls("stock POST /reserve")`.
+        reserve: A call pattern, as in `calls("stock POST /reserve")`.
+        by: The pattern of the call that must follow it.
         key: The name of a value that both calls must share. By default, they must have the same root
             request.
     """
