@@ -100,7 +100,6 @@ def fuzz(
       demi fuzz app.main:app
       demi fuzz app.main:app --login ann:secret --skip 'DELETE|/admin'
       demi fuzz 'node server.js' --with postgres --api openapi.json
-      demi fuzz test_commands/ --serve 'python server.py'
       demi fuzz my_target.py -n 100000 --max-time 10m --strategy pct
       demi fuzz raft --bug 45 --seed 1
 
