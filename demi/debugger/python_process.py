@@ -141,7 +141,9 @@ def read_from_terminal() -> str:
             print()
 
 
-def scripted(commands: Sequence[str], write: Callable[[str], object]) -> Callable[[], str]:
+def make_command_reader(
+    commands: Sequence[str], write: Callable[[str], object]
+) -> Callable[[], str]:
     """Return a function that gives one command after the other, and echoes it as if it were typed."""
     remaining = deque(commands)
 

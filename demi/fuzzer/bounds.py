@@ -7,7 +7,11 @@ from demi.core.target import HANG_LIMIT
 from demi.core.world import CALLS, LOOP
 from demi.fuzzer.diagnostics import TIMER, RunStats
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
-from demi.fuzzer.instrumentation import instrumented, modules_to_try, uninstrumented_modules
+from demi.fuzzer.instrumentation import (
+    build_instrumented_subject,
+    modules_to_try,
+    uninstrumented_modules,
+)
 from demi.fuzzer.plan import FuzzPlan
 from demi.interpose.network.model import parse_policy
 from demi.scheduler.execute import Subject
@@ -33,7 +37,7 @@ def _preemption_bound(subject: Subject, plan: FuzzPlan) -> str:
         return f"at most {plural(most, 'interruption')} of an event loop in a run"
     bound = f"threads are preempted at up to {plural(most, 'place')} in a run"
     tried = modules_to_try(subject, plan.profile) if not plan.vary else ()
-    if tried and instrumented(subject, plan.profile) is not None:
+    if tried and build_instrumented_subject(subject, plan.profile) is not None:
         statements = f"in half of the runs between the statements of {', '.join(tried)}"
         return f"{bound}: where they wait or use a lock, and {statements}"
     if uninstrumented_modules(subject):
@@ -63,7 +67,7 @@ def missing_settings(subject: Subject, plan: FuzzPlan, stats: RunStats) -> dict[
     """Return the settings without which more runs or longer ones cannot reach a part of the program."""
     capabilities, settings = subject.world.capabilities, {}
     modules = [*uninstrumented_modules(subject)]
-    is_tried = not plan.vary and instrumented(subject, plan.profile) is not None
+    is_tried = not plan.vary and build_instrumented_subject(subject, plan.profile) is not None
     if modules and not (is_tried and modules == modules_to_try(subject, plan.profile)):
         settings["switches"] = ",".join(modules)
     if capabilities.timers == "free" or not capabilities.exact or _races_timers(plan):

@@ -37,7 +37,7 @@ def modules_to_try(subject: Subject, profile: Profile) -> list[str]:
     return sorted(chosen)
 
 
-def instrumented(subject: Subject, profile: Profile) -> Subject | None:
+def build_instrumented_subject(subject: Subject, profile: Profile) -> Subject | None:
     """Return the variant of a subject with those modules instrumented, if there is one."""
     modules = modules_to_try(subject, profile)
     return subject.variant({TRY_SWITCHES: ",".join(modules)}) if modules else None
@@ -45,4 +45,6 @@ def instrumented(subject: Subject, profile: Profile) -> Subject | None:
 
 def instrumented_for_seed(subject: Subject, profile: Profile, seed: int) -> Subject:
     """Return the subject in which the run of a seed takes place."""
-    return (instrumented(subject, profile) if seed // BLOCK_RUNS % 2 else None) or subject
+    return (
+        build_instrumented_subject(subject, profile) if seed // BLOCK_RUNS % 2 else None
+    ) or subject

@@ -116,7 +116,7 @@ def senders(trace):
 
 def session(subject, trace, goal, *commands):
     output = []
-    read = python_process.scripted(commands, output.append)
+    read = python_process.make_command_reader(commands, output.append)
     debugger = python_process.PythonProcessDebugger(
         subject, subject.world, trace, read, output.append
     )

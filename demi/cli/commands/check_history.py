@@ -243,7 +243,7 @@ def _check_objects(
         if finding.answer is not Judgement.YES:
             session.writer.emit(_finding_message(finding, session.verbose))
     if answer is Judgement.YES and not _observes_anything(operations):
-        return _untested(session, operations)
+        return _report_untested(session, operations)
     code = _CODES[answer.value]
     keys = plural(len(findings), "key")
     text = {
@@ -272,7 +272,7 @@ def _observes_anything(operations: list[Operation]) -> bool:
     return any(entry.status == OK and entry.f not in _BLIND_WRITES for entry in operations)
 
 
-def _untested(session: CommandSession, operations: list[Operation]) -> ExitCode:
+def _report_untested(session: CommandSession, operations: list[Operation]) -> ExitCode:
     """Report a history that every system would pass."""
     from demi.console.messages import summary
     from demi.history.operations import OK
@@ -382,7 +382,7 @@ def _check_transactions(
     for anomaly in anomalies:
         session.writer.emit(_anomaly_message(anomaly))
     if not anomalies and not _observes_anything(operations):
-        return _untested(session, operations)
+        return _report_untested(session, operations)
     what = plural(len(operations), "transaction")
     if anomalies:
         answer, text = Judgement.NO, f"not {level}: {len(anomalies)} found"

@@ -205,7 +205,9 @@ def _debug_python_process(
     write = printed.append if is_json else _print_now
     if not do and (is_json or not sys.stdin.isatty()):
         do = ["where"] if is_json else sys.stdin.read().splitlines() or ["where"]
-    read = python_process.scripted(do, write) if do else python_process.read_from_terminal
+    read = (
+        python_process.make_command_reader(do, write) if do else python_process.read_from_terminal
+    )
     debugger = python_process.PythonProcessDebugger(job.subject, world, trace, read, write)
     ended = debugger.run(goal)
     if ended.stopped:

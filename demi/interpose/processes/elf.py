@@ -78,17 +78,17 @@ class ElfFile:
                     if address:
                         yield section.link, name, info & 15, address
 
-    def _named(self, name: str) -> Iterator[_Section]:
+    def _find_sections(self, name: str) -> Iterator[_Section]:
         """Yield the sections with this name."""
         return (one for one in self._sections if self._string(self._names, one.name) == name)
 
     def section(self, name: str) -> bytes:
         """Return the content of a section, which is empty if the file has none of this name."""
-        return next(map(self._content, self._named(name)), b"")
+        return next(map(self._content, self._find_sections(name)), b"")
 
     def section_address(self, name: str) -> int:
         """Return the link-time address of a section, or 0."""
-        return next((section.address for section in self._named(name)), 0)
+        return next((section.address for section in self._find_sections(name)), 0)
 
     @cached_property
     def exported(self) -> dict[str, int]:

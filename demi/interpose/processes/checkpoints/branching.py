@@ -462,7 +462,7 @@ class BranchingWorld:
         if step.event[1] >= 0:
             self.node_digest(step.event[1])
         self._messages_in_flight()
-        self.observed()
+        self.get_observation()
         self.count_system_calls()
         _ = self.now, self.current
 
@@ -564,7 +564,7 @@ class BranchingWorld:
     def observe(self) -> View:
         return self._view
 
-    def observed(self) -> _Observation:
+    def get_observation(self) -> _Observation:
         """Return what invariants see at the current position."""
         return self._recall("observed", self._observe_real_world)
 
@@ -611,13 +611,13 @@ class _BranchingView(View):
         self._checks_every_step = False
 
     def note_step(self, node: int) -> None:
-        self.touched = (node,) if self._checks_every_step else self._world.observed().touched
+        self.touched = (node,) if self._checks_every_step else self._world.get_observation().touched
 
     def state(self, node: int) -> Any:
-        return self._world.observed().states[node]
+        return self._world.get_observation().states[node]
 
     def finished_nodes(self) -> Collection[int]:
-        return self._world.observed().finished
+        return self._world.get_observation().finished
 
     @property
     def calls(self) -> CallTree:
