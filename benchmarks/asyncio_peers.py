@@ -75,8 +75,12 @@ def simloop() -> Run:
 
 
 PEERS = {
-    "demi": demi, "asyncio": asyncio_itself, "detangle": detangle, "simloom": simloom, "simloop": simloop,
-}  # fmt: skip
+    "demi": demi,
+    "asyncio": asyncio_itself,
+    "detangle": detangle,
+    "simloom": simloom,
+    "simloop": simloop,
+}
 
 
 def measured(run: Run, name: str, rounds: int) -> dict[str, Any]:

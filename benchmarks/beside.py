@@ -52,12 +52,16 @@ def pieces() -> dict[str, Work]:
         "engine: 1,000 pending, bag": lambda: [STEPS / engine.pending(1_000, STEPS, "bag")],
     }
     for name, made, algorithm in (
-        ("readers(8)", dpor.readers(8), "source"), ("readers(8)", dpor.readers(8), "optimal"),
-        ("lastzero(6)", dpor.lastzero(6), "auto"), ("nsend_any(5)", dpor.nsend_any(5), "source"),
-        ("nsend_any(5)", dpor.nsend_any(5), "optimal"), ("raft(3,2)", dpor.raft(3, 2), "source"),
-        ("paxos(2,2)", dpor.paxos(2, 2), "source"), ("ring(4)", dpor.ring(4), "source"),
+        ("readers(8)", dpor.readers(8), "source"),
+        ("readers(8)", dpor.readers(8), "optimal"),
+        ("lastzero(6)", dpor.lastzero(6), "auto"),
+        ("nsend_any(5)", dpor.nsend_any(5), "source"),
+        ("nsend_any(5)", dpor.nsend_any(5), "optimal"),
+        ("raft(3,2)", dpor.raft(3, 2), "source"),
+        ("paxos(2,2)", dpor.paxos(2, 2), "source"),
+        ("ring(4)", dpor.ring(4), "source"),
         ("tpc(4)", dpor.tpc(4), "source"),
-    ):  # fmt: skip
+    ):
         found[f"dpor: {name}, {algorithm}"] = lambda made=made, algorithm=algorithm: [
             dpor.timed(made, algorithm, 1)[1]
         ]
@@ -106,8 +110,11 @@ def originals(seeds: int) -> dict[str, Work]:
         report = rows.minimized(bug, trace, "default", 0)
         return [time.process_time() - started, report.trace.deliveries, report.replays]
 
-    return {f"{bug} {seed}": lambda bug=bug, seed=seed: work(bug, seed)
-            for bug in rows.BUGS for seed in range(seeds)}  # fmt: skip
+    return {
+        f"{bug} {seed}": lambda bug=bug, seed=seed: work(bug, seed)
+        for bug in rows.BUGS
+        for seed in range(seeds)
+    }
 
 
 def services(seeds: int) -> dict[str, Work]:
@@ -119,8 +126,11 @@ def services(seeds: int) -> dict[str, Work]:
         row = ticking.measured(name, seed, KEPT / "ticking")
         return [row.seconds, row.after, row.replays]
 
-    return {f"{name} {seed}": lambda name=name, seed=seed: work(name, seed)
-            for name in ticking.SERVICES for seed in range(seeds)}  # fmt: skip
+    return {
+        f"{name} {seed}": lambda name=name, seed=seed: work(name, seed)
+        for name in ticking.SERVICES
+        for seed in range(seeds)
+    }
 
 
 KINDS = {"originals": originals, "services": services}
@@ -144,10 +154,13 @@ class Version:
 
     def __init__(self, source: Path, kind: str, seeds: int) -> None:
         self._process = subprocess.Popen(
-            [sys.executable, "-P", __file__, "--serve", kind, str(seeds), str(source)], cwd=source,
+            [sys.executable, "-P", __file__, "--serve", kind, str(seeds), str(source)],
+            cwd=source,
             env={"PYTHONHASHSEED": "0", "PATH": "/usr/bin:/bin", "PYTHONDONTWRITEBYTECODE": "1"},
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-        )  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
         self.known: list[str] = self._answer()
 
     def _answer(self) -> Any:

@@ -21,8 +21,16 @@ from demi.targets.sdn.boxes.saturation import Saturation
 from demi.targets.sdn.boxes.world import BoxWorld
 
 HOSTS = {  # hosts behind a firewall -> seconds of VMN
-    5: "0.40", 7: "2.3", 9: "21", 10: "100", 11: "640", 12: "none", 32: "3.2 (slices)", 100: "-", 1000: "-",
-}  # fmt: skip
+    5: "0.40",
+    7: "2.3",
+    9: "21",
+    10: "100",
+    11: "640",
+    12: "none",
+    32: "3.2 (slices)",
+    100: "-",
+    1000: "-",
+}
 ROW = {1: "0.25", 8: "1.96", 16: "15", 20: "46", 23: "85.9"}  # firewalls in a row
 REPEAT = 3
 

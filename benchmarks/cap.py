@@ -61,14 +61,17 @@ MOVED = {"a friend is there": "a new address", "a stranger is there": "a new add
 POLICIES = {
     "reach, by address": Policy(
         {"a friend is there": "address", "a stranger is there": "address"},
-        lambda fact, path: True, always,
+        lambda fact, path: True,
+        always,
     ),
     "isolate, by address": Policy(
         {"a friend is there": "address", "a stranger is there": "address"},
-        lambda fact, path: path == DROP, never,
+        lambda fact, path: path == DROP,
+        never,
     ),
     "isolate, by identity; one moved": Policy(
-        MOVED, lambda fact, path: fact.startswith("a friend") or path == DROP,
+        MOVED,
+        lambda fact, path: fact.startswith("a friend") or path == DROP,
         lambda fact: fact.startswith("a friend"),
     ),
     "the same, with labels in packets": Policy(
@@ -85,7 +88,7 @@ POLICIES = {
     "disjoint from a flow placed later": Policy(
         {"s2": "", "s4": ""}, lambda fact, path: fact not in path, always
     ),
-}  # fmt: skip
+}
 
 
 def paths(cut: bool) -> list[Path]:
@@ -120,9 +123,14 @@ def verdict(policy: Policy, *, seen: bool, cut: bool = False) -> str:
 # ---- a real application
 
 SETTINGS = {
-    "app": "tenants", "topology": "line:3", "controllers": 2, "domains": "s1 s2,s3", "places": True,
-    "settle": 3.0, "policy": '{"isolate": [["h1", "h3"], ["h3", "h1"]]}',
-}  # fmt: skip
+    "app": "tenants",
+    "topology": "line:3",
+    "controllers": 2,
+    "domains": "s1 s2,s3",
+    "places": True,
+    "settle": 3.0,
+    "policy": '{"isolate": [["h1", "h3"], ["h3", "h1"]]}',
+}
 OPTIONS = "--others {others} --apart 00:00:00:00:00:01-00:00:00:00:00:03 "
 RULES = {"forward": "--unknown forward", "drop": "--unknown drop", "label": "--label"}
 

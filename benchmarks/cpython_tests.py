@@ -119,9 +119,15 @@ def _by_hand(place: Place, name: str) -> dict[str, str]:
     with tempfile.TemporaryDirectory() as folder:
         try:
             done = subprocess.run(
-                [*ALONE, place.python, "-c", RUN, name], check=False, capture_output=True, text=True,
-                errors="replace", timeout=4 * place.seconds, cwd=folder, env={**place.environment},
-            )  # fmt: skip
+                [*ALONE, place.python, "-c", RUN, name],
+                check=False,
+                capture_output=True,
+                text=True,
+                errors="replace",
+                timeout=4 * place.seconds,
+                cwd=folder,
+                env={**place.environment},
+            )
         except subprocess.TimeoutExpired as late:
             return ends((late.stdout or b"").decode("utf-8", "replace").splitlines())
     return ends(done.stdout.splitlines())
@@ -197,8 +203,12 @@ def main() -> None:
     for name in given.names:
         module, _, wanted = name.partition(":")
         listed = subprocess.run(
-            [given.python, "-c", LIST, module], check=True, capture_output=True, text=True, env=environment
-        )  # fmt: skip
+            [given.python, "-c", LIST, module],
+            check=True,
+            capture_output=True,
+            text=True,
+            env=environment,
+        )
         groups: dict[str, list[str]] = {}
         for test in json.loads(listed.stdout.splitlines()[-1]):
             groups.setdefault(test.rpartition(".")[0], []).append(test)

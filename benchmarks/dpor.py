@@ -130,9 +130,14 @@ def main() -> None:
         result, seconds = timed(made, algorithm, rounds)
         used = algorithm if algorithm == result.algorithm else f"{algorithm}: {result.algorithm}"
         table.add_row(
-            name, used, f"{result.executions:,}", f"{result.blocked:,}", f"{seconds:.2f}",
-            f"{(result.executions + result.blocked) / seconds:,.0f}", aim,
-        )  # fmt: skip
+            name,
+            used,
+            f"{result.executions:,}",
+            f"{result.blocked:,}",
+            f"{seconds:.2f}",
+            f"{(result.executions + result.blocked) / seconds:,.0f}",
+            aim,
+        )
     console = Console(width=100)
     console.print(table)
     few, many = memory(nsend_any(7), 500), memory(nsend_any(7), 5000)

@@ -213,8 +213,11 @@ def main() -> None:
         slow = pending(10, steps, network) / pending(1000, steps, network)
         table.add_row(f"slow-down 10 -> 1,000 pending, {network}", f"{slow:.2f}x", "1.5x")
     first, last = memory(1_000_000 // scale)
-    table.add_row(f"MB at {100_000 // scale:,} and {1_000_000 // scale:,} events",
-                  f"{first:.0f}, {last:.0f}", "flat")  # fmt: skip
+    table.add_row(
+        f"MB at {100_000 // scale:,} and {1_000_000 // scale:,} events",
+        f"{first:.0f}, {last:.0f}",
+        "flat",
+    )
     Console(width=80).print(table)
 
 

@@ -78,9 +78,12 @@ def hunts(bug: str, strategy: str, seeds: int, most: int, untuned: bool = False)
     seconds: list[float] = []
     for seed in range(seeds):
         plan = FuzzPlan(
-            profile, name, seed=seed * SEED_STRIDE, steps=profile.steps,
+            profile,
+            name,
+            seed=seed * SEED_STRIDE,
+            steps=profile.steps,
             wanted=target.bugs[bug].finds,
-        )  # fmt: skip
+        )
         started = time.perf_counter()
         result = hunt_parallel(
             lambda: Subject(target, config), plan, runs=most // profile.steps, seconds=0
@@ -142,8 +145,10 @@ def firsts(strategies: Sequence[str], seeds: int, most: int) -> Iterator[tuple[s
                     )
                     result = hunt_parallel(
                         lambda target=target, config=config: Subject(target, config),
-                        plan, runs=max(1, most // profile.steps), seconds=0,
-                    )  # fmt: skip
+                        plan,
+                        runs=max(1, most // profile.steps),
+                        seconds=0,
+                    )
                     numbers.append(result.found[0].number + 1 if result.found else 0)
                 yield f"{target.name} {bug.name} {strategy}", numbers
 

@@ -99,10 +99,20 @@ def measured(bug: str, seed: int, trace: Trace, pipeline: str, cap: int) -> Row:
     spent = round(time.process_time() - started, 2)
     small = report.trace
     return Row(
-        bug, seed, pipeline, cap, trace.deliveries, small.deliveries, small.externals,
-        len(small.header.nodes), report.replays, report.reached, spent, report.exhausted,
+        bug,
+        seed,
+        pipeline,
+        cap,
+        trace.deliveries,
+        small.deliveries,
+        small.externals,
+        len(small.header.nodes),
+        report.replays,
+        report.reached,
+        spent,
+        report.exhausted,
         sound(bug, small) if pipeline in OURS else None,
-    )  # fmt: skip
+    )
 
 
 def minimized(bug: str, trace: Trace, pipeline: str, cap: int) -> Report:

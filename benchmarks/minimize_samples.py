@@ -43,8 +43,14 @@ def measured(target: Target, seed: int) -> tuple[float, ...] | None:
             spent = time.process_time() - started
             small = report.trace
             return (
-                number + 1, len(trace), len(small), report.replays, report.reached, races(small), spent,
-            )  # fmt: skip
+                number + 1,
+                len(trace),
+                len(small),
+                report.replays,
+                report.reached,
+                races(small),
+                spent,
+            )
     return None
 
 

@@ -32,12 +32,15 @@ def side_by_side(rows: Sequence[Row], pipelines: Sequence[str]) -> str:
         about = BUGS[bug]
         lines.append(
             [
-                bug, str(len({row.seed for row in mine})),
+                bug,
+                str(len({row.seed for row in mine})),
                 f"{statistics.median({row.seed: row.deliveries for row in mine}.values()):,.0f}",
-                f"{about.left}, {about.schedules:,}", str(about.by_hand), str(about.reach),
+                f"{about.left}, {about.schedules:,}",
+                str(about.by_hand),
+                str(about.reach),
                 *[of_pipeline([r for r in mine if r.pipeline == name]) for name in pipelines],
             ]
-        )  # fmt: skip
+        )
     head = ["bug", "seeds", "from", "DEMi left, schedules", "by hand", "to reach", *pipelines]
     return markdown(head, lines)
 
@@ -89,19 +92,36 @@ def ours(rows: Sequence[Row]) -> str:
         about = BUGS[bug]
         lines.append(
             [
-                bug, f"{statistics.median(row.deliveries for row in default):,.0f}",
-                both(default, lambda row: row.left), both(default, lambda row: row.externals),
-                both(default, lambda row: row.nodes), both(default, lambda row: row.schedules),
-                both(default, lambda row: row.reached), both(default, lambda row: row.seconds, 1),
-                both(four, lambda row: row.left), both(four, lambda row: row.schedules),
-                f"{about.left}, {about.schedules}", str(about.by_hand),
+                bug,
+                f"{statistics.median(row.deliveries for row in default):,.0f}",
+                both(default, lambda row: row.left),
+                both(default, lambda row: row.externals),
+                both(default, lambda row: row.nodes),
+                both(default, lambda row: row.schedules),
+                both(default, lambda row: row.reached),
+                both(default, lambda row: row.seconds, 1),
+                both(four, lambda row: row.left),
+                both(four, lambda row: row.schedules),
+                f"{about.left}, {about.schedules}",
+                str(about.by_hand),
                 f"{sum(bool(row.sound) for row in default + four)} of {len(default + four)}",
             ]
-        )  # fmt: skip
+        )
     head = [
-        "bug", "from", "left", "externals", "nodes", "schedules", "to the result", "seconds",
-        "four nodes: left", "schedules", "DEMi left, schedules", "by hand", "sound",
-    ]  # fmt: skip
+        "bug",
+        "from",
+        "left",
+        "externals",
+        "nodes",
+        "schedules",
+        "to the result",
+        "seconds",
+        "four nodes: left",
+        "schedules",
+        "DEMi left, schedules",
+        "by hand",
+        "sound",
+    ]
     return markdown(head, lines)
 
 

@@ -39,9 +39,13 @@ def original(bug: str, seed: int, deliveries: int = 0, steps: int = 0) -> Trace 
     config = configure(target, about.name, dict(about.settings))
     profile = target.profile(config)
     plan = FuzzPlan(
-        profile, profile.strategy, seed=seed * SEED_STRIDE, steps=steps or profile.steps,
-        wanted=target.bugs[about.name].finds, events_min=deliveries,
-    )  # fmt: skip
+        profile,
+        profile.strategy,
+        seed=seed * SEED_STRIDE,
+        steps=steps or profile.steps,
+        wanted=target.bugs[about.name].finds,
+        events_min=deliveries,
+    )
     found = hunt_parallel(
         lambda: Subject(target, config), plan, runs=RUNS_MAX, seconds=0, workers=1
     ).found

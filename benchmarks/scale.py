@@ -42,8 +42,20 @@ RUNS = 600
 SEEDS = range(0, 1000, 100)
 MOMENTS = range(1, 11)
 HUNT = ("fuzz", "raft", "--bug", "none", "-n", "150", "--steps", "300", "--seed", "1")
-EXPLORE = ("explore", "raft", "--bug", "none", "--set", "nodes=3", "--bound", "steps=9",
-           "--bound", "timers=4", "--algorithm", "source")  # fmt: skip
+EXPLORE = (
+    "explore",
+    "raft",
+    "--bug",
+    "none",
+    "--set",
+    "nodes=3",
+    "--bound",
+    "steps=9",
+    "--bound",
+    "timers=4",
+    "--algorithm",
+    "source",
+)
 RELEASES = ("--releases", "pysyncobj", "--between", "0.3.10..0.3.17")
 WHERE_AND_WHEN = ("seconds", "why", "next")  # of an answer: what may differ
 
@@ -75,8 +87,10 @@ def classes() -> str:
         whole, _ = explore_parallel(
             lambda: subject(raft(3, 2), network="bag")[0],
             lambda one: Setup(one, subject(raft(3, 2), network="bag")[1], Bounds()),
-            workers=workers, keep=0, collect=True,
-        )  # fmt: skip
+            workers=workers,
+            keep=0,
+            collect=True,
+        )
         answers.append((whole.executions, whole.ids))
     same(answers)
     return f"raft(3,2) over a bag: {answers[0][0]:,} classes with 1, 2 and 4 processes"
@@ -153,10 +167,13 @@ def demi(folder: str, *words: str, json_lines: bool = True) -> psutil.Popen:
     """A command of demi in a folder."""
     options = ("--json",) if json_lines else ()
     return psutil.Popen(
-        [sys.executable, "-m", "demi", *options, *words], cwd=folder, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+        [sys.executable, "-m", "demi", *options, *words],
+        cwd=folder,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
         env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[1])},
-    )  # fmt: skip
+    )
 
 
 def answer(folder: str, *words: str, kill: Kill | None = None) -> dict[str, Any]:

@@ -105,9 +105,14 @@ def cells(case: str, seeds: int) -> list[str]:
     runs, taken, left, before, after, replays, seconds = zip(*rows, strict=True)
     drawn = TARGET.profile(subject.config).items[1]
     return [
-        name, told(runs), f"{drawn} > {told(taken)}", told(left),
-        f"{told(before)} > {told(after)}", told(replays), told(seconds),
-    ]  # fmt: skip
+        name,
+        told(runs),
+        f"{drawn} > {told(taken)}",
+        told(left),
+        f"{told(before)} > {told(after)}",
+        told(replays),
+        told(seconds),
+    ]
 
 
 def black_box(case: str) -> tuple[str, list[str]]:
@@ -126,10 +131,14 @@ def black_box(case: str) -> tuple[str, list[str]]:
     took, passed = busy() - began, time.monotonic() - passed
     small = report.trace
     columns = [
-        f"{case}, black box", str(number + 1), f"{profile.items[1]} > {original.externals}",
-        str(small.externals), f"{len(original)} > {len(small)}", str(report.replays),
+        f"{case}, black box",
+        str(number + 1),
+        f"{profile.items[1]} > {original.externals}",
+        str(small.externals),
+        f"{len(original)} > {len(small)}",
+        str(report.replays),
         f"{took:.0f} ({passed:.0f} passed)",
-    ]  # fmt: skip
+    ]
     return f"{case} as a black box: the result fails in {rate.text} runs", columns
 
 
@@ -150,9 +159,12 @@ def measured(subject: Subject, case: str, seed: int) -> tuple[float, ...] | None
     """(runs, inputs taken, inputs left, events before, after, replays, CPU seconds); None: not found."""
     profile = TARGET.profile(subject.config)
     plan = FuzzPlan(
-        profile, profile.strategy, seed=seed * SEED_STRIDE, steps=profile.steps,
+        profile,
+        profile.strategy,
+        seed=seed * SEED_STRIDE,
+        steps=profile.steps,
         wanted=TARGET.bugs[case].finds,
-    )  # fmt: skip
+    )
     began = time.process_time()
     for number, outcome in hunt(subject, plan, iter(range(RUNS_MAX))):
         if matches(plan, outcome):

@@ -113,11 +113,17 @@ postgres_disk = processes_in(
         "steps": 1500,
         "prefix": [Wait(seconds=1)],
         "postfix": [
-            put("db", "disk_works"), Wait(seconds=60), power_loss("db"), restart("db"),
-            Wait(seconds=20), put("c2", "read"), Wait(seconds=5), put("c2", "read"),
+            put("db", "disk_works"),
+            Wait(seconds=60),
+            power_loss("db"),
+            restart("db"),
+            Wait(seconds=20),
+            put("c2", "read"),
+            Wait(seconds=5),
+            put("c2", "read"),
         ],
     },
-)  # fmt: skip
+)
 postgres_disk.fault("disk_error", "db")
 
 

@@ -51,9 +51,12 @@ def measured(bug: str, seed: int) -> tuple[float, ...] | None:
     config = configure(TARGET, bug)
     profile = TARGET.profile(config)
     plan = FuzzPlan(
-        profile, profile.strategy, seed=seed * SEED_STRIDE, steps=profile.steps,
+        profile,
+        profile.strategy,
+        seed=seed * SEED_STRIDE,
+        steps=profile.steps,
         wanted=TARGET.bugs[bug].finds,
-    )  # fmt: skip
+    )
     subject = Subject(TARGET, config)
     for number, outcome in hunt(subject, plan, iter(range(RUNS_MAX))):
         if matches(plan, outcome):

@@ -17,10 +17,16 @@ ROOT = Path(__file__).parent.parent
 TRACE = "traces/raft/raft-45.min.jsonl"
 TRIES = 9
 COMMANDS = (
-    ["--version"], ["--help"], ["fuzz", "--help"], ["config"], ["view", TRACE, "--plain"],
-    ["diff", TRACE, TRACE], ["export", TRACE, "--to", "html"], ["export", TRACE, "--to", "dot"],
+    ["--version"],
+    ["--help"],
+    ["fuzz", "--help"],
+    ["config"],
+    ["view", TRACE, "--plain"],
+    ["diff", TRACE, TRACE],
+    ["export", TRACE, "--to", "html"],
+    ["export", TRACE, "--to", "dot"],
     ["report", TRACE],
-)  # fmt: skip
+)
 
 
 def seconds(words: list[str]) -> float:

@@ -85,9 +85,13 @@ async def web(host):
 
 
 sessions = demi.services(
-    "sessions", {"web": web, "ann": None, "bob": None}, framing=FRAMING, items=(8, 12), steps=1500,
+    "sessions",
+    {"web": web, "ann": None, "bob": None},
+    framing=FRAMING,
+    items=(8, 12),
+    steps=1500,
     spacing=(0, 60),
-)  # fmt: skip
+)
 
 
 @sessions.input("ann", "bob")
@@ -141,9 +145,13 @@ async def app(host):
 
 
 pool = demi.services(
-    "pool", {"database": database, "app": app}, framing=FRAMING, items=(8, 12), steps=1000,
+    "pool",
+    {"database": database, "app": app},
+    framing=FRAMING,
+    items=(8, 12),
+    steps=1000,
     spacing=(0, 40),
-)  # fmt: skip
+)
 
 
 @pool.input("app")
@@ -192,9 +200,13 @@ async def holder(host):
 
 
 lease = demi.services(
-    "lease", {"locks": locks, "one": holder, "two": holder}, framing=FRAMING, items=(8, 12), steps=1000,
+    "lease",
+    {"locks": locks, "one": holder, "two": holder},
+    framing=FRAMING,
+    items=(8, 12),
+    steps=1000,
     spacing=(0, 40),
-)  # fmt: skip
+)
 lease.fault("delay", "one", "locks", weight=0.5)
 lease.fault("delay", "two", "locks", weight=0.5)
 
@@ -251,9 +263,13 @@ async def worker(host):
 
 
 jobs = demi.services(
-    "jobs", {"broker": broker, "first": worker, "second": worker, "user": None}, framing=FRAMING,
-    items=(4, 8), steps=1500, spacing=(0, 60),
-)  # fmt: skip
+    "jobs",
+    {"broker": broker, "first": worker, "second": worker, "user": None},
+    framing=FRAMING,
+    items=(4, 8),
+    steps=1500,
+    spacing=(0, 60),
+)
 
 
 @jobs.input("user", name=["a", "b", "c", "d", "e", "f", "g", "h"], seconds=[1, 2, 7])
@@ -311,9 +327,13 @@ async def client(host):
 
 
 prices = demi.services(
-    "prices", {"store": store, "cache": cache, "ann": client, "bob": client}, framing=FRAMING,
-    items=(8, 12), steps=1000, spacing=(0, 40),
-)  # fmt: skip
+    "prices",
+    {"store": store, "cache": cache, "ann": client, "bob": client},
+    framing=FRAMING,
+    items=(8, 12),
+    steps=1000,
+    spacing=(0, 40),
+)
 
 
 @prices.input("ann", "bob")

@@ -54,11 +54,14 @@ def long_trace(path: Path, steps: int) -> None:
         nth, following = step // NODES + 1, (step + 1) // NODES + 1
         writer.write(
             Entry(
-                f"{src}>{dst}:Append#{nth}", msg={"term": step // 1000, "entries": [step, f"x={step}"]},
-                out=(f"{dst}>{after}:Append#{following}",), en=4, st="0a1b2c3d",
+                f"{src}>{dst}:Append#{nth}",
+                msg={"term": step // 1000, "entries": [step, f"x={step}"]},
+                out=(f"{dst}>{after}:Append#{following}",),
+                en=4,
+                st="0a1b2c3d",
                 delta={"term": step // 1000, "log": {"+": [step]}},
             )
-        )  # fmt: skip
+        )
     writer.close(Footer(Verdict.NOT_FOUND, "step budget", steps))
 
 

@@ -49,9 +49,13 @@ def hunt(folder: Path, race: str, form: str, store: str, *options: str) -> tuple
     ]
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     done = subprocess.run(
-        command, cwd=folder, env={**os.environ, **url, "RACE": race, "FORM": form, "DEMI_STORE": "none"},
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        command,
+        cwd=folder,
+        env={**os.environ, **url, "RACE": race, "FORM": form, "DEMI_STORE": "none"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     told = [json.loads(line) for line in done.stdout.splitlines()]
     ended = next(

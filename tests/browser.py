@@ -25,11 +25,19 @@ AXE = (
     Path(sys.prefix) / "axe" / "node_modules" / "axe-core" / "axe.min.js"
 )  # `make browser` installs it
 FLAGS = (
-    "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--disable-extensions",
-    "--disable-background-networking", "--disable-component-update", "--disable-sync",
-    "--disable-dev-shm-usage", "--no-proxy-server", "--window-size=1400,1000",
+    "--headless",
+    "--no-sandbox",
+    "--disable-gpu",
+    "--no-first-run",
+    "--disable-extensions",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--disable-dev-shm-usage",
+    "--no-proxy-server",
+    "--window-size=1400,1000",
     "--remote-debugging-port=0",
-)  # fmt: skip
+)
 COMPARE = """async urls => {
   const seen = await Promise.all(urls.map(async url => {
     const image = new Image();
@@ -61,8 +69,10 @@ class Page:
         self._profile = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         self._browser = subprocess.Popen(
             [CHROMIUM, *FLAGS, f"--user-data-dir={self._profile.name}", "about:blank"],
-            stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
-        )  # fmt: skip
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
         self._open = ExitStack()
         there = connect(self._listening(), max_size=None, proxy=None)
         self._socket = self._open.enter_context(there)
@@ -195,9 +205,13 @@ class Page:
         )
         for kind in ("mousePressed", "mouseReleased"):
             self._call(
-                "Input.dispatchMouseEvent", type=kind, x=box[0], y=box[1], button="left",
+                "Input.dispatchMouseEvent",
+                type=kind,
+                x=box[0],
+                y=box[1],
+                button="left",
                 clickCount=1,
-            )  # fmt: skip
+            )
 
     def press(self, key: str) -> None:
         """One key."""

@@ -32,9 +32,13 @@ for number in (signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: None)  # ignored here, but children get the default
 
 settings.register_profile(
-    "same", max_examples=50, deadline=None, derandomize=True, database=None,
+    "same",
+    max_examples=50,
+    deadline=None,
+    derandomize=True,
+    database=None,
     suppress_health_check=[HealthCheck.too_slow],  # it measures wall time
-)  # fmt: skip
+)
 settings.register_profile("search", deadline=None)
 settings.load_profile("same")
 

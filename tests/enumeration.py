@@ -30,9 +30,14 @@ def final_states(
 
     try:
         result = explore(
-            subject, Program(tuple(number(externals))), algorithm=algorithm, keep=0, on_leaf=leaf,
-            on_begin=seen.clear, max_executions=cap,
-        )  # fmt: skip
+            subject,
+            Program(tuple(number(externals))),
+            algorithm=algorithm,
+            keep=0,
+            on_leaf=leaf,
+            on_begin=seen.clear,
+            max_executions=cap,
+        )
     finally:
         subject.world.close()
     return seen, result.executions if result.complete else -1

@@ -41,8 +41,13 @@ def run_demi(
     if differs or sys.platform != "linux":  # the forks get their output files through /proc
         return subprocess.run(
             [sys.executable, "-m", module, *words],
-            cwd=folder, env=environment, capture_output=True, text=True, timeout=timeout, check=False,
-        )  # fmt: skip
+            cwd=folder,
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=timeout,
+            check=False,
+        )
     with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
         request = {
             "module": module,

@@ -29,8 +29,13 @@ def run(
     environment |= {"COLUMNS": "80", "NO_COLOR": "1", **more}
     done = subprocess.run(
         [str(word) for word in words],
-        cwd=folder, env=environment, capture_output=True, text=True, timeout=900, check=False,
-    )  # fmt: skip
+        cwd=folder,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=900,
+        check=False,
+    )
     assert done.returncode in expect, f"{words}: {done.returncode}\n{done.stdout}\n{done.stderr}"
     return done.stdout + done.stderr
 

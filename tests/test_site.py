@@ -70,8 +70,12 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     words = ["-m", "mkdocs", "build", "--strict", "--site-dir", folder]
     done = subprocess.run(
         [sys.executable, *map(str, words)],
-        cwd=ROOT, env=os.environ | {"NO_MKDOCS_2_WARNING": "1"}, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=ROOT,
+        env=os.environ | {"NO_MKDOCS_2_WARNING": "1"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     assert "WARNING" not in done.stderr
     return folder

@@ -17,9 +17,14 @@ from demi.trace.codec import digest, load
 
 TRACES = Path(__file__).parent.parent / "traces"
 PUBLISHED = {  # deliveries of DEMi's minimized runs (NSDI'16, table 1)
-    "raft-45": 23, "raft-46": 35, "raft-56": 82, "raft-58a": 226,
-    "raft-58b": 40, "raft-42": 180, "raft-66": 77,
-}  # fmt: skip
+    "raft-45": 23,
+    "raft-46": 35,
+    "raft-56": 82,
+    "raft-58a": 226,
+    "raft-58b": 40,
+    "raft-42": 180,
+    "raft-66": 77,
+}
 REPLAY_ALL = """
 import sys
 from pathlib import Path
@@ -67,8 +72,10 @@ def replayed_under(hash_seed: int) -> str:
     done = subprocess.run(
         [sys.executable, "-c", REPLAY_ALL, str(TRACES / "raft")],
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -129,8 +136,10 @@ def networks_replayed_under(hash_seed: int, bugs: list[str]) -> str:
     done = subprocess.run(
         [sys.executable, "-c", REPLAY_NETWORKS, str(TRACES / "sdn"), *bugs],
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 

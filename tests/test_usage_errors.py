@@ -165,16 +165,42 @@ def test_a_mistake_in_a_call_leaves_the_process_as_it_was(pair: Any) -> None:
 
 OF_TARGETS = ("run", "fuzz", "explore", "induct", "decide", "check")
 OF_TRACES = (
-    "replay", "debug", "watch", "why", "shell", "what-if", "minimize", "view", "export", "report",
-)  # fmt: skip
+    "replay",
+    "debug",
+    "watch",
+    "why",
+    "shell",
+    "what-if",
+    "minimize",
+    "view",
+    "export",
+    "report",
+)
 MORE = {"watch": ["x"], "what-if": ["1"], "view": ["--plain"], "diff": [TRACE, TRACE]}
 OTHERS = (
-    "init", "targets", "resilience", "findings", "diff", "import", "learn", "check-history", "demo",
-)  # fmt: skip
+    "init",
+    "targets",
+    "resilience",
+    "findings",
+    "diff",
+    "import",
+    "learn",
+    "check-history",
+    "demo",
+)
 NOT_HERE = ("--on", "--listen")  # what they name is an address
 FREE = (
-    "--out", "-o", "--link", "--do", "--ask", "--resume", "--filter", "--target", "--core", "--emit-test",
-)  # fmt: skip
+    "--out",
+    "-o",
+    "--link",
+    "--do",
+    "--ask",
+    "--resume",
+    "--filter",
+    "--target",
+    "--core",
+    "--emit-test",
+)
 """Any text may be right: what it names is made, or asked for later."""
 
 

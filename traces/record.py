@@ -36,9 +36,13 @@ def record(target: Target, bug: str, seed: int) -> None:
     subject = Subject(target, config)  # first, so that what workers inherit goes with this process
     profile = target.profile(config)
     plan = FuzzPlan(
-        profile, profile.strategy, seed=seed, steps=profile.steps, wanted=target.bugs[bug].finds,
+        profile,
+        profile.strategy,
+        seed=seed,
+        steps=profile.steps,
+        wanted=target.bugs[bug].finds,
         events_min=LENGTH_MIN.get(bug, LENGTH_MIN.get(target.name, 0)),
-    )  # fmt: skip
+    )
     found = hunt_parallel(
         lambda: Subject(target, config), plan, runs=RUNS_MAX, seconds=0, workers=2
     ).found

@@ -386,7 +386,7 @@ REQUESTS: dict[str, Make] = {
         made.__name__: _on_link(made)
         for made in (fail_before, fail_after, wrong_status, slow_body, reset_midway, stale_dns)
     },
-}  # fmt: skip
+}
 """The faults that affect a message of real programs while it is in flight."""
 PROGRAMS: dict[str, Make] = {**NODES, **REQUESTS, "interrupt": _interrupt}
 SERVICES: dict[str, Make] = {**PROGRAMS, "skew": _skew}
@@ -405,11 +405,22 @@ AT_MESSAGES = ON_LINKS - {"cut", "cut_one_way", "stale_dns"}
 
 
 OTHER_NAMES = {
-    "partition": "cut", "disconnect": "cut", "network": "cut",
-    "kill": "crash", "restart": "crash", "stop": "crash_stop",
-    "lose": "drop", "loss": "drop", "latency": "delay", "slow": "delay", "timeout": "delay",
-    "repeat": "duplicate", "clock": "skew", "error": "fail_before", "dns": "stale_dns",
-}  # fmt: skip
+    "partition": "cut",
+    "disconnect": "cut",
+    "network": "cut",
+    "kill": "crash",
+    "restart": "crash",
+    "stop": "crash_stop",
+    "lose": "drop",
+    "loss": "drop",
+    "latency": "delay",
+    "slow": "delay",
+    "timeout": "delay",
+    "repeat": "duplicate",
+    "clock": "skew",
+    "error": "fail_before",
+    "dns": "stale_dns",
+}
 """Common synonyms of fault names, for suggestions in error messages."""
 
 

@@ -184,9 +184,10 @@ class _Programs:
             file = self._folder / place
             if not file.is_file():
                 raise TargetError(
-                    f"no file {file}", where=user_line(),
+                    f"no file {file}",
+                    where=user_line(),
                     remedy="give the program's path relative to the target's file",
-                )  # fmt: skip
+                )
             program = replace(program, main=f"{file}:{function}")
         return program
 
@@ -480,9 +481,10 @@ class _Processes:
             )
         for wrong in unknown_names(server.words, self.names):
             raise TargetError(
-                f"{{{wrong}}} in the command of {name} is not a node", where=place,
+                f"{{{wrong}}} in the command of {name} is not a node",
+                where=place,
                 remedy=f"{nearest(wrong, self.names)}; {_BRACES}",
-            )  # fmt: skip
+            )
         return server
 
     def _run_input(self, one: Input, command: bool, args: Any) -> Any:
@@ -493,16 +495,19 @@ class _Processes:
         given, place = one.run(args), place_of(one.call.function)
         if given is None:
             raise TargetError(
-                f"the input {one.label} returned None", where=place,
+                f"the input {one.label} returned None",
+                where=place,
                 remedy="return a command, a line of text, or an operation as a dict",
-            )  # fmt: skip
+            )
         drawn = str(args)
         for wrong in unknown_names(split_command(given), self.names) if command else ():
             if f"{{{wrong}}}" not in drawn:
                 a_value = wrong in one.domains or wrong in one.settings
                 raise TargetError(
-                    f"{{{wrong}}} in the command of {one.label} is not a node", where=place,
-                    remedy="to insert a value, use an f-string, as in f\"put {value}\"" if a_value
+                    f"{{{wrong}}} in the command of {one.label} is not a node",
+                    where=place,
+                    remedy='to insert a value, use an f-string, as in f"put {value}"'
+                    if a_value
                     else f"{nearest(wrong, self.names)}; {_BRACES}",
-                )  # fmt: skip
+                )
         return given

@@ -22,11 +22,24 @@ REFUSED, BROKEN = "refused", "broken"
 REQUEST, RESPONSE = "request", "response"
 SERVER_ERROR = 500
 GRPC = {
-    "OK": 200, "CANCELLED": 499, "UNKNOWN": 500, "INVALID_ARGUMENT": 400, "DEADLINE_EXCEEDED": 504,
-    "NOT_FOUND": 404, "ALREADY_EXISTS": 409, "PERMISSION_DENIED": 403, "RESOURCE_EXHAUSTED": 429,
-    "FAILED_PRECONDITION": 400, "ABORTED": 409, "OUT_OF_RANGE": 400, "UNIMPLEMENTED": 501,
-    "INTERNAL": 500, "UNAVAILABLE": 503, "DATA_LOSS": 500, "UNAUTHENTICATED": 401,
-}  # fmt: skip
+    "OK": 200,
+    "CANCELLED": 499,
+    "UNKNOWN": 500,
+    "INVALID_ARGUMENT": 400,
+    "DEADLINE_EXCEEDED": 504,
+    "NOT_FOUND": 404,
+    "ALREADY_EXISTS": 409,
+    "PERMISSION_DENIED": 403,
+    "RESOURCE_EXHAUSTED": 429,
+    "FAILED_PRECONDITION": 400,
+    "ABORTED": 409,
+    "OUT_OF_RANGE": 400,
+    "UNIMPLEMENTED": 501,
+    "INTERNAL": 500,
+    "UNAVAILABLE": 503,
+    "DATA_LOSS": 500,
+    "UNAUTHENTICATED": 401,
+}
 """The gRPC statuses in the order of their codes, each with the equivalent HTTP status."""
 RESET = "reset "  # the label prefix of a message that ends a call without a response
 
@@ -108,9 +121,25 @@ class Call:
     """
 
     __slots__ = (
-        "_message", "_read", "_said", "answers", "broken", "caller", "faults", "given", "id", "method",
-        "parent", "path", "refused", "replied", "reply", "sent", "served", "server",
-    )  # fmt: skip
+        "_message",
+        "_read",
+        "_said",
+        "answers",
+        "broken",
+        "caller",
+        "faults",
+        "given",
+        "id",
+        "method",
+        "parent",
+        "path",
+        "refused",
+        "replied",
+        "reply",
+        "sent",
+        "served",
+        "server",
+    )
 
     def __init__(
         self, message: CallMessage, caller: str, server: str, parent: Call | None, read: Read

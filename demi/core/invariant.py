@@ -194,12 +194,18 @@ def violation_to_json(violation: Violation) -> dict[str, Any]:
 def violation_from_json(data: Mapping[str, Any]) -> Violation:
     """The inverse of `violation_to_json`."""
     detail = Detail(
-        tuple(data["nodes"]), str(data["text"]), str(data["key"]), int(data.get("loop", 0)),
+        tuple(data["nodes"]),
+        str(data["text"]),
+        str(data["key"]),
+        int(data.get("loop", 0)),
         tuple(map(str, data.get("read", ()))),
         tuple((str(word), str(asked), str(told)) for word, asked, told in data.get("rows", ())),
-        Severity(data.get("severity", Severity.FAILURE)), int(data.get("rank", 0)),
-        str(data.get("condition", "")), str(data.get("advice", "")), str(data.get("group", "")),
-    )  # fmt: skip
+        Severity(data.get("severity", Severity.FAILURE)),
+        int(data.get("rank", 0)),
+        str(data.get("condition", "")),
+        str(data.get("advice", "")),
+        str(data.get("group", "")),
+    )
     return Violation(str(data["invariant"]), detail, int(data["step"]))
 
 

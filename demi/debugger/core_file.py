@@ -41,9 +41,25 @@ def write_core(process: Process, path: Path) -> int:
     head = _HEADER.size + _SEGMENT.size * (len(parts) + 1)
     at = -(-(head + len(notes)) // _PAGE) * _PAGE
     header = _HEADER.pack(
-        b"\x7fELF", 2, 1, 1, 0, _CORE, _X86_64, 1, 0, _HEADER.size, 0, 0, _HEADER.size, _SEGMENT.size,
-        len(parts) + 1, 0, 0, 0,
-    )  # fmt: skip
+        b"\x7fELF",
+        2,
+        1,
+        1,
+        0,
+        _CORE,
+        _X86_64,
+        1,
+        0,
+        _HEADER.size,
+        0,
+        0,
+        _HEADER.size,
+        _SEGMENT.size,
+        len(parts) + 1,
+        0,
+        0,
+        0,
+    )
     with path.open("wb") as file:
         file.write(header)
         file.write(_SEGMENT.pack(_NOTES, 0, head, 0, 0, len(notes), 0, 4))

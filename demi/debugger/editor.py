@@ -96,9 +96,11 @@ def follow_in_editor(subject: Subject, trace: Trace, nodes: Inside, step: int) -
         stopped = True
         with asleep():
             pydevd.settrace(
-                suspend=True, trace_only_current_thread=True, patch_multiprocessing=False,
+                suspend=True,
+                trace_only_current_thread=True,
+                patch_multiprocessing=False,
                 stop_at_frame=frame,
-            )  # fmt: skip
+            )
         return frame.f_trace
 
     tracing = Tracing(lambda code: files.has(code.co_filename), trace_function)

@@ -138,9 +138,13 @@ class Sampler:
             rest.append(Wait(1))
         program = Program(tuple(rest))
         outcome = execute(
-            self._subject, strategy, session.seed, program=program, steps=self.found.longest,
+            self._subject,
+            strategy,
+            session.seed,
+            program=program,
+            steps=self.found.longest,
             session=session,
-        )  # fmt: skip
+        )
         found = outcome.violation
         assert self._wanted is not None  # whoever asks has a violation
         return found is not None and same_bug(found.fingerprint, self._wanted.fingerprint)

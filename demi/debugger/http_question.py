@@ -28,8 +28,9 @@ class HttpQuestion:
         if url.scheme != "http" or not url.hostname:
             raise UsageError(
                 f"Python services are queried by HTTP, and {text!r} is not a request",
-                where="--ask", remedy="as in --ask 'GET http://web:8000/cart'",
-            )  # fmt: skip
+                where="--ask",
+                remedy="as in --ask 'GET http://web:8000/cart'",
+            )
         self.host, self._port = url.hostname, url.port or 80
         body = words[2].encode() if len(words) > 2 else b""
         path = (url.path or "/") + (f"?{url.query}" if url.query else "")

@@ -42,8 +42,11 @@ from demi.trace.model import Trace
 
 _WAIT = 0.2  # seconds between two looks whether gdb is still there
 _SETTINGS = (
-    "set sysroot /", "set remotetimeout 600", "set confirm off", "set print thread-events off",
-)  # fmt: skip
+    "set sysroot /",
+    "set remotetimeout 600",
+    "set confirm off",
+    "set print thread-events off",
+)
 _REFUSED = "@demi break"  # is printed before what gdb says of it
 ASKED_WRITES, ASKED_STEP = "@demi watches", "@demi step "
 """The replies to `monitor watched` and `monitor told`, which demi's own gdb scripts use."""

@@ -230,10 +230,15 @@ class ProgramVisit:
             while True:
                 self._begin()
                 try:
-                    self._handle_end(replay(
-                        self._subject, self._trace, before=self._before, after=self._after,
-                        changed=lambda: self.changed or self._lenient,
-                    ))  # fmt: skip
+                    self._handle_end(
+                        replay(
+                            self._subject,
+                            self._trace,
+                            before=self._before,
+                            after=self._after,
+                            changed=lambda: self.changed or self._lenient,
+                        )
+                    )
                 except _Again:
                     continue
         except VisitOver:
@@ -452,9 +457,10 @@ class ProgramVisit:
     def ends(self, process: Process, status: int) -> None:
         """Stop at the program's exit, while its stack still shows what has caused that."""
         leaving = [
-            thread for thread in process.threads.values()
+            thread
+            for thread in process.threads.values()
             if not thread.gone and NAMES.get(thread.machine.regs[NR]) in _EXITS
-        ]  # fmt: skip
+        ]
         is_main = self.program.is_main(process)
         if is_main and leaving and not self.only_writes:
             self._last = moment = self._moment(leaving[0])

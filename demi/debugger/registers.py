@@ -60,7 +60,9 @@ def description() -> str:
 
     numbered = range(16)
     features = {
-        "core": rows("rax rbx rcx rdx rsi rdi rbp rsp r8 r9 r10 r11 r12 r13 r14 r15 rip", 64, "int64")
+        "core": rows(
+            "rax rbx rcx rdx rsi rdi rbp rsp r8 r9 r10 r11 r12 r13 r14 r15 rip", 64, "int64"
+        )
         + rows("eflags cs ss ds es fs gs", 32, "int32")
         + rows(" ".join(f"st{n}" for n in numbered[:8]), 80, "i387_ext")
         + rows("fctrl fstat ftag fiseg fioff foseg fooff fop", 32, "int", "float"),
@@ -70,7 +72,7 @@ def description() -> str:
         "linux": rows("orig_rax", 64, "int"),
         "segments": rows("fs_base gs_base", 64, "int"),
         "avx": rows(" ".join(f"ymm{n}h" for n in numbered), 128, "uint128"),
-    }  # fmt: skip
+    }
     body = "".join(
         f'<feature name="org.gnu.gdb.i386.{name}">{registers}</feature>'
         for name, registers in features.items()

@@ -184,10 +184,17 @@ class _Visiting:
         self._now = 0
         files = ProgramFiles(subject.target, nodes, visit.wide)
         self._debugger = debugger = StepDebugger(
-            files, nodes, subject.world.names, lambda: title(trace, self._now), self._go,
-            lambda place: self._go(place, before=True), lambda: self._go(*self._first),
-            lambda: end_visit(VisitEnd(left=True)), visit.typed, visit.out,
-        )  # fmt: skip
+            files,
+            nodes,
+            subject.world.names,
+            lambda: title(trace, self._now),
+            self._go,
+            lambda place: self._go(place, before=True),
+            lambda: self._go(*self._first),
+            lambda: end_visit(VisitEnd(left=True)),
+            visit.typed,
+            visit.out,
+        )
         for one in visit.breakpoints:
             debugger.set_break(one.file, one.line, cond=one.condition or None)
             debugger.get_breaks(one.file, one.line)[-1].ignore = one.nth - 1
@@ -201,9 +208,12 @@ class _Visiting:
     def run(self) -> VisitEnd:
         debugger = self._debugger
         seen = replay(
-            self._subject, self._trace, before=self._before, after=self._after,
+            self._subject,
+            self._trace,
+            before=self._before,
+            after=self._after,
             changed=lambda: self._visit.lenient or debugger.evaluated,
-        )  # fmt: skip
+        )
         self._tracing.end()
         found = seen.outcome.violation
         return VisitEnd(
@@ -257,11 +267,17 @@ class _Visiting:
         given = self._debugger.typed.given
         self._end_visit(
             msgspec.structs.replace(
-                self._visit, step=place.step, line=place.line, breakpoints=points, before=before,
+                self._visit,
+                step=place.step,
+                line=place.line,
+                breakpoints=points,
+                before=before,
                 node=node or self._trace.entries[place.step - 1].name.node or self._visit.node,
-                first=self._first, typed=None if given is None else tuple(given), history=_history(),
+                first=self._first,
+                typed=None if given is None else tuple(given),
+                history=_history(),
             )
-        )  # fmt: skip
+        )
 
 
 def _history() -> tuple[str, ...]:

@@ -383,9 +383,15 @@ def explore_processes(
         check(resume, space, "source")
         before, left = load_tasks(resume, space)
     whole, left = explore_parallel(
-        make, setup_of, workers=workers, keep=keep, seconds=seconds, progress=progress, resume=left,
+        make,
+        setup_of,
+        workers=workers,
+        keep=keep,
+        seconds=seconds,
+        progress=progress,
+        resume=left,
         elsewhere=elsewhere,
-    )  # fmt: skip
+    )
     whole.add(before)
     space.total = whole.steps
     space.gate.bit |= whole.bit

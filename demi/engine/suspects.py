@@ -13,10 +13,23 @@ from demi.core.target import Target, as_target
 
 MAX_SUSPECTS = 6  # more would not be read
 _NONDETERMINISTIC_CALLS = {
-    "time.time", "time.time_ns", "time.monotonic", "time.perf_counter", "datetime.now",
-    "datetime.utcnow", "datetime.datetime.now", "os.urandom", "uuid.uuid1", "uuid.uuid4", "id", "hash",
-    "os.getpid", "secrets.token_hex", "secrets.token_bytes", "next",
-}  # fmt: skip
+    "time.time",
+    "time.time_ns",
+    "time.monotonic",
+    "time.perf_counter",
+    "datetime.now",
+    "datetime.utcnow",
+    "datetime.datetime.now",
+    "os.urandom",
+    "uuid.uuid1",
+    "uuid.uuid4",
+    "id",
+    "hash",
+    "os.getpid",
+    "secrets.token_hex",
+    "secrets.token_bytes",
+    "next",
+}
 _CONTAINERS = {"list", "dict", "set", "deque", "defaultdict", "Counter", "OrderedDict", "bytearray"}
 _MUTATING_METHODS = {
     "append",

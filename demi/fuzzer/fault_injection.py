@@ -151,9 +151,11 @@ class _Injecting:
         _, receiver, sender, _ = event
         if packet.kind == REQUEST and packet.call not in self.calls:
             self._note(packet, sender, receiver)
-        words, ends = (("fail_after",), (receiver, sender)) if packet.kind == RESPONSE else (
-            ("refuse", "fail_before", "delay"), (sender, receiver)
-        )  # fmt: skip
+        words, ends = (
+            (("fail_after",), (receiver, sender))
+            if packet.kind == RESPONSE
+            else (("refuse", "fail_before", "delay"), (sender, receiver))
+        )
         for word in words:
             if (packet.call, word) in self._planned:
                 self._planned.discard((packet.call, word))

@@ -81,10 +81,16 @@ LEVELS: dict[str, tuple[str, ...]] = {
     "snapshot-isolation": ("G0", "G1c", "G-single", "G-nonadjacent"),
     "serializable": ("G0", "G1c", "G-single", "G2"),
     "strict-serializable": (
-        "G0", "G1c", "G-single", "G2",
-        "G0-realtime", "G1c-realtime", "G-single-realtime", "G2-realtime",
+        "G0",
+        "G1c",
+        "G-single",
+        "G2",
+        "G0-realtime",
+        "G1c-realtime",
+        "G-single-realtime",
+        "G2-realtime",
     ),
-}  # fmt: skip
+}
 """The cycles that each level forbids, most severe first. All levels forbid single-read anomalies."""
 COMMITTED, SNAPSHOT, STRICT = "read-committed", "snapshot-isolation", "strict-serializable"
 _KINDS = {

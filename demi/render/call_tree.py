@@ -200,10 +200,15 @@ class CallPicture:
     def data(self, call: Call) -> dict[str, Any]:
         """Return a call as JSON data."""
         return {
-            "id": call.id, "caller": call.caller, "callee": call.server, "label": call.label,
-            "asked": self.asked(call), "faults": call.faults, "blamed": call.id in self._blamed,
+            "id": call.id,
+            "caller": call.caller,
+            "callee": call.server,
+            "label": call.label,
+            "asked": self.asked(call),
+            "faults": call.faults,
+            "blamed": call.id in self._blamed,
             "answers": [[self._tree.step(moment), str(status)] for moment, status in call.answers],
-        }  # fmt: skip
+        }
 
     def rows(self, cells: int, ascii: bool = False) -> list[Row]:
         """Return a heading and one row for each call, or nothing if there are no calls."""

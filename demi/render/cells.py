@@ -59,11 +59,32 @@ class Glyphs:
 
 UNICODE = Glyphs()
 ASCII = Glyphs(
-    lane="|", down=":", paused="%", dash="-", dash_lost="-", cross="+", tail_right="+", tail_left="+",
-    head_right=">", head_left="<", lost="x", timer="@", loop="o", crash="X", restart="^",
-    start="^", inject="*", involved="#", here=">", to="->", more="~", dot="-", rule="-", flight="!",
+    lane="|",
+    down=":",
+    paused="%",
+    dash="-",
+    dash_lost="-",
+    cross="+",
+    tail_right="+",
+    tail_left="+",
+    head_right=">",
+    head_left="<",
+    lost="x",
+    timer="@",
+    loop="o",
+    crash="X",
+    restart="^",
+    start="^",
+    inject="*",
+    involved="#",
+    here=">",
+    to="->",
+    more="~",
+    dot="-",
+    rule="-",
+    flight="!",
     round="|",
-)  # fmt: skip
+)
 
 
 TEXT_MIN = 26  # the least width of the text beside wide lanes
@@ -287,10 +308,19 @@ def _scalar(value: Any, ascii_only: bool) -> str:
 
 
 STYLES = {
-    "head": "bold", "dim": "dim", "lane": "dim", "deliver": "cyan", "timer": "yellow",
-    "input": "green", "fault": "magenta", "lost": "dim magenta", "payload": "dim", "bad": "bold red",
-    "same": "yellow", "flight": "bold cyan",
-}  # fmt: skip
+    "head": "bold",
+    "dim": "dim",
+    "lane": "dim",
+    "deliver": "cyan",
+    "timer": "yellow",
+    "input": "green",
+    "fault": "magenta",
+    "lost": "dim magenta",
+    "payload": "dim",
+    "bad": "bold red",
+    "same": "yellow",
+    "flight": "bold cyan",
+}
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,11 +40,18 @@ RESUMES = ":resume"
 OPENING = {
     CONNECT: (ACCEPTED, "hello"),
     ACCEPTED: ("tls?", "gss?", "startup"),
-    "gss?": ("no tls",), "tls?": ("no tls",), "no tls": ("tls?", "startup"),
-    "tls handshake": ("startup",), "tls ticket": ("startup",),
-    "startup": ("authentication",), "authentication": ("password",), "password": ("authentication",),
-    "hello": ("login",), "login": ("password?", "ok login"), "password?": ("login",),
-}  # fmt: skip
+    "gss?": ("no tls",),
+    "tls?": ("no tls",),
+    "no tls": ("tls?", "startup"),
+    "tls handshake": ("startup",),
+    "tls ticket": ("startup",),
+    "startup": ("authentication",),
+    "authentication": ("password",),
+    "password": ("authentication",),
+    "hello": ("login",),
+    "login": ("password?", "ok login"),
+    "password?": ("login",),
+}
 """For each message of a TCP, PostgreSQL or MySQL handshake, the replies that continue the handshake."""
 SETTINGS = frozenset(("settings", "settings ack"))  # frames that open a connection of HTTP/2
 TLS_OPENING = ("tls", "tls handshake", "tls ticket")

@@ -154,9 +154,12 @@ class Fold:
         if entry.log and LAST_LINE in entry.delta:  # the step's log already shows that line
             changes = tuple([change for change in changes if change.field != LAST_LINE])
         for node, delta in entry.also.items() if entry.extra else ():
-            changes += tuple([
-                replace(change, field=f"{node} {change.field}") for change in self._changes(node, delta)
-            ])  # fmt: skip
+            changes += tuple(
+                [
+                    replace(change, field=f"{node} {change.field}")
+                    for change in self._changes(node, delta)
+                ]
+            )
         return StepDiff(changes, down, cut, self._repeats(entry, name), paused)
 
     def _changes(self, node: str, delta: dict[str, Any]) -> tuple[Change, ...]:

@@ -22,10 +22,15 @@ from demi.trace.model import ALSO, Entry, RunHeader
 from demi.trace.oversize import shorten_entry
 
 PARTS = {
-    "msg": "the message", "out": "the list of sent messages", "armed": "the list of armed timers",
-    "lost": "the list of lost messages", "fell": "what reached nobody", "fail": "the exception",
-    "en": "the number of enabled events", "st": "the state of the node",
-}  # fmt: skip
+    "msg": "the message",
+    "out": "the list of sent messages",
+    "armed": "the list of armed timers",
+    "lost": "the list of lost messages",
+    "fell": "what reached nobody",
+    "fail": "the exception",
+    "en": "the number of enabled events",
+    "st": "the state of the node",
+}
 """The fields of an entry that are compared, with their descriptions for messages."""
 Difference = tuple[str, str, str]
 """The part that differs, its expected value and its actual value."""

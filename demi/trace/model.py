@@ -293,14 +293,39 @@ FOOTER_KEYS = ("verdict", "reason", "steps", "violation")
 _STRING_LIST_KEYS = ("out", "armed", "lost", "log", "nodes")
 
 _KEY_TYPES: dict[str, tuple[type, ...]] = {
-    "id": (str,), "cause": (str,), "out": (list,), "armed": (list,), "lost": (list,), "en": (int,),
-    "st": (str,), "fell": (bool,), "fail": (dict, type(None)), "delta": (dict,), "log": (list,),
-    "group": (str,), "target": (str,), "config": (dict,), "nodes": (list,), "network": (str,),
-    "lossy": (bool,), "timers": (str,), "strategy": (str,), "seed": (int,), "hash_seed": (str,),
-    "tool": (str,), "target_version": (str,), "parent": (str,),
-    "original": (str,), "versions": (dict,), "code": (str,), "boot": (dict,),
-    "verdict": (str,), "reason": (str,), "steps": (int,), "violation": (dict, type(None)),
-}  # fmt: skip
+    "id": (str,),
+    "cause": (str,),
+    "out": (list,),
+    "armed": (list,),
+    "lost": (list,),
+    "en": (int,),
+    "st": (str,),
+    "fell": (bool,),
+    "fail": (dict, type(None)),
+    "delta": (dict,),
+    "log": (list,),
+    "group": (str,),
+    "target": (str,),
+    "config": (dict,),
+    "nodes": (list,),
+    "network": (str,),
+    "lossy": (bool,),
+    "timers": (str,),
+    "strategy": (str,),
+    "seed": (int,),
+    "hash_seed": (str,),
+    "tool": (str,),
+    "target_version": (str,),
+    "parent": (str,),
+    "original": (str,),
+    "versions": (dict,),
+    "code": (str,),
+    "boot": (dict,),
+    "verdict": (str,),
+    "reason": (str,),
+    "steps": (int,),
+    "violation": (dict, type(None)),
+}
 
 
 def read_object(line: bytes, where: str) -> dict[str, Any]:

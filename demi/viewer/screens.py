@@ -28,11 +28,18 @@ KEYS_HERE = " esc back  j k up, down  space next page  g G begin, end"
 CONTENT_MAX = 4 << 20  # characters of one step's content that can be read in full
 
 SIGNS = (
-    ("timer", "timer"), ("inject", "input"), ("start", "start"), ("crash", "crash"), ("restart", "restart"),
-    ("loop", "message to itself"), ("lost", "lost"), ("down", "node is down"),
-    ("flight", "message on its way"), ("same", "a duplicate of that step"),
+    ("timer", "timer"),
+    ("inject", "input"),
+    ("start", "start"),
+    ("crash", "crash"),
+    ("restart", "restart"),
+    ("loop", "message to itself"),
+    ("lost", "lost"),
+    ("down", "node is down"),
+    ("flight", "message on its way"),
+    ("same", "a duplicate of that step"),
     ("here", "violation"),
-)  # fmt: skip
+)
 """The name of each lane symbol, with its description for the help."""
 
 Rows = Callable[[int], list[Row]]

@@ -16,11 +16,26 @@ from demi.interpose.framing.http2 import read_protobuf
 
 _STREAM = "part of 200 GET /raft/stream/"
 _TYPES = (
-    "hup", "beat", "propose", "append", "append response", "vote", "vote response", "snapshot",
-    "heartbeat", "heartbeat response", "unreachable", "snapshot status", "check quorum",
-    "transfer leader", "timeout now", "read index", "read index response", "pre-vote",
+    "hup",
+    "beat",
+    "propose",
+    "append",
+    "append response",
+    "vote",
+    "vote response",
+    "snapshot",
+    "heartbeat",
+    "heartbeat response",
+    "unreachable",
+    "snapshot status",
+    "check quorum",
+    "transfer leader",
+    "timeout now",
+    "read index",
+    "read index response",
+    "pre-vote",
     "pre-vote response",
-)  # fmt: skip
+)
 _WORD = 8  # bytes of a number in front
 _ENTRIES, _WHOLE = 1, 2  # the first byte of a piece of `msgapp`; 0 says that the link is alive
 ALIVE = "link alive"

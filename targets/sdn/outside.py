@@ -266,10 +266,13 @@ _IF: dict[str, Callable[[NetworkWorld, Nodes, Args], bool]] = {
     "drop": lambda w, n, a: bool(w.in_flight(w.index[n[1]], w.index[n[0]])),
 }
 _WANTS: Mapping[str, tuple[str, ...]] = (
-    dict.fromkeys(_HOSTS, ("h",)) | dict.fromkeys(_SWITCHES, ("s",)) | dict.fromkeys(_CONTROLLERS, ("c",))
-    | dict.fromkeys(_CHANNELS, ("s", "cs")) | dict.fromkeys(_LINKS, ("s", "cs", "cc"))
+    dict.fromkeys(_HOSTS, ("h",))
+    | dict.fromkeys(_SWITCHES, ("s",))
+    | dict.fromkeys(_CONTROLLERS, ("c",))
+    | dict.fromkeys(_CHANNELS, ("s", "cs"))
+    | dict.fromkeys(_LINKS, ("s", "cs", "cc"))
     | {"cut": ("ss",), "heal": ("ss",), "part": ("cs", "cc"), "join": ("cs", "cc")}
-)  # fmt: skip
+)
 _ENDS = {
     "h": "a host",
     "s": "a switch",

@@ -130,9 +130,17 @@ def _recover(draw: Callable[[int], int], names: Sequence[str], i: int) -> Sequen
 
 
 DEFAULTS = {
-    "counts_late": False, "extra": 0, "failures": True, "forgets_worker": False, "inverts_locality": False,
-    "jobs": 7, "lossy": True, "stores_again": False, "tasks": 2, "workers": 8,
-}  # fmt: skip
+    "counts_late": False,
+    "extra": 0,
+    "failures": True,
+    "forgets_worker": False,
+    "inverts_locality": False,
+    "jobs": 7,
+    "lossy": True,
+    "stores_again": False,
+    "tasks": 2,
+    "workers": 8,
+}
 
 BUGS = {
     "spark-2294": Bug(

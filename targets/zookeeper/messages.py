@@ -12,10 +12,23 @@ from typing import Any
 from demi.interpose.framing.base import Pair, Readable, WireProtocol, length_prefixed, value_of
 
 _TYPES = {
-    1: "create", 2: "delete", 3: "exists", 4: "getData", 5: "setData", 6: "getACL", 7: "setACL",
-    8: "getChildren", 9: "sync", 11: "ping", 12: "getChildren2", 13: "check", 14: "multi",
-    15: "create2", 22: "multiRead", -11: "closeSession",
-}  # fmt: skip
+    1: "create",
+    2: "delete",
+    3: "exists",
+    4: "getData",
+    5: "setData",
+    6: "getACL",
+    7: "setACL",
+    8: "getChildren",
+    9: "sync",
+    11: "ping",
+    12: "getChildren2",
+    13: "check",
+    14: "multi",
+    15: "create2",
+    22: "multiRead",
+    -11: "closeSession",
+}
 _WITH_PATH = {1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 15}
 _EVENT, _PING = -1, -2  # numbers of answers that nobody asked for, or that answer a ping
 

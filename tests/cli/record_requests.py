@@ -27,10 +27,11 @@ async def record(port: int, how: str) -> list[dict]:
             asked["postData"] = {"mimeType": "application/json", "text": json.dumps(body)}
         content = {"size": len(answer.content), "mimeType": "application/json", "text": answer.text}
         entry = {
-            "startedDateTime": sent.isoformat(), "time": (ended - sent).total_seconds() * 1000,
+            "startedDateTime": sent.isoformat(),
+            "time": (ended - sent).total_seconds() * 1000,
             "request": asked,
             "response": {"status": answer.status_code, "headers": [], "content": content},
-        }  # fmt: skip
+        }
         entries.append(entry)
         return answer.json()
 

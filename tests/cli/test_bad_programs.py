@@ -58,16 +58,21 @@ def hunt(demi: Demi, body: str, options: str = "") -> tuple[int, str]:
 
 @pytest.mark.parametrize(
     ("body", "name", "remedy"),
-    one_in(3, [
-        ("while True: pass", "Blocks", "await, or run it in an executor"),
-        ("while time.time() < 9e9: pass", "SpinsOnClock", "await instead"),
-        pytest.param(
-            "while True: asyncio.get_running_loop().create_task(asyncio.sleep(1000))",
-            "LeaksTasks", "await or cancel them", marks=pytest.mark.slow,
-        ),
-        ("os._exit(0)", "OsExit", "os._exit(0)"),
-    ]),
-)  # fmt: skip
+    one_in(
+        3,
+        [
+            ("while True: pass", "Blocks", "await, or run it in an executor"),
+            ("while time.time() < 9e9: pass", "SpinsOnClock", "await instead"),
+            pytest.param(
+                "while True: asyncio.get_running_loop().create_task(asyncio.sleep(1000))",
+                "LeaksTasks",
+                "await or cancel them",
+                marks=pytest.mark.slow,
+            ),
+            ("os._exit(0)", "OsExit", "os._exit(0)"),
+        ],
+    ),
+)
 def test_what_never_comes_back_is_a_violation_with_its_place(
     demi: Demi, body: str, name: str, remedy: str
 ) -> None:
@@ -81,17 +86,33 @@ def test_what_never_comes_back_is_a_violation_with_its_place(
 
 @pytest.mark.parametrize(
     ("body", "what", "remedy"),
-    one_in(2, [
-        ("socket.create_connection(('127.0.0.1', 1))", "a blocking socket call", "streams"),
-        ("threading.Thread(target=print).start()", "a real thread escaped", "--allow-escape thread"),
-        ("await asyncio.create_subprocess_exec('true')", "subprocess_exec() is not supported", "child"),
-        ("asyncio.get_running_loop().add_reader(0, print)", "add_reader() is not supported", "streams"),
-        (
-            "for _ in range(1000): sum(range(10**5)); await asyncio.sleep(0.01)",
-            "takes more than 0.1 s", "run_seconds=",
-        ),
-    ]),
-)  # fmt: skip
+    one_in(
+        2,
+        [
+            ("socket.create_connection(('127.0.0.1', 1))", "a blocking socket call", "streams"),
+            (
+                "threading.Thread(target=print).start()",
+                "a real thread escaped",
+                "--allow-escape thread",
+            ),
+            (
+                "await asyncio.create_subprocess_exec('true')",
+                "subprocess_exec() is not supported",
+                "child",
+            ),
+            (
+                "asyncio.get_running_loop().add_reader(0, print)",
+                "add_reader() is not supported",
+                "streams",
+            ),
+            (
+                "for _ in range(1000): sum(range(10**5)); await asyncio.sleep(0.01)",
+                "takes more than 0.1 s",
+                "run_seconds=",
+            ),
+        ],
+    ),
+)
 def test_what_is_not_held_ends_its_run_and_not_the_hunt(
     demi: Demi, body: str, what: str, remedy: str
 ) -> None:

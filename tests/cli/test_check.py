@@ -124,8 +124,11 @@ def test_what_repeats_says_in_how_many_processes(demi: Demi) -> None:
     assert done.code == 0, done.text
     told = done.last("summary")
     assert (told["verdict"], told["processes"], told["hash_seeds"], told["collectors"]) == (
-        "repeatable", 4, [0, 1], [0, 1, 700],
-    )  # fmt: skip
+        "repeatable",
+        4,
+        [0, 1],
+        [0, 1, 700],
+    )
     assert told["steps"] > 40
 
 

@@ -42,9 +42,15 @@ def test_what_does_not_ends_with_1_and_the_smallest_failing_prefix(demi: Demi) -
     done = demi("--json", "check-history", "h.txt")
     assert done.last("finding")["line"] == 6
     assert done.last("summary") == {
-        "type": "summary", "schema": 1, "verdict": "violated", "outcome": "violated", "exit": 1,
-        "operations": 4, "keys": 1, "next": [],
-    }  # fmt: skip
+        "type": "summary",
+        "schema": 1,
+        "verdict": "violated",
+        "outcome": "violated",
+        "exit": 1,
+        "operations": 4,
+        "keys": 1,
+        "next": [],
+    }
 
 
 def test_what_nobody_could_tell_ends_with_5(demi: Demi) -> None:
@@ -112,15 +118,40 @@ def test_reads_of_a_bank_have_one_total(demi: Demi) -> None:
 
 
 FUNCTIONS = {
-    "register": ["read", "write", "cas"], "kv": ["get", "put", "append", "delete"],
-    "queue": ["enqueue", "dequeue"], "set": ["add", "remove", "read"], "counter": ["add", "read"],
-    "txn": ["txn"], "bank": ["transfer", "read"],
-}  # fmt: skip
+    "register": ["read", "write", "cas"],
+    "kv": ["get", "put", "append", "delete"],
+    "queue": ["enqueue", "dequeue"],
+    "set": ["add", "remove", "read"],
+    "counter": ["add", "read"],
+    "txn": ["txn"],
+    "bank": ["transfer", "read"],
+}
 VALUES = [
-    None, 0, 1, 2.5, True, "x", "", [], [1], [1, 2], [None, 1], {}, {"a": 1}, {"0": 5, "1": {}}, [[1, 2]],
-    [["append", 1, 1]], [["r", 1, []]], [["r", 1, None]], [["r", 1, 1]], [["w", 1, 1], ["r", 1, 2]],
-    [["append", 1, 1], ["r", 1, [1]], ["r", 2, 3]], [["r", [1], {"a": []}]], [["x", 1, 1]], [[]],
-]  # fmt: skip
+    None,
+    0,
+    1,
+    2.5,
+    True,
+    "x",
+    "",
+    [],
+    [1],
+    [1, 2],
+    [None, 1],
+    {},
+    {"a": 1},
+    {"0": 5, "1": {}},
+    [[1, 2]],
+    [["append", 1, 1]],
+    [["r", 1, []]],
+    [["r", 1, None]],
+    [["r", 1, 1]],
+    [["w", 1, 1], ["r", 1, 2]],
+    [["append", 1, 1], ["r", 1, [1]], ["r", 2, 3]],
+    [["r", [1], {"a": []}]],
+    [["x", 1, 1]],
+    [[]],
+]
 
 
 def test_no_well_formed_history_is_an_internal_error(demi: Demi) -> None:

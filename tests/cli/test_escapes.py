@@ -75,9 +75,18 @@ def test_an_escape_is_refused_or_allowed_and_told(demi: Demi) -> None:
 def test_an_escape_loses_nothing_that_was_found_before_or_after_it(demi: Demi) -> None:
     target = demi.write("escaping.py", TARGET)
     done = demi(
-        "fuzz", target, "-n", 200, "--seed", 1, "--set", "judged=true", "--max-violations", 200,
+        "fuzz",
+        target,
+        "-n",
+        200,
+        "--seed",
+        1,
+        "--set",
+        "judged=true",
+        "--max-violations",
+        200,
         "--no-minimize",
-    )  # fmt: skip
+    )
     assert done.code == 1
     assert "VIOLATED One" in done.out
     assert len(demi.traces()) > 50

@@ -23,10 +23,20 @@ EXAMPLE = Path(__file__).parent.parent.parent / "examples" / "lock.py"
 LOCK = f"{EXAMPLE}:TARGET"
 # Installed programs, of which one run takes seconds
 SERVERS = {
-    "etcd", "etcd_kv", "maelstrom", "mariadb", "market", "mysql", "nats_cluster", "postgres",
-    "postgres_failover", "redis", "patroni", "apache_spark",
+    "etcd",
+    "etcd_kv",
+    "maelstrom",
+    "mariadb",
+    "market",
+    "mysql",
+    "nats_cluster",
+    "postgres",
+    "postgres_failover",
+    "redis",
+    "patroni",
+    "apache_spark",
     "zookeeper",
-}  # fmt: skip
+}
 TARGETS = sorted({one.name for one in entry_points(group="demi.targets")} - SERVERS)
 
 
@@ -210,8 +220,11 @@ def test_ctrl_c_saves_what_is_left_and_says_how_to_go_on(tmp_path: Path) -> None
     words = ["explore", WAYWARD + "MANY", "--algorithm", "source"]
     process = subprocess.Popen(
         [sys.executable, "-m", "demi", *words],
-        cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        cwd=tmp_path,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     assert process.stderr is not None
     assert "executions" in process.stderr.readline()  # the first progress line: it is searching
     process.send_signal(signal.SIGINT)

@@ -76,10 +76,15 @@ def test_the_shell_completes(demi: Demi, line: str, expected: set[str]) -> None:
 @pytest.mark.parametrize(
     "words",
     [
-        ("--version",), ("--help",), ("config",), ("view", RAFT, "--plain"), ("diff", RAFT, RAFT),
-        ("export", RAFT, "--to", "html"), ("report", RAFT),
+        ("--version",),
+        ("--help",),
+        ("config",),
+        ("view", RAFT, "--plain"),
+        ("diff", RAFT, RAFT),
+        ("export", RAFT, "--to", "html"),
+        ("report", RAFT),
     ],
-)  # fmt: skip
+)
 def test_a_command_without_a_target_imports_nothing_heavy(words: tuple[object, ...]) -> None:
     """What makes a command slow to start is what it imports; a clock would measure the machine."""
     probe = (
@@ -88,14 +93,28 @@ def test_a_command_without_a_target_imports_nothing_heavy(words: tuple[object, .
     )
     done = subprocess.run(
         [sys.executable, "-c", probe, *map(str, words)],
-        cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=ROOT,
+        env=ENVIRONMENT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     code, *loaded = done.stderr.split()
     assert code == "0", done.stderr[:400]
     heavy = {
-        "textual", "networkx", "asyncio", "multiprocessing", "hypothesis", "pytest", "greenlet",
-        "psutil", "targets", "pysyncobj", "demi.fuzzer", "demi.dpor",
-    }  # fmt: skip
+        "textual",
+        "networkx",
+        "asyncio",
+        "multiprocessing",
+        "hypothesis",
+        "pytest",
+        "greenlet",
+        "psutil",
+        "targets",
+        "pysyncobj",
+        "demi.fuzzer",
+        "demi.dpor",
+    }
     if words[0] in ("--version", "--help"):
         heavy |= {"demi.scheduler", "demi.trace", "demi.cli.commands.fuzz"}
     assert heavy & set(loaded) == set()
@@ -162,12 +181,18 @@ def test_a_failure_ends_with_its_summary_too(demi: Demi) -> None:
 
 
 ELSEWHERE = {
-    "debug": "cli/test_debug.py", "why": "debugger/test_futures.py",
-    "serve": "dashboard/test_web_browser.py", "import": "cli/test_import.py",
-    "again": "cli/test_findings.py", "findings": "cli/test_findings.py",
-    "bisect": "cli/test_bisect.py", "cluster": "test_cluster.py", "learn": "cli/test_import.py",
-    "shell": "debugger/test_shell.py", "mcp": "cli/test_mcp.py",
-}  # fmt: skip
+    "debug": "cli/test_debug.py",
+    "why": "debugger/test_futures.py",
+    "serve": "dashboard/test_web_browser.py",
+    "import": "cli/test_import.py",
+    "again": "cli/test_findings.py",
+    "findings": "cli/test_findings.py",
+    "bisect": "cli/test_bisect.py",
+    "cluster": "test_cluster.py",
+    "learn": "cli/test_import.py",
+    "shell": "debugger/test_shell.py",
+    "mcp": "cli/test_mcp.py",
+}
 """Commands that need findings, releases, a scheduler or the terminal, and where their JSON is tested."""
 
 
@@ -260,8 +285,11 @@ def test_a_folder_is_shown_as_a_list_of_its_traces(demi: Demi, tmp_path: Path) -
     assert said.out.splitlines()[3].startswith("torn.jsonl  ")
     data = demi.here("--json", "view", str(tmp_path)).json
     assert [one.get("file") for one in data] == [
-        "raft-45.min.jsonl", "raft-46.min.jsonl", "torn.jsonl", None
-    ]  # fmt: skip
+        "raft-45.min.jsonl",
+        "raft-46.min.jsonl",
+        "torn.jsonl",
+        None,
+    ]
     assert demi.here("view", str(tmp_path / "none")).code == 2
 
 

@@ -126,9 +126,16 @@ def test_an_assert_is_a_violation(demi: Demi, line: str, says: str) -> None:
     assert (f"({found['text']})", found["nodes"]) == (says, ["a"])
 
 
-@pytest.mark.parametrize("event", ['demi.crash("a")', '[demi.crash("a"), demi.restart("a")]',
-                                   'demi.drop("a", "b")', 'demi.delay("a", "b")',
-                                   'demi.input("b", "go")'])  # fmt: skip
+@pytest.mark.parametrize(
+    "event",
+    [
+        'demi.crash("a")',
+        '[demi.crash("a"), demi.restart("a")]',
+        'demi.drop("a", "b")',
+        'demi.delay("a", "b")',
+        'demi.input("b", "go")',
+    ],
+)
 def test_what_can_happen_is_not_refused(demi: Demi, event: str) -> None:
     done = demi("fuzz", demi.write("t.py", DRAWN.replace("EVENT", event)), "--seed", 1, "-n", 20)
     assert done.code == 0, done.text

@@ -47,9 +47,14 @@ def signalled(demi: Demi, trace: Path, number: int, at: int, out: str) -> tuple[
     words = demi.argv("minimize", trace, "--target", "deadly.py", "-o", out)
     environment = {**ENVIRONMENT, "SIGNAL": str(int(number)), "AT": str(at)}
     done = subprocess.run(
-        words, cwd=demi.folder, env=environment, capture_output=True, text=True, check=False,
+        words,
+        cwd=demi.folder,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
         timeout=600,
-    )  # fmt: skip
+    )
     assert "Traceback" not in done.stderr, done.stderr
     return done.returncode, demi.folder / out
 

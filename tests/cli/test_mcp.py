@@ -74,9 +74,12 @@ def test_an_agent_finds_and_looks_into_a_violation(demi: Demi) -> None:
 
 def test_ctrl_c_ends_it(demi: Demi) -> None:
     server = subprocess.Popen(
-        demi.argv("mcp"), cwd=demi.folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+        demi.argv("mcp"),
+        cwd=demi.folder,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-    )  # fmt: skip
+    )
     assert server.stdin and server.stdout and server.stderr
     hello = (
         b'{"jsonrpc": "2.0", "id": 1, "method": "initialize", "params": {"protocolVersion": "2025-06-18",'

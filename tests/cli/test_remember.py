@@ -116,9 +116,14 @@ def test_a_killed_hunt_goes_on_to_the_same_answer(demi: Demi, at: int) -> None:
     demi.write("sudden.py", SUDDEN)
     hunt = ("fuzz", "sudden.py", "--bug", "forgetful", "-j", 1)
     ran = subprocess.run(
-        demi.argv(*hunt, "--seed", 1), cwd=demi.folder, env={**ENVIRONMENT, "AT": str(at)},
-        capture_output=True, text=True, timeout=TIMEOUT, check=False,
-    )  # fmt: skip
+        demi.argv(*hunt, "--seed", 1),
+        cwd=demi.folder,
+        env={**ENVIRONMENT, "AT": str(at)},
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT,
+        check=False,
+    )
     assert ran.returncode == -signal.SIGKILL, ran.stdout
     undisturbed = demi(*hunt, "--seed", 1, "--out", "whole", DEMI_STORE="none")
     small = load(next(path for path in demi.traces("whole") if ".min" in path.name))
@@ -138,9 +143,13 @@ def test_a_rest_of_other_code_is_refused(demi: Demi) -> None:
     demi.write("sudden.py", SUDDEN)
     hunt = ("fuzz", "sudden.py", "-n", 40, "-j", 1, "--seed", 1)
     subprocess.run(
-        demi.argv(*hunt), cwd=demi.folder, env={**ENVIRONMENT, "AT": "100"}, check=False,
-        capture_output=True, timeout=TIMEOUT,
-    )  # fmt: skip
+        demi.argv(*hunt),
+        cwd=demi.folder,
+        env={**ENVIRONMENT, "AT": "100"},
+        check=False,
+        capture_output=True,
+        timeout=TIMEOUT,
+    )
     demi.write("sudden.py", SUDDEN + "\n# changed\n")
     done = demi(*hunt, "--resume")
     assert done.code == 2
@@ -151,11 +160,15 @@ def test_two_hunts_at_once_lose_nothing(demi: Demi) -> None:
     words = demi.argv(*HUNT, "--seed", 1, "-j", 1)
     both = [
         subprocess.Popen(
-            words, cwd=demi.folder, env=ENVIRONMENT, stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE, text=True,
+            words,
+            cwd=demi.folder,
+            env=ENVIRONMENT,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
         )
         for _ in range(2)
-    ]  # fmt: skip
+    ]
     said = "".join("".join(one.communicate(timeout=TIMEOUT)) for one in both)
     assert sorted(re.findall(r"^(?:new|known)  .*$", said, re.M)) == [
         "known     finding 1, seen 2 times",
@@ -208,10 +221,16 @@ def test_a_database_with_other_contents_costs_no_violation(demi: Demi) -> None:
 def with_full_disk(demi: Demi, room: int, *words: object) -> subprocess.CompletedProcess[str]:
     """A limit on the size of files is a disk that is full when a file grows beyond it."""
     return subprocess.run(
-        demi.argv(*words), cwd=demi.folder, env=ENVIRONMENT, text=True, timeout=TIMEOUT, check=False,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        demi.argv(*words),
+        cwd=demi.folder,
+        env=ENVIRONMENT,
+        text=True,
+        timeout=TIMEOUT,
+        check=False,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (room, room)),
-    )  # fmt: skip
+    )
 
 
 @pytest.mark.slow
@@ -244,9 +263,14 @@ def test_nothing_is_written_where_nothing_is_found(demi: Demi) -> None:
     assert not (demi.folder / ".demi").exists()
     words = [sys.executable, "-X", "importtime", *demi.argv("fuzz", "toy.py", "-n", 2, "-j", 1)[1:]]
     ran = subprocess.run(
-        words, cwd=demi.folder, env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT,
+        words,
+        cwd=demi.folder,
+        env=ENVIRONMENT,
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT,
         check=True,
-    )  # fmt: skip
+    )
     assert "demi.fuzzer" in ran.stderr
     assert "sqlite3" not in ran.stderr, "a hunt that finds nothing needs no database"
 

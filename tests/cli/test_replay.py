@@ -254,9 +254,13 @@ def test_a_reader_that_stops_is_no_error(demi: Demi, recorded: Path) -> None:
     from .conftest import ENVIRONMENT
 
     with subprocess.Popen(
-        demi.argv("view", recorded), cwd=demi.folder, env=ENVIRONMENT, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-    ) as viewer:  # fmt: skip
+        demi.argv("view", recorded),
+        cwd=demi.folder,
+        env=ENVIRONMENT,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as viewer:
         assert viewer.stdout is not None
         viewer.stdout.close()
         assert viewer.stderr is not None
@@ -322,8 +326,13 @@ def test_minimizing_by_majority_tells_the_rate_of_the_result(demi: Demi, recorde
     done = demi("--json", *words)
     assert done.code == 0, done.text
     assert done.last("rate") | {"schema": 1} == {
-        "type": "rate", "schema": 1, "hits": 20, "tries": 20, "low": 0.8389, "high": 1.0,
-    }  # fmt: skip
+        "type": "rate",
+        "schema": 1,
+        "hits": 20,
+        "tries": 20,
+        "low": 0.8389,
+        "high": 1.0,
+    }
     assert demi("replay", "small.jsonl", "--target", "toy.py").code == 1
 
 

@@ -69,7 +69,7 @@ BROKEN = {
         "from demi.events import number\ndef p(config): return number(3)\nTARGET = replace(TOY, profile=p)",
         "p called demi, which raised TypeError",
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("case", BROKEN)

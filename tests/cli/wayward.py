@@ -47,13 +47,19 @@ class Sender(Node):
 
 
 def target(
-    nodes: dict[str, Callable[[], Node]], inputs: Sequence[External] = (), commutes: Any = None,
+    nodes: dict[str, Callable[[], Node]],
+    inputs: Sequence[External] = (),
+    commutes: Any = None,
     invariants: Sequence[Invariant] = (),
-) -> Target:  # fmt: skip
+) -> Target:
     return Target(
-        "wayward", "", lambda config: ActorWorld(nodes), lambda config: invariants,
-        lambda config: Profile(prefix=tuple(inputs)), commutes=commutes,
-    )  # fmt: skip
+        "wayward",
+        "",
+        lambda config: ActorWorld(nodes),
+        lambda config: invariants,
+        lambda config: Profile(prefix=tuple(inputs)),
+        commutes=commutes,
+    )
 
 
 ONE = (External(Kind.INJECT, ("n1",), "go"),)

@@ -312,9 +312,13 @@ sys.exit(10 + len(seen))
 
 @pytest.mark.parametrize(
     ("send", "number", "code"),
-    [(os.kill, signal.SIGINT, 11), (os.killpg, signal.SIGINT, 11), (os.killpg, signal.SIGKILL, -9),
-     (os.kill, signal.SIGKILL, -9)],
-)  # fmt: skip
+    [
+        (os.kill, signal.SIGINT, 11),
+        (os.killpg, signal.SIGINT, 11),
+        (os.killpg, signal.SIGKILL, -9),
+        (os.kill, signal.SIGKILL, -9),
+    ],
+)
 def test_a_signal_arrives_once_and_nothing_stays(send, number, code):
     command = [sys.executable, "-c", WORKER]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, process_group=0) as worker:

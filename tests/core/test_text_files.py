@@ -58,8 +58,17 @@ def test_lines_have_their_numbers() -> None:
 def test_yaml_has_the_types_of_version_1_2() -> None:
     text = "{a: yes, b: NO, c: 12:30, d: 2026-01-02, e: true, f: 0o17, g: 010, h: 1e3, i: ~, j: 0x1f, k: on}"
     assert read_yaml(text, "a.yaml")[0] == {
-        "a": "yes", "b": "NO", "c": "12:30", "d": "2026-01-02", "e": True, "f": 15, "g": 10, "h": 1000.0,
-        "i": None, "j": 31, "k": "on",
-    }  # fmt: skip
+        "a": "yes",
+        "b": "NO",
+        "c": "12:30",
+        "d": "2026-01-02",
+        "e": True,
+        "f": 15,
+        "g": 10,
+        "h": 1000.0,
+        "i": None,
+        "j": 31,
+        "k": "on",
+    }
     with pytest.raises(TraceError, match=r"a\.yaml:2: invalid YAML"):
         read_yaml("a: 1\n b: 2", "a.yaml")

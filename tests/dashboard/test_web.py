@@ -49,9 +49,13 @@ def site(tmp_path: Path) -> Iterator[Site]:
         judge(store, 3, "gone", "it does not fail", "c0ffee", 9)
     (tmp_path / "traces").mkdir()
     made = Site(
-        tmp_path, tmp_path / ".demi", tmp_path / "traces", Hunts(tmp_path, ["raft"]),
-        Watched(tmp_path / ".demi"), Asker(tmp_path),
-    )  # fmt: skip
+        tmp_path,
+        tmp_path / ".demi",
+        tmp_path / "traces",
+        Hunts(tmp_path, ["raft"]),
+        Watched(tmp_path / ".demi"),
+        Asker(tmp_path),
+    )
     yield made
     made.hunts.close()
     made.asker.close()
@@ -191,9 +195,10 @@ def test_a_hunt_is_started_seen_and_found(tmp_path: Path, site: Site, web: TestC
     in_folder(tmp_path)
     (site.store / FOLDER).mkdir()
     chosen = {"target": "toy.py", "bug": "forgetful", "seed": "1", "runs": "100", "workers": "9"}
-    assert "demi fuzz toy.py --runs=100 --seed=1 --bug=forgetful" in web.post(
-        "/hunts/start", data=chosen
-    ).text  # fmt: skip
+    assert (
+        "demi fuzz toy.py --runs=100 --seed=1 --bug=forgetful"
+        in web.post("/hunts/start", data=chosen).text
+    )
     (hunt,) = site.hunts.started
     assert hunt.process.wait(120) == 1
     assert "VIOLATED MutualExclusion" in web.get("/hunts").text

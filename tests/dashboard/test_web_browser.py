@@ -32,8 +32,11 @@ def address(project: Demi) -> Iterator[str]:
     """Where it is served."""
     server = subprocess.Popen(
         project.argv("--json", "serve", "--port", 0),
-        cwd=project.folder, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        cwd=project.folder,
+        env=ENVIRONMENT,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     assert server.stdout is not None
     yield json.loads(server.stdout.readline())["address"]
     server.send_signal(signal.SIGINT)

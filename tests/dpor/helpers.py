@@ -38,9 +38,16 @@ def count(made: Made, algorithm: str = "optimal", **options: Any) -> int:
 
 
 def run(
-    made: Made, algorithm: str, *, network: str = "fifo", bounds: Bounds | None = None,
-    timers: str = "free", order: Any = None, world: Any = ActorWorld, **options: Any,
-) -> tuple[Result, Seen]:  # fmt: skip
+    made: Made,
+    algorithm: str,
+    *,
+    network: str = "fifo",
+    bounds: Bounds | None = None,
+    timers: str = "free",
+    order: Any = None,
+    world: Any = ActorWorld,
+    **options: Any,
+) -> tuple[Result, Seen]:
     """Explore to the end; checks what holds of every run."""
     target, program = subject(made, network=network, timers=timers, order=order, world=world)
     seen = Seen()

@@ -20,19 +20,26 @@ Made = tuple[Nodes, Sequence[External], Callable[..., bool] | None]
 
 
 def subject(
-    made: Made, *, network: str = "fifo", invariants: Sequence[Any] = (), timers: str = "free",
-    order: Callable[[list[str]], list[str]] | None = None, world: type[ActorWorld] = ActorWorld,
-) -> tuple[Subject, Program]:  # fmt: skip
+    made: Made,
+    *,
+    network: str = "fifo",
+    invariants: Sequence[Any] = (),
+    timers: str = "free",
+    order: Callable[[list[str]], list[str]] | None = None,
+    world: type[ActorWorld] = ActorWorld,
+) -> tuple[Subject, Program]:
     """A subject over the program, nodes created in `order`, and its externals."""
     nodes, externals, commutes = made
     names = list(nodes)
     nodes = {name: nodes[name] for name in (order(names) if order else names)}
     target = Target(
-        "small", "", lambda config: world(
-            nodes, network=network, timers=timers, observe=seen
-        ),
-        lambda config: invariants, lambda config: Profile(), commutes=commutes,
-    )  # fmt: skip
+        "small",
+        "",
+        lambda config: world(nodes, network=network, timers=timers, observe=seen),
+        lambda config: invariants,
+        lambda config: Profile(),
+        commutes=commutes,
+    )
     return Subject(target, {}), Program(number(externals))
 
 
@@ -497,21 +504,29 @@ class Relay(Node):
 
 
 def program1() -> Made:
-    return {
-        "m": Quiet,
-        "main": source(("m", 1), ("m", 2)),
-        "a": source(("m", 3), ("b", 5)),
-        "b": lambda: Relay(5, ("m", 4)),
-    }, (), None  # fmt: skip
+    return (
+        {
+            "m": Quiet,
+            "main": source(("m", 1), ("m", 2)),
+            "a": source(("m", 3), ("b", 5)),
+            "b": lambda: Relay(5, ("m", 4)),
+        },
+        (),
+        None,
+    )
 
 
 def program2() -> Made:
-    return {
-        "m": Quiet,
-        "main": source(("m", 1), ("m", 2)),
-        "a": source(("m", 3)),
-        "b": source(("m", 4)),
-    }, (), None  # fmt: skip
+    return (
+        {
+            "m": Quiet,
+            "main": source(("m", 1), ("m", 2)),
+            "a": source(("m", 3)),
+            "b": source(("m", 4)),
+        },
+        (),
+        None,
+    )
 
 
 def program3() -> Made:
@@ -534,10 +549,14 @@ def wakeup_stress(n: int) -> Made:
 
 
 def independent_receivers() -> Made:
-    return {
-        "main": Quiet,
-        "r1": lambda: Relay("a", ("main", "a")),
-        "r2": lambda: Relay("b", ("main", "b")),
-        "s1": source(("r1", "a")),
-        "s2": source(("r2", "b")),
-    }, (), None  # fmt: skip
+    return (
+        {
+            "main": Quiet,
+            "r1": lambda: Relay("a", ("main", "a")),
+            "r2": lambda: Relay("b", ("main", "b")),
+            "s1": source(("r1", "a")),
+            "s2": source(("r2", "b")),
+        },
+        (),
+        None,
+    )

@@ -98,16 +98,18 @@ def _reaction(draw: random.Random, label: str, nodes: int, timers: bool, crashes
 def _faults(draw: random.Random, nodes: int) -> list[Outside]:
     a, b = draw.sample(range(nodes), 2)
     one_way = draw.random() < 0.3
-    return draw.choice([
-        [Outside("crash", (a,)), Outside("restart", (a,))],
-        [Outside("crash", (a,))],
-        [Outside("crash", (a,)), Outside("crash", (b,))],
-        [Outside("cut", (a, b), "", one_way), Outside("heal", (a, b), "", one_way)],
-        [Outside("cut", (a, b), "", one_way)],
-        [Outside("drop", (a, b))],
-        [Outside("duplicate", (a, b))],
-        [Outside("drop", (a, b)), Outside("drop", (b, a))],
-    ])  # fmt: skip
+    return draw.choice(
+        [
+            [Outside("crash", (a,)), Outside("restart", (a,))],
+            [Outside("crash", (a,))],
+            [Outside("crash", (a,)), Outside("crash", (b,))],
+            [Outside("cut", (a, b), "", one_way), Outside("heal", (a, b), "", one_way)],
+            [Outside("cut", (a, b), "", one_way)],
+            [Outside("drop", (a, b))],
+            [Outside("duplicate", (a, b))],
+            [Outside("drop", (a, b)), Outside("drop", (b, a))],
+        ]
+    )
 
 
 def _property(draw: random.Random, nodes: int) -> Property:
@@ -126,10 +128,12 @@ def limits(draw: random.Random) -> Limits:
     if draw.random() < 0.5:
         return Limits()
     return Limits(
-        steps=draw.choice([None, None, 0, 2, 3, 4, 5]), crashes=draw.choice([None, 0, 1]),
-        drops=draw.choice([None, 0, 1]), timers=draw.choice([None, 0, 1, 2]),
+        steps=draw.choice([None, None, 0, 2, 3, 4, 5]),
+        crashes=draw.choice([None, 0, 1]),
+        drops=draw.choice([None, 0, 1]),
+        timers=draw.choice([None, 0, 1, 2]),
         timers_per_node=draw.choice([None, None, 0, 1]),
-    )  # fmt: skip
+    )
 
 
 # ---- the same system for demi
@@ -252,12 +256,14 @@ def program_of(asked: System) -> Program:
     return Program(
         number(
             External(
-                Kind[one.kind.upper()], tuple([NAMES[node] for node in one.nodes]), one.label,
+                Kind[one.kind.upper()],
+                tuple([NAMES[node] for node in one.nodes]),
+                one.label,
                 one_way=one.one_way,
             )
             for one in asked.outside
         )
-    )  # fmt: skip
+    )
 
 
 # ---- asking
@@ -305,10 +311,15 @@ def ask(asked: Question) -> tuple[Result, set[tuple[str | None, ...]], list[str]
     watched = {} if asked.system.properties or asked.algorithm == "auto" else {"on_leaf": leaf}
     try:
         result = explore(
-            subject, program_of(asked.system), algorithm=asked.algorithm,
-            bounds=Bounds(delays=asked.delays, **asked.limits._asdict()), keep=0 if asked.each else 1,
-            sound_for="global" if asked.whole else "local", on_begin=ends.clear, **watched,
-        )  # fmt: skip
+            subject,
+            program_of(asked.system),
+            algorithm=asked.algorithm,
+            bounds=Bounds(delays=asked.delays, **asked.limits._asdict()),
+            keep=0 if asked.each else 1,
+            sound_for="global" if asked.whole else "local",
+            on_begin=ends.clear,
+            **watched,
+        )
         again = [
             record(subject, run, 0, strategy="explore").violation for _, run in result.violations
         ]

@@ -58,9 +58,15 @@ LABELS = ("a", "b", "c", "d")
 
 
 def random_program(
-    seed: int, *, timers: bool = False, faults: bool = False, forwards: bool = False,
-    reads: bool = False, replies: bool = False, externals: int = 4,
-) -> Made:  # fmt: skip
+    seed: int,
+    *,
+    timers: bool = False,
+    faults: bool = False,
+    forwards: bool = False,
+    reads: bool = False,
+    replies: bool = False,
+    externals: int = 4,
+) -> Made:
     """2 or 3 actors, up to `externals` inputs, sends only of later labels, so that all runs end."""
     draw = random.Random(seed)
     names = ["A", "B", "C"][: draw.randint(2, 3)]
@@ -77,9 +83,11 @@ def random_program(
         rules[name] = table
     nodes: Nodes = {name: _actor(rules[name], not reads) for name in names}
     outside = [
-        External(Kind.INJECT, (draw.choice(names),), draw.choice(LABELS[:2] + (("r",) if reads else ())))
+        External(
+            Kind.INJECT, (draw.choice(names),), draw.choice(LABELS[:2] + (("r",) if reads else ()))
+        )
         for _ in range(draw.randint(2, externals))
-    ]  # fmt: skip
+    ]
     if faults:
         outside += _faults(draw, names)
     return nodes, tuple(outside), both_read if reads else None

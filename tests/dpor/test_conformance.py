@@ -262,11 +262,19 @@ def test_registers(made: Made, classes: int) -> None:
 @pytest.mark.parametrize(
     ("made", "classes"),
     [
-        (readers(10), 1024), (readers(13), 8192), (lastzero(8), 704), (lastzero(10), 3328),
-        (indexer(13), 64), (indexer(14), 512), (filesystem(18), 32), (filesystem(19), 64),
-        (wakeup_stress(6), 1440), (nsend_any(7), 5040), (wakeup_stress(8), 80640),
+        (readers(10), 1024),
+        (readers(13), 8192),
+        (lastzero(8), 704),
+        (lastzero(10), 3328),
+        (indexer(13), 64),
+        (indexer(14), 512),
+        (filesystem(18), 32),
+        (filesystem(19), 64),
+        (wakeup_stress(6), 1440),
+        (nsend_any(7), 5040),
+        (wakeup_stress(8), 80640),
     ],
-)  # fmt: skip
+)
 def test_large(made: Made, classes: int) -> None:
     assert count(made, "optimal") == classes
 
@@ -274,10 +282,17 @@ def test_large(made: Made, classes: int) -> None:
 @pytest.mark.parametrize(
     ("made", "interleavings"),
     [
-        (nsend_two(3), 720), (tpc(2), 36), (ring(3), 433), (raft(3, 1), 40), (raft(4, 1), 2448),
-        (paxos(2, 1), 45), (lastzero(1), None), (readers(4), 120), (program1(), 30),
+        (nsend_two(3), 720),
+        (tpc(2), 36),
+        (ring(3), 433),
+        (raft(3, 1), 40),
+        (raft(4, 1), 2448),
+        (paxos(2, 1), 45),
+        (lastzero(1), None),
+        (readers(4), 120),
+        (program1(), 30),
     ],
-)  # fmt: skip
+)
 def test_brute_force(made: Made, interleavings: int | None) -> None:
     result, _ = run(made, "naive")
     assert interleavings is None or result.executions == interleavings

@@ -125,11 +125,15 @@ FAULTY: dict[str, Made] = {
         None,
     ),
     "timer armed twice": (
-        table(A={("a", "*"): [("arm", "t")]}), inject(("A", "a"), ("A", "a"), ("A", "b")), None,
+        table(A={("a", "*"): [("arm", "t")]}),
+        inject(("A", "a"), ("A", "a"), ("A", "b")),
+        None,
     ),
     "timers of two nodes": (
-        table(A={("a", "*"): [("arm", "t")], ("!t", "*"): [("send", "B", "c")]},
-              B={("a", "*"): [("arm", "t")]}),
+        table(
+            A={("a", "*"): [("arm", "t")], ("!t", "*"): [("send", "B", "c")]},
+            B={("a", "*"): [("arm", "t")]},
+        ),
         inject(("A", "a"), ("B", "a")),
         None,
     ),
@@ -145,8 +149,11 @@ FAULTY: dict[str, Made] = {
     ),
     "cut and heal": (
         table(A={("a", "*"): [("send", "B", "b")]}, B={("b", "*"): [("send", "A", "c")]}),
-        (*inject(("A", "a"), ("A", "a")), External(Kind.CUT, ("A", "B")),
-         External(Kind.HEAL, ("A", "B"))),
+        (
+            *inject(("A", "a"), ("A", "a")),
+            External(Kind.CUT, ("A", "B")),
+            External(Kind.HEAL, ("A", "B")),
+        ),
         None,
     ),
     "one-way cut": (
@@ -161,8 +168,11 @@ FAULTY: dict[str, Made] = {
     ),
     "two drops": (
         table(A={("a", "*"): [("send", "B", "b"), ("send", "B", "c")]}, B={}),
-        (*inject(("A", "a"), ("B", "d")), External(Kind.DROP, ("A", "B")),
-         External(Kind.DROP, ("A", "B"))),
+        (
+            *inject(("A", "a"), ("B", "d")),
+            External(Kind.DROP, ("A", "B")),
+            External(Kind.DROP, ("A", "B")),
+        ),
         None,
     ),
     "duplicate": (
@@ -177,8 +187,12 @@ FAULTY: dict[str, Made] = {
     ),
     "delay and crash": (
         table(A={("a", "*"): [("send", "B", "b")]}, B={("b", "*"): [("send", "A", "c")]}),
-        (*inject(("A", "a")), demi.delay("A", "B"), External(Kind.CRASH, B),
-         External(Kind.RESTART, B)),
+        (
+            *inject(("A", "a")),
+            demi.delay("A", "B"),
+            External(Kind.CRASH, B),
+            External(Kind.RESTART, B),
+        ),
         None,
     ),
     "forward": (
@@ -186,7 +200,7 @@ FAULTY: dict[str, Made] = {
         inject(("B", "a"), ("B", "a"), ("A", "d")),
         None,
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("name", FAULTY)
@@ -205,10 +219,12 @@ def bounded(seed: int) -> bool:
     network = draw.choice(["fifo", "fifo", "bag", "causal", "mailbox"])
     made = random_program(seed, timers=True, faults=True, externals=3)
     bounds = Bounds(
-        steps=draw.choice([None, None, 4, 6]), crashes=draw.choice([None, 0, 1]),
-        drops=draw.choice([None, 0, 1]), timers=draw.choice([None, 0, 1, 2]),
+        steps=draw.choice([None, None, 4, 6]),
+        crashes=draw.choice([None, 0, 1]),
+        drops=draw.choice([None, 0, 1]),
+        timers=draw.choice([None, 0, 1, 2]),
         timers_per_node=draw.choice([None, None, 1]),
-    )  # fmt: skip
+    )
     return compare(made, network, bounds)
 
 

@@ -64,8 +64,11 @@ def test_a_lost_wake_up_is_found_and_minimized() -> None:
     found = demi.fuzz(wake_up, runs=50, seed=1).violations[0]
     assert found.violation.fingerprint == "done/deadlock"
     assert found.best.events == [
-        "worker>queue:get#1", "ext:put(queue)#2", "queue>worker:empty#1", "worker>queue:sleep#1"
-    ]  # fmt: skip
+        "worker>queue:get#1",
+        "ext:put(queue)#2",
+        "queue>worker:empty#1",
+        "worker>queue:sleep#1",
+    ]
     assert not demi.fuzz(wake_up, runs=200, seed=1, settings={"look_again": True})
 
 

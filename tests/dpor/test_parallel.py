@@ -28,8 +28,10 @@ def same(made: Made, workers: int = 2, network: str = "fifo", bounds: Bounds | N
     whole, left = explore_parallel(
         lambda: subject(made, network=network)[0],
         lambda subject: Setup(subject, program, bounds or Bounds()),
-        workers=workers, keep=0, collect=True,
-    )  # fmt: skip
+        workers=workers,
+        keep=0,
+        collect=True,
+    )
     assert left.tasks == []
     assert len(whole.ids) == len(set(whole.ids))
     assert set(whole.ids) == set(one.ids)
@@ -51,8 +53,10 @@ def test_the_answer_is_the_same_for_any_number_of_processes() -> None:
         whole, left = explore_parallel(
             lambda: subject(raft(3, 2), network="bag")[0],
             lambda one: Setup(one, subject(raft(3, 2), network="bag")[1], Bounds()),
-            workers=workers, keep=0, collect=True,
-        )  # fmt: skip
+            workers=workers,
+            keep=0,
+            collect=True,
+        )
         answers.append((whole.executions, whole.blocked, whole.steps, whole.ids, left.tasks))
     assert answers[0][0] == 2100
     assert answers[0] == answers[1] == answers[2]

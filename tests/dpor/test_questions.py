@@ -44,17 +44,23 @@ AT_REST = {
     ),
     "a message is dropped": System(
         ({("a", "*"): ("a", (("send", "1", "c"),))}, REMEMBERS),
-        (*INPUTS, Outside("drop", (0, 1))), "fifo", (Property("rest", (0, 1), ("a", "")),),
+        (*INPUTS, Outside("drop", (0, 1))),
+        "fifo",
+        (Property("rest", (0, 1), ("a", "")),),
     ),
     "the last message leaves no trace": System(
         ({("^", "*"): ("", (("send", "1", "c"), ("send", "2", "c")))}, {}, REMEMBERS),
-        (), "fifo", (Property("busy", (2,), ("c",)),),
+        (),
+        "fifo",
+        (Property("busy", (2,), ("c",)),),
     ),
     "two messages of one node go to two others over a causal network": System(
         ({("^", "*"): ("", (("send", "1", "c"), ("send", "2", "c")))}, {}, REMEMBERS),
-        (), "causal", (Property("busy", (2,), ("c",)),),
+        (),
+        "causal",
+        (Property("busy", (2,), ("c",)),),
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("algorithm", EVERY)
@@ -70,18 +76,24 @@ def test_what_is_on_its_way_counts_for_properties_that_ask(name: str, algorithm:
 
 HIDDEN = {
     "one order stands for both": System(
-        (REMEMBERS, REMEMBERS), INPUTS, "fifo",
+        (REMEMBERS, REMEMBERS),
+        INPUTS,
+        "fifo",
         (Property("local", (0,), ("a",)), Property("local", (1,), ("a",))),
     ),
     "what is remembered of two nodes ends runs that need one of them": System(
-        (REMEMBERS, {("a", "*"): ("a", (("send", "2", "c"),))}, REMEMBERS), INPUTS, "fifo",
+        (REMEMBERS, {("a", "*"): ("a", (("send", "2", "c"),))}, REMEMBERS),
+        INPUTS,
+        "fifo",
         (Property("ever", (0, 1), ("a", "a")), Property("local", (2,), ("c",))),
     ),
     "and an order that only a race shows": System(
-        (REMEMBERS, REMEMBERS), (*INPUTS, Outside("inject", (1,), "b")), "fifo",
+        (REMEMBERS, REMEMBERS),
+        (*INPUTS, Outside("inject", (1,), "b")),
+        "fifo",
         (Property("local", (0,), ("a",)), Property("change", (1,), ("b", "a"))),
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("algorithm", EVERY)

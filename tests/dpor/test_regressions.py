@@ -30,9 +30,11 @@ def test_a_backtrack_point_is_an_initial(made: Made, classes: int) -> None:
 def seen_once(order: tuple[str, ...]) -> Made:
     a = {("y", ""): [("A", "z")], ("x", "z"): [("B", "w")]}
     sources = {
-        "x": source(("A", ("x",))), "y": source(("A", ("y",))),
-        "p": source(("B", ("p",))), "q": source(("B", ("q",))),
-    }  # fmt: skip
+        "x": source(("A", ("x",))),
+        "y": source(("A", ("y",))),
+        "p": source(("B", ("p",))),
+        "q": source(("B", ("q",))),
+    }
     nodes = {"A": lambda: Table(a), "B": lambda: Table({})}
     return nodes | {f"s{i}{name}": sources[name] for i, name in enumerate(order)}, (), None
 
@@ -48,12 +50,14 @@ def test_commuting_messages_of_one_channel_stay_dependent() -> None:
     b = {("v", ""): [("A", "read"), ("B", "u")], ("v", "u"): [("A", "read")]}
     made: Made = (
         {
-            "A": lambda: Table({}), "B": lambda: Table(b),
-            "e1": source(("B", ("v",)), ("B", ("v",))), "e0": source(("A", ("w",))),
+            "A": lambda: Table({}),
+            "B": lambda: Table(b),
+            "e1": source(("B", ("v",)), ("B", ("v",))),
+            "e0": source(("A", ("w",))),
         },
         (),
         lambda la, a, lb, b: la == "read" == lb,
-    )  # fmt: skip
+    )
     assert [count(made, algorithm) for algorithm in REDUCED] == [5, 5, 5]
     assert agree(made) == 5
 
@@ -69,12 +73,14 @@ def test_commuting_deliveries_that_send_on_one_channel_are_dependent() -> None:
     a = {("read", "*"): [("B", "seen")]}
     made: Made = (
         {
-            "A": lambda: Table(a), "B": lambda: Table({}),
-            "s1": source(("A", ("read",))), "s2": source(("A", ("read",))),
+            "A": lambda: Table(a),
+            "B": lambda: Table({}),
+            "s1": source(("A", ("read",))),
+            "s2": source(("A", ("read",))),
         },
         (),
         lambda la, a, lb, b: la == "read" == lb,
-    )  # fmt: skip
+    )
     assert [count(made, algorithm) for algorithm in REDUCED] == [2, 2, 2]
 
 
@@ -119,10 +125,11 @@ def test_a_sleeping_step_stands_only_for_what_it_touches_itself() -> None:
         {name: (lambda table=table: Table(table)) for name, table in rules.items()},
         (
             *inject(("C", "a"), ("C", "b"), ("B", "a")),
-            External(Kind.CRASH, ("B",)), External(Kind.RESTART, ("B",)),
+            External(Kind.CRASH, ("B",)),
+            External(Kind.RESTART, ("B",)),
         ),
         None,
-    )  # fmt: skip
+    )
     assert agree(made, network="mailbox") == 22
 
 
@@ -147,9 +154,13 @@ def test_messages_that_commute_are_ordered_for_invariants_that_see_what_is_in_be
     )
     inputs = {"one": lambda args: 1, "ten": lambda args: 10}
     target = Target(
-        "adds", "", lambda config: ActorWorld({"a": Adds}, inputs=inputs), lambda config: [ten],
-        lambda config: Profile(), commutes=lambda *messages: True,
-    )  # fmt: skip
+        "adds",
+        "",
+        lambda config: ActorWorld({"a": Adds}, inputs=inputs),
+        lambda config: [ten],
+        lambda config: Profile(),
+        commutes=lambda *messages: True,
+    )
     program = Program(number(External(Kind.INJECT, ("a",), label) for label in ("one", "ten")))
     found = {
         sound_for: explore(Subject(target, {}), program, algorithm="source", sound_for=sound_for)

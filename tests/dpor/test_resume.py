@@ -34,9 +34,15 @@ def in_pieces(
         target, program = subject(made)
         saved = None if result is None else json.loads(json.dumps(result.resume))
         result = explore(
-            target, program, algorithm=algorithm, keep=0, max_executions=limit, on_leaf=seen,
-            resume=saved, **options,  # type: ignore[arg-type]
-        )  # fmt: skip
+            target,
+            program,
+            algorithm=algorithm,
+            keep=0,
+            max_executions=limit,
+            on_leaf=seen,
+            resume=saved,
+            **options,  # type: ignore[arg-type]
+        )
         limit += step
     return result, seen
 
@@ -96,9 +102,14 @@ def test_states_in_pieces(made: Made, step: int) -> None:
         saved = None if result is None else json.loads(json.dumps(result.resume))
         known = 0 if result is None else result.states
         result = explore(
-            target, program, algorithm="stateful", bounds=bounds, keep=0, max_executions=known + step,
+            target,
+            program,
+            algorithm="stateful",
+            bounds=bounds,
+            keep=0,
+            max_executions=known + step,
             resume=saved,
-        )  # fmt: skip
+        )
     for name in ("states", "transitions", "cut", "depth", "limit", "verdict", "steps"):
         assert getattr(result, name) == getattr(whole, name), name
 
@@ -109,9 +120,14 @@ def test_classes_and_bounds_survive() -> None:
     target, program = subject(made)
     expected = Seen()
     whole = explore(
-        target, program, algorithm="source", keep=0, bounds=bounds, on_leaf=expected,
+        target,
+        program,
+        algorithm="source",
+        keep=0,
+        bounds=bounds,
+        on_leaf=expected,
         on_begin=expected.begin,
-    )  # fmt: skip
+    )
     result, seen = in_pieces(made, 3, bounds=bounds)
     assert set(seen.ids) == set(expected.ids)
     assert (result.limit, result.cut) == (whole.limit, whole.cut)
@@ -125,9 +141,14 @@ def test_what_the_last_step_of_a_run_took_away_is_not_forgotten(seed: int) -> No
     for bounds in (Bounds(steps=7), Bounds(timers=1, steps=7)):
         expected = Seen()
         explore(
-            target, program, algorithm="source", keep=0, bounds=bounds, on_leaf=expected,
+            target,
+            program,
+            algorithm="source",
+            keep=0,
+            bounds=bounds,
+            on_leaf=expected,
             on_begin=expected.begin,
-        )  # fmt: skip
+        )
         _, seen = in_pieces(made, 1, bounds=bounds)
         assert set(seen.ids) == set(expected.ids)
 
@@ -193,9 +214,14 @@ def test_an_interrupt_may_come_anywhere(seed: int, algorithm: str) -> None:
     def searched(seen: set[int], resume: Saved | None = None) -> Result:
         target, program = subject(made)
         return explore(
-            target, program, algorithm=algorithm, bounds=bounds, keep=0, resume=resume,
+            target,
+            program,
+            algorithm=algorithm,
+            bounds=bounds,
+            keep=0,
+            resume=resume,
             on_leaf=lambda space: seen.add(space.history.class_id()),
-        )  # fmt: skip
+        )
 
     searched(expected)
     for lines in range(100, 4_000, 331):

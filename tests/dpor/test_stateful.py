@@ -85,9 +85,12 @@ class Model:
 
 def model(start: Any, moves: Any, invariants: Sequence[Any] = ()) -> Subject:
     target = Target(
-        "model", "", lambda config: Model(start, moves),  # type: ignore[arg-type,return-value]
-        lambda config: invariants, lambda config: Profile(),
-    )  # fmt: skip
+        "model",
+        "",
+        lambda config: Model(start, moves),  # type: ignore[arg-type,return-value]
+        lambda config: invariants,
+        lambda config: Profile(),
+    )
     return Subject(target, {})
 
 
@@ -240,9 +243,13 @@ def test_states_of_actors_end_where_executions_do(seed: int) -> None:
     target, program = subject(made)
     ends: set[bytes] = set()
     whole = explore(
-        target, program, algorithm="naive", keep=0, max_executions=3000,
+        target,
+        program,
+        algorithm="naive",
+        keep=0,
+        max_executions=3000,
         on_leaf=lambda space: ends.add(space.world.digest()),
-    )  # fmt: skip
+    )
     if whole.limit:
         return
     final: set[bytes] = set()
@@ -458,14 +465,21 @@ class Keeps(Node):
 def test_what_invariants_remember_tells_states_apart(portrait: Any) -> None:
     inputs = inject(*(("a", label) for label in ("x", "y", "r", "z")))
     target = Target(
-        "memory", "", lambda config: ActorWorld({"a": Keeps, "b": Keeps}, inputs=LABELS),
-        lambda config: [Remembers()], lambda config: Profile(), portrait=lambda config: portrait,
-    )  # fmt: skip
+        "memory",
+        "",
+        lambda config: ActorWorld({"a": Keeps, "b": Keeps}, inputs=LABELS),
+        lambda config: [Remembers()],
+        lambda config: Profile(),
+        portrait=lambda config: portrait,
+    )
     for algorithm in ("naive", "stateful"):
         result = explore(Subject(target, {}), Program(number(inputs)), algorithm=algorithm, keep=0)
         assert [violation.fingerprint for violation, _ in result.violations] == ["Order"], algorithm
 
 
 LABELS: dict[str, Any] = {
-    "x": lambda args: "x", "y": lambda args: "y", "r": lambda args: "r", "z": lambda args: "z",
-}  # fmt: skip
+    "x": lambda args: "x",
+    "y": lambda args: "y",
+    "r": lambda args: "r",
+    "z": lambda args: "z",
+}

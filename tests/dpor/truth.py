@@ -122,9 +122,15 @@ class Handler:
 
     def state(self) -> State:
         return State(
-            tuple(self.words), tuple(self.flight), frozenset(self.armed), self.cut, self.open,
-            tuple(sorted(self.sent.items())), tuple(sorted(self.armings.items())), tuple(self.knows),
-        )  # fmt: skip
+            tuple(self.words),
+            tuple(self.flight),
+            frozenset(self.armed),
+            self.cut,
+            self.open,
+            tuple(sorted(self.sent.items())),
+            tuple(sorted(self.armings.items())),
+            tuple(self.knows),
+        )
 
     def send(self, by: int, to: int, label: str) -> None:
         number = self.sent.get((to, by), 0)
@@ -164,9 +170,17 @@ def initial(system: System) -> State:
     nodes = len(system.rules)
     handler = Handler(
         system,
-        State(("",) * nodes, (), frozenset(), frozenset(), frozenset(range(len(system.outside))), (), (),
-              (frozenset(),) * nodes),
-    )  # fmt: skip
+        State(
+            ("",) * nodes,
+            (),
+            frozenset(),
+            frozenset(),
+            frozenset(range(len(system.outside))),
+            (),
+            (),
+            (frozenset(),) * nodes,
+        ),
+    )
     for node in range(nodes):
         handler.react(node, "^")
     return handler.state()

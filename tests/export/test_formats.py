@@ -228,8 +228,10 @@ def test_the_page_keeps_whole_numbers_that_a_browser_would_change() -> None:
     trace = Trace(RunHeader("t", {}, ("a",)), events)
     (step,) = embedded(FORMATS["html"].write(Source(trace)))["steps"]
     assert step["more"]["payload"] == {
-        "small": 9007199254740991, "large": "9007199254740993", "true": True,
-    }  # fmt: skip
+        "small": 9007199254740991,
+        "large": "9007199254740993",
+        "true": True,
+    }
 
 
 def test_the_page_of_two_runs_has_a_row_for_each_event_of_either() -> None:
@@ -243,10 +245,16 @@ def test_the_page_of_two_runs_has_a_row_for_each_event_of_either() -> None:
     data = embedded(page)
     rows = [(s["node"], s["number"], s["differs"], bool(s["second"])) for s in data["steps"]]
     assert rows == [
-        (0, 1, "", False), (2, 1, "", True), (0, 2, "", False), (2, 2, "", True),
-        (1, 3, "race", False), (1, 4, "", False), (3, 3, "", True), (3, 4, "race", False),
+        (0, 1, "", False),
+        (2, 1, "", True),
+        (0, 2, "", False),
+        (2, 2, "", True),
+        (1, 3, "race", False),
+        (1, 4, "", False),
+        (3, 3, "", True),
+        (3, 4, "race", False),
         (3, 5, "second", False),
-    ]  # fmt: skip
+    ]
     assert data["nodes"] == ["a", "b", "a", "b"]
     assert [step["from"] for step in data["steps"][4:8]] == [0, 0, 2, 2]
     assert [step["sent"] for step in data["steps"][4:8]] == [0, 2, 3, 1]
@@ -264,16 +272,25 @@ def test_the_picture_is_well_formed_and_has_a_mark_per_step(make: Any) -> None:
     events = [e for e in root.iter() if (e.get("class") or "").startswith("event")]
     assert [e.get("data-step") for e in events] == [str(at + 1) for at in range(len(trace))]
     assert {e.tag.split("}")[1] for e in root.iter()} == {
-        "svg", "style", "line", "text", "g", "title", "circle", "path", "polygon",
-    } - (set() if make in (tour, enemy, raft) else {"polygon"})  # fmt: skip
+        "svg",
+        "style",
+        "line",
+        "text",
+        "g",
+        "title",
+        "circle",
+        "path",
+        "polygon",
+    } - (set() if make in (tour, enemy, raft) else {"polygon"})
 
 
 def test_a_flight_goes_from_where_a_message_was_sent_to_where_it_arrives() -> None:
     """a sends in step 1, b receives in step 3: from the first row of a's lane to the third of b's."""
     events = (
-        Entry("ext:go(a)#1", out=("a>b:m#1",)), Entry("ext:go(b)#1"),
+        Entry("ext:go(a)#1", out=("a>b:m#1",)),
+        Entry("ext:go(b)#1"),
         Entry("a>b:m#1", cause="ext:go(a)#1"),
-    )  # fmt: skip
+    )
     trace = Trace(RunHeader("t", {}, ("a", "b")), events)
     root = ElementTree.fromstring(FORMATS["svg"].write(Source(trace)))
     lanes = {e.text: float(e.get("x", 0)) for e in root.iter() if e.get("class") == "node"}
@@ -317,23 +334,37 @@ OTLP = {  # opentelemetry/proto/trace/v1, resource/v1 and common/v1: the fields 
     "ScopeSpans": {"scope": "Scope", "spans": ["Span"], "schemaUrl": str},
     "Scope": {"name": str, "version": str, "attributes": ["KeyValue"]},
     "Span": {
-        "traceId": re.compile("[0-9a-f]{32}"), "spanId": re.compile("[0-9a-f]{16}"),
-        "parentSpanId": re.compile("[0-9a-f]{16}"), "traceState": str, "flags": int, "name": str,
-        "kind": int, "startTimeUnixNano": re.compile(r"\d+"), "endTimeUnixNano": re.compile(r"\d+"),
-        "attributes": ["KeyValue"], "events": ["Event"], "links": ["Link"], "status": "Status",
+        "traceId": re.compile("[0-9a-f]{32}"),
+        "spanId": re.compile("[0-9a-f]{16}"),
+        "parentSpanId": re.compile("[0-9a-f]{16}"),
+        "traceState": str,
+        "flags": int,
+        "name": str,
+        "kind": int,
+        "startTimeUnixNano": re.compile(r"\d+"),
+        "endTimeUnixNano": re.compile(r"\d+"),
+        "attributes": ["KeyValue"],
+        "events": ["Event"],
+        "links": ["Link"],
+        "status": "Status",
     },
     "Event": {"timeUnixNano": re.compile(r"\d+"), "name": str, "attributes": ["KeyValue"]},
     "Link": {
-        "traceId": re.compile("[0-9a-f]{32}"), "spanId": re.compile("[0-9a-f]{16}"),
-        "traceState": str, "attributes": ["KeyValue"],
+        "traceId": re.compile("[0-9a-f]{32}"),
+        "spanId": re.compile("[0-9a-f]{16}"),
+        "traceState": str,
+        "attributes": ["KeyValue"],
     },
     "Status": {"message": str, "code": int},
     "KeyValue": {"key": str, "value": "AnyValue"},
     "AnyValue": {
-        "stringValue": str, "boolValue": bool, "intValue": re.compile(r"-?\d+"), "arrayValue": "ArrayValue",
+        "stringValue": str,
+        "boolValue": bool,
+        "intValue": re.compile(r"-?\d+"),
+        "arrayValue": "ArrayValue",
     },
     "ArrayValue": {"values": ["AnyValue"]},
-}  # fmt: skip
+}
 
 
 def check_schema(value: Any, shape: Any) -> None:

@@ -135,10 +135,18 @@ def test_a_format_of_another_package_cannot_go_round() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "हिन्दी", "สวัสดี", "مَرْحَبًا", "می‌خواهم", "re\u0301sume\u0301",
-        "ශ්‍රී", "👩🏽‍🚀 👨‍👩‍👧", "각", "שָׁלוֹם", "ខ្មែរ",
+        "हिन्दी",
+        "สวัสดี",
+        "مَرْحَبًا",
+        "می‌خواهم",
+        "re\u0301sume\u0301",
+        "ශ්‍රී",
+        "👩🏽‍🚀 👨‍👩‍👧",
+        "각",
+        "שָׁלוֹם",
+        "ខ្មែរ",
     ],
-)  # fmt: skip
+)
 def test_every_script_stays_readable(text: str) -> None:
     assert visible(text) == text
 

@@ -35,8 +35,12 @@ def test_the_bare_events_still_fail_and_the_fixed_node_passes(bug: str) -> None:
 def pytest_of(file: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", file.name],
-        cwd=file.parent, capture_output=True, text=True, check=False, timeout=600,
-    )  # fmt: skip
+        cwd=file.parent,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=600,
+    )
 
 
 @pytest.mark.slow

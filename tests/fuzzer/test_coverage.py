@@ -45,9 +45,14 @@ def test_counts_do_not_depend_on_the_number_of_workers() -> None:
     for workers in (1, 2):
         told: list[tuple[int, int, int]] = []
         hunt_parallel(
-            subject, PLAN, runs=RUNS, seconds=0, workers=workers, cover=True,
+            subject,
+            PLAN,
+            runs=RUNS,
+            seconds=0,
+            workers=workers,
+            cover=True,
             progress=lambda now, told=told: told.append((now.runs, now.classes, now.states)),
-        )  # fmt: skip
+        )
         seen.append(told[-1])
     assert seen[0] == seen[1] and min(seen[0]) > 0
 

@@ -301,8 +301,11 @@ def test_a_hunt_is_given_up_after_many_errors_in_a_row(workers: int) -> None:
     )  # whose run, and no other to 62, is without
     result = hunt_parallel(
         lambda: subject_of(lambda: ActorWorld({"a": Hopeless})),
-        plan, runs=10_000, seconds=0, workers=workers,
-    )  # fmt: skip
+        plan,
+        runs=10_000,
+        seconds=0,
+        workers=workers,
+    )
     assert result.gave_up
     assert result.runs == 21
     assert (result.lost, result.refused[0].number) == (20, 1)

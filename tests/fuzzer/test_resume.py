@@ -31,9 +31,14 @@ def settled_states(
 ) -> list[dict[str, Any]]:
     states: list[dict[str, Any]] = []
     hunt_parallel(
-        make, plan, runs=runs, seconds=0, keep=keep, workers=workers,
+        make,
+        plan,
+        runs=runs,
+        seconds=0,
+        keep=keep,
+        workers=workers,
         settled=lambda state: states.append(json.loads(json.dumps(to_data(state)))),
-    )  # fmt: skip
+    )
     return states
 
 

@@ -140,9 +140,11 @@ def test_a_number_that_only_one_node_has_is_compared_with_zero() -> None:
 )
 def test_a_value_that_is_not_allowed_is_refused(name: str, value: object, remedy: str) -> None:
     made = demi.actors(
-        "writer", {"w": demi.Node}, settings={"batch": 5, "mode": "safe", "rest": 1},
+        "writer",
+        {"w": demi.Node},
+        settings={"batch": 5, "mode": "safe", "rest": 1},
         allowed={"batch": range(1, 10), "mode": ["fast", "safe"]},
-    )  # fmt: skip
+    )
     assert configure(made.target, "", {"batch": 9, "mode": "fast", "rest": -1})["batch"] == 9
     with pytest.raises(TargetError) as raised:
         configure(made.target, "", {name: value})

@@ -159,9 +159,15 @@ def history(*lines: str) -> list[Operation]:
 
 
 STALE = (
-    "w invoke write 1", "a invoke read", "a ok read 1", "b invoke read", "b ok read",
-    "c invoke read", "w ok write", "c ok read 1",
-)  # fmt: skip
+    "w invoke write 1",
+    "a invoke read",
+    "a ok read 1",
+    "b invoke read",
+    "b ok read",
+    "c invoke read",
+    "w ok write",
+    "c ok read 1",
+)
 
 
 def test_the_smallest_failing_prefix_ends_where_no_order_is_left() -> None:
@@ -169,8 +175,10 @@ def test_the_smallest_failing_prefix_ends_where_no_order_is_left() -> None:
     assert finding.answer is Judgement.NO
     assert finding.text == "b: read() -> nothing; no order explains it: before it the value is 1"
     assert [one.text for one in finding.prefix] == [
-        "w: write(1)", "a: read() -> 1", "b: read() -> nothing",
-    ]  # fmt: skip
+        "w: write(1)",
+        "a: read() -> 1",
+        "b: read() -> nothing",
+    ]
     assert check_linearizable(Register(), history(*STALE[:4]))[0].answer is Judgement.YES
 
 
@@ -187,9 +195,11 @@ def test_beyond_the_budget_the_answer_is_unknown_and_never_no() -> None:
 
 def test_keys_are_judged_apart() -> None:
     events = [
-        ClientEvent("a", INVOKE, "write", 1, "x"), ClientEvent("a", OK, "write", None, "x"),
-        ClientEvent("a", INVOKE, "read", None, "y"), ClientEvent("a", OK, "read", 1, "y"),
-    ]  # fmt: skip
+        ClientEvent("a", INVOKE, "write", 1, "x"),
+        ClientEvent("a", OK, "write", None, "x"),
+        ClientEvent("a", INVOKE, "read", None, "y"),
+        ClientEvent("a", OK, "read", 1, "y"),
+    ]
     found = check_linearizable(Register(), pair(events))
     assert [(one.key, one.answer) for one in found] == [("x", Judgement.YES), ("y", Judgement.NO)]
 

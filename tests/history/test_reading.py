@@ -42,12 +42,18 @@ JSONL = """
 def test_the_three_forms_say_the_same(text: str) -> None:
     events = read_history(text)
     assert [event[:4] for event in events] == [
-        ("0", "invoke", "write", 3), ("1", "invoke", "cas", (3, 4)), ("0", "ok", "write", 3),
-        ("1", "info", "cas", "timed-out"), ("2", "invoke", "read", None), ("2", "ok", "read", 4),
-    ]  # fmt: skip
+        ("0", "invoke", "write", 3),
+        ("1", "invoke", "cas", (3, 4)),
+        ("0", "ok", "write", 3),
+        ("1", "info", "cas", "timed-out"),
+        ("2", "invoke", "read", None),
+        ("2", "ok", "read", 4),
+    ]
     assert [one.text for one in pair(events)] == [
-        "0: write(3) -> 3", "1: cas((3, 4)) -> ?", "2: read() -> 4",
-    ]  # fmt: skip
+        "0: write(3) -> 3",
+        "1: cas((3, 4)) -> ?",
+        "2: read() -> 4",
+    ]
 
 
 def test_the_log_of_todays_jepsen() -> None:
@@ -61,8 +67,10 @@ def test_the_log_of_todays_jepsen() -> None:
     ]
     events = read_history("\n".join(lines))
     assert [event[:4] for event in events] == [
-        ("0", "invoke", "write", 3), ("0", "info", "write", 3), ("1", "invoke", "read", None),
-    ]  # fmt: skip
+        ("0", "invoke", "write", 3),
+        ("0", "info", "write", 3),
+        ("1", "invoke", "read", None),
+    ]
 
 
 LOGGED = "2026-02-08 11:17:57,842{GMT}\tINFO\t[jepsen worker 0] jepsen.util: "
@@ -130,8 +138,11 @@ def test_a_value_may_name_the_key_and_does_when_reads_begin_so(keyed: bool | Non
     assert read_history(text, keyed=False)[0].key is None
     events = read_history(text, keyed=keyed)
     assert [(event.key, event.value) for event in events] == [
-        ("x", None), ("x", 1), ("y", 2), ("y", None),
-    ]  # fmt: skip
+        ("x", None),
+        ("x", 1),
+        ("y", 2),
+        ("y", None),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -183,8 +194,23 @@ def test_sets_and_maps_may_hold_maps() -> None:
 def test_edn_reads_what_histories_hold() -> None:
     text = r'(1 -2.5e3 7N "a\"b\n" nil true :k/w sym #{1} {:a [1, 2]} #inst "2020") ; end'
     assert read_forms(text) == [
-        (1, (1, -2500.0, 7, 'a"b\n', None, True, "k/w", "sym", frozenset({1}), {"a": (1, 2)}, "2020"))
-    ]  # fmt: skip
+        (
+            1,
+            (
+                1,
+                -2500.0,
+                7,
+                'a"b\n',
+                None,
+                True,
+                "k/w",
+                "sym",
+                frozenset({1}),
+                {"a": (1, 2)},
+                "2020",
+            ),
+        )
+    ]
 
 
 def test_each_form_has_the_line_where_it_begins() -> None:

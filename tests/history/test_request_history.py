@@ -63,9 +63,10 @@ def some_order(history):
             continue
         state = {}
         if all(
-            answer(state, one.request) == (one.answer.status, one.answer.body) for one in order
+            answer(state, one.request) == (one.answer.status, one.answer.body)
+            for one in order
             if one.answer.status != 409
-        ):  # fmt: skip
+        ):
             return True
     return False
 

@@ -61,9 +61,13 @@ class Client(demi.Node):
 
 def counter(*more, inputs=("add", "read"), **options) -> TargetBuilder:
     target = demi.actors(
-        "counter", {"server": Server, "a": Client, "b": Client, "c": Client},
-        settings={"atomic": False}, invariants=[demi.Serial(), *more], items=(2, 6), **options,
-    )  # fmt: skip
+        "counter",
+        {"server": Server, "a": Client, "b": Client, "c": Client},
+        settings={"atomic": False},
+        invariants=[demi.Serial(), *more],
+        items=(2, 6),
+        **options,
+    )
 
     @target.input("a", "b", "c", what=list(inputs))
     def ask(what):
@@ -143,9 +147,11 @@ def threads(folder) -> TargetBuilder:
     program = folder / "service.py"
     program.write_text(SERVICE)
     target = demi.programs(
-        "counter", {"server": f"{program}:serve", "a": f"{program}:idle", "b": f"{program}:idle"},
-        framing={700: demi.Lines()}, invariants=[demi.Serial()],
-    )  # fmt: skip
+        "counter",
+        {"server": f"{program}:serve", "a": f"{program}:idle", "b": f"{program}:idle"},
+        framing={700: demi.Lines()},
+        invariants=[demi.Serial()],
+    )
 
     @target.observe
     def seen(program):
@@ -178,9 +184,11 @@ def asyncio_services(folder) -> TargetBuilder:
         host.state = {"history": demi.Journal()}
 
     target = demi.services(
-        "counter", {"server": serve, "a": client, "b": client}, framing={700: demi.Lines()},
+        "counter",
+        {"server": serve, "a": client, "b": client},
+        framing={700: demi.Lines()},
         invariants=[demi.Serial()],
-    )  # fmt: skip
+    )
 
     @target.observe("a", "b")
     def seen(state):
@@ -225,9 +233,11 @@ def processes(folder) -> TargetBuilder:
     program.write_text(PROGRAM)
     run = f"{sys.executable} -S {program}"
     target = demi.processes(
-        "counter", {"server": f"{run} serve", "a": f"{run} {{server}}", "b": f"{run} {{server}}"},
-        framing={700: demi.Lines()}, invariants=[demi.Serial()],
-    )  # fmt: skip
+        "counter",
+        {"server": f"{run} serve", "a": f"{run} {{server}}", "b": f"{run} {{server}}"},
+        framing={700: demi.Lines()},
+        invariants=[demi.Serial()],
+    )
 
     @target.input("a", "b")
     def add():

@@ -47,8 +47,11 @@ def test_each_cycle_by_its_name(name: str) -> None:
 
 
 LONG_FORK = [
-    txn("a", 1, "ax1"), txn("b", 2, "ay1"), txn("c", 3, "rx1", "ry"), txn("d", 4, "rx", "ry1"),
-]  # fmt: skip
+    txn("a", 1, "ax1"),
+    txn("b", 2, "ay1"),
+    txn("c", 3, "rx1", "ry"),
+    txn("d", 4, "rx", "ry1"),
+]
 LOST_UPDATE = [txn("a", 1, "rx", "ax1"), txn("b", 2, "rx", "ax2")]
 
 
@@ -99,8 +102,9 @@ def test_a_stale_read_is_serializable_but_not_strictly() -> None:
     assert find_anomalies(stale, "serializable") == []
     (found,) = find_anomalies(stale)
     assert (found.name, [t.process for t in found.transactions]) == (
-        "G-single-realtime", ["b", "a"],
-    )  # fmt: skip
+        "G-single-realtime",
+        ["b", "a"],
+    )
 
 
 @pytest.mark.parametrize(

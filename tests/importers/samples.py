@@ -18,9 +18,14 @@ def span(number: int, parent: int, name: str, kind: int, start: int, end: int) -
     """Times in milliseconds."""
     above = {"parentSpanId": f"{parent:016x}"} if parent else {}
     return {
-        "traceId": f"{7:032x}", "spanId": f"{number:016x}", **above, "name": name, "kind": kind,
-        "startTimeUnixNano": str(start * 1_000_000), "endTimeUnixNano": str(end * 1_000_000),
-    }  # fmt: skip
+        "traceId": f"{7:032x}",
+        "spanId": f"{number:016x}",
+        **above,
+        "name": name,
+        "kind": kind,
+        "startTimeUnixNano": str(start * 1_000_000),
+        "endTimeUnixNano": str(end * 1_000_000),
+    }
 
 
 OTLP = json.dumps(
@@ -45,19 +50,30 @@ JAEGER = json.dumps(
                 "traceID": "a1",
                 "spans": [
                     {
-                        "traceID": "a1", "spanID": "1", "operationName": "GET /", "processID": "p1",
-                        "references": [], "startTime": 1000, "duration": 900,
+                        "traceID": "a1",
+                        "spanID": "1",
+                        "operationName": "GET /",
+                        "processID": "p1",
+                        "references": [],
+                        "startTime": 1000,
+                        "duration": 900,
                         "tags": [{"key": "span.kind", "type": "string", "value": "server"}],
                     },
                     {
-                        "traceID": "a1", "spanID": "2", "operationName": "Find", "processID": "p2",
+                        "traceID": "a1",
+                        "spanID": "2",
+                        "operationName": "Find",
+                        "processID": "p2",
                         "references": [{"refType": "CHILD_OF", "traceID": "a1", "spanID": "1"}],
-                        "startTime": 1100, "duration": 200,
+                        "startTime": 1100,
+                        "duration": 200,
                         "tags": [
                             {"key": "span.kind", "type": "string", "value": "server"},
                             {"key": "error", "type": "bool", "value": True},
                         ],
-                        "logs": [{"timestamp": 1150, "fields": [{"key": "event", "value": "timeout"}]}],
+                        "logs": [
+                            {"timestamp": 1150, "fields": [{"key": "event", "value": "timeout"}]}
+                        ],
                     },
                     {"spanID": "3", "operationName": "no time", "processID": "p1"},
                 ],
@@ -65,7 +81,7 @@ JAEGER = json.dumps(
             }
         ]
     }
-)  # fmt: skip
+)
 SHIVIZ = """(?<host>\\S*) (?<clock>{.*})\\n(?<event>.*)
 
 alice {"alice":1}
@@ -135,6 +151,11 @@ HAR = json.dumps(
     }
 )
 SAMPLES = {
-    "otlp": OTLP, "jaeger": JAEGER, "shiviz": SHIVIZ, "maelstrom": MAELSTROM, "jepsen": JEPSEN,
-    "har": HAR, "chrome": CHROME,
-}  # fmt: skip
+    "otlp": OTLP,
+    "jaeger": JAEGER,
+    "shiviz": SHIVIZ,
+    "maelstrom": MAELSTROM,
+    "jepsen": JEPSEN,
+    "har": HAR,
+    "chrome": CHROME,
+}

@@ -82,8 +82,11 @@ def test_spans_are_calls_and_clocks_are_corrected() -> None:
 def test_spans_of_jaeger() -> None:
     trace, notes = read("jaeger", JAEGER)
     assert ids(trace) == [
-        "outside>web:GET /#1", "web>search:Find#1", "search>web:500 Find#1", "web>outside:200 GET /#1",
-    ]  # fmt: skip
+        "outside>web:GET /#1",
+        "web>search:Find#1",
+        "search>web:500 Find#1",
+        "web>outside:200 GET /#1",
+    ]
     assert trace.entries[1].log == ("event=timeout",)
     assert notes == ["span 3 of trace a1 is left out: it has no 'startTime'"]
 
@@ -112,16 +115,21 @@ def test_the_file_exporter_of_opentelemetry_is_read(tmp_path: Path) -> None:
     trace, recording, form = read_recording(tmp_path / "spans.jsonl")
     assert (form, recording.notes) == ("otlp", [])
     assert ids(trace) == [
-        "outside>shop:POST /buy#1", "shop>stock:GET /left#1", "stock>shop:200 GET /left#1",
+        "outside>shop:POST /buy#1",
+        "shop>stock:GET /left#1",
+        "stock>shop:200 GET /left#1",
         "shop>outside:201 POST /buy#1",
-    ]  # fmt: skip
+    ]
 
 
 def test_an_event_before_its_cause_is_put_behind_it() -> None:
     trace, notes = read("shiviz", SHIVIZ)
     assert ids(trace) == [
-        "alice!starts#1", "bob!starts#1", "alice!sends hello#1", "alice>bob:gets hello#1",
-    ]  # fmt: skip
+        "alice!starts#1",
+        "bob!starts#1",
+        "alice!sends hello#1",
+        "alice>bob:gets hello#1",
+    ]
     assert notes == []
     _, notes = read("shiviz", SHIVIZ.replace('alice {"alice":2}\nsends hello\n', ""))
     assert notes == ["line 5: event 2 of alice, which sent this, is missing"]
@@ -252,8 +260,9 @@ def test_spans_as_other_services_answer_them(kind: object, wrapped: str, tmp_pat
     (tmp_path / "a.json").write_text(wrapped.format(json.dumps(whole)), "utf-8")
     trace, recording, form = read_recording(tmp_path / "a.json")
     assert (form, [entry.id for entry in trace]) == (
-        "otlp", ["outside>shop:GET /#1", "shop>outside:200 GET /#1"],
-    )  # fmt: skip
+        "otlp",
+        ["outside>shop:GET /#1", "shop>outside:200 GET /#1"],
+    )
     assert recording.notes == []
 
 

@@ -140,8 +140,11 @@ def test_a_document_adds_what_was_never_seen_and_may_contain_itself() -> None:
         "/odd": {"get": {"responses": {"200": {"$ref": "other.yaml#/a"}, "fine": {}}}, "put": 7},
     }
     document = {
-        "openapi": "3.1.0", "node": schema, "servers": [{"url": "http://b/v1"}], "paths": paths
-    }  # fmt: skip
+        "openapi": "3.1.0",
+        "node": schema,
+        "servers": [{"url": "http://b/v1"}],
+        "paths": paths,
+    }
     found = api(document)
     assert found.notes == [
         "api.json, paths./odd.get.responses.200: other.yaml#/a names no table in this file",
@@ -182,9 +185,14 @@ def test_types_that_name_each_other_make_no_endless_example() -> None:
         ("a.yaml", "- 1", "a.yaml", "it is no table"),
         ("a.json", '{"openapi": "3.1.0"}', "a.json", "it has no 'paths'"),
         ("a.json", '{"swagger": "2.0", "paths": {}}', "a.json", "this is Swagger 2.0"),
-        ("a.json", '{"openapi": "3", "paths": {"/a": 1}}', "a.json, paths./a: is no table", "none of its"),
+        (
+            "a.json",
+            '{"openapi": "3", "paths": {"/a": 1}}',
+            "a.json, paths./a: is no table",
+            "none of its",
+        ),
     ],
-)  # fmt: skip
+)
 def test_a_wrong_document_is_an_error_with_its_place(
     name: str, text: str, where: str, what: str
 ) -> None:
@@ -228,9 +236,13 @@ def test_a_learned_model_replaces_its_service_and_may_be_too_small() -> None:
     made: dict[str, Any] = {}
     exec(learn("stock", [trace], [], "run.jsonl"), made)
     target = demi.services(
-        "learned", checkout.NODES, settings={"keyed": True, "refunds": True}, timers="free",
-        life=10.0, models={"stock": made["stock"]},
-    )  # fmt: skip
+        "learned",
+        checkout.NODES,
+        settings={"keyed": True, "refunds": True},
+        timers="free",
+        life=10.0,
+        models={"stock": made["stock"]},
+    )
 
     @target.input("buyer", order=["o1"])
     async def buy(order: str) -> None:
@@ -244,9 +256,11 @@ def test_a_learned_model_replaces_its_service_and_may_be_too_small() -> None:
     modeled.world.close()
     assert run.answers == {"buyer/1": "200 POST /buy", "buyer/2": "200 POST /buy"}
     assert [call.text for call in run.calls] == [
-        "buyer > shop POST /buy", "shop > payment POST /charge",
-        "buyer > shop POST /buy", "shop > payment POST /charge",
-    ]  # fmt: skip
+        "buyer > shop POST /buy",
+        "shop > payment POST /charge",
+        "buyer > shop POST /buy",
+        "shop > payment POST /charge",
+    ]
     real = Subject(target.target, configure(target.target))
     (run,), _ = inject(real, Program(buys), 0, 0.0)
     real.world.close()

@@ -156,10 +156,14 @@ def offer_faults(world: ActorWorld) -> None:
     world.offer(
         [
             *[inject(node, "hello", {"n": [1]}) for node in "abc"],
-            fault(Kind.CRASH, "b"), fault(Kind.RESTART, "b"), fault(Kind.CUT, "a", "c"),
-            fault(Kind.HEAL, "a", "c"), fault(Kind.DUPLICATE, "a", "b"), fault(Kind.DROP, "b", "c"),
+            fault(Kind.CRASH, "b"),
+            fault(Kind.RESTART, "b"),
+            fault(Kind.CUT, "a", "c"),
+            fault(Kind.HEAL, "a", "c"),
+            fault(Kind.DUPLICATE, "a", "b"),
+            fault(Kind.DROP, "b", "c"),
         ]
-    )  # fmt: skip
+    )
 
 
 @pytest.mark.slow
@@ -445,9 +449,15 @@ class Dice(Node):
     def on_message(self, ctx: Context, sender: str, msg: Any) -> None:
         r = ctx.random
         self.rolls += (
-            r.random(), r.randrange(10**30), r.gauss(0, 1), r.choice("abc"), r.getrandbits(130),
-            tuple(r.sample(range(50), 5)), r.expovariate(1.0), r.randbytes(3),
-        )  # fmt: skip
+            r.random(),
+            r.randrange(10**30),
+            r.gauss(0, 1),
+            r.choice("abc"),
+            r.getrandbits(130),
+            tuple(r.sample(range(50), 5)),
+            r.expovariate(1.0),
+            r.randbytes(3),
+        )
 
 
 def test_random_streams_are_restored_even_between_the_halves_of_a_gauss() -> None:

@@ -46,9 +46,12 @@ def test_grpcio_is_refused_where_it_is_called(tmp_path: Path, text: str, place: 
     (tmp_path / "target.py").write_text(text)
     done = subprocess.run(
         [sys.executable, "-m", "demi", "run", "target.py"],
-        cwd=tmp_path, capture_output=True, text=True, check=False,
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
         env={**os.environ, "COLUMNS": "200"},
-    )  # fmt: skip
+    )
     said = done.stdout + done.stderr
     assert done.returncode == 2, said
     assert "grpcio is not supported" in said and "next demi init process" in " ".join(said.split())

@@ -32,11 +32,21 @@ class Faults(ServiceFaults):
     ("flight", "halved", "changed"),
     [
         ([("one", RESPONSE)], 0, 0),
-        ([("one", "", ), ("one", RESPONSE)], None, 1),
+        (
+            [
+                (
+                    "one",
+                    "",
+                ),
+                ("one", RESPONSE),
+            ],
+            None,
+            1,
+        ),
         ([("one", ""), ("one", RESPONSE), ("two", RESPONSE)], 2, 1),
         ([("one", REQUEST), ("two", "")], None, None),
     ],
-)  # fmt: skip
+)
 def test_half_an_answer_overtakes_nothing(
     flight: list[tuple[str, str]], halved: int | None, changed: int | None
 ) -> None:

@@ -36,8 +36,10 @@ def test_messages_do_not_depend_on_where_bytes_are_cut(sizes: list[int]) -> None
     assert asked == [Frame("GET /a", GET), Frame("HEAD /h", HEAD), Frame("POST /buy", POST)]
     answered = cut(http1.Direction(exchange, True), OK + HEAD_OK + CHUNKED, sizes)
     assert answered == [
-        Frame("200 GET /a", OK), Frame("200 HEAD /h", HEAD_OK), Frame("201 POST /buy", CHUNKED),
-    ]  # fmt: skip
+        Frame("200 GET /a", OK),
+        Frame("200 HEAD /h", HEAD_OK),
+        Frame("201 POST /buy", CHUNKED),
+    ]
 
 
 def test_what_ends_with_its_connection_is_given_in_parts_when_its_sender_waits() -> None:
@@ -68,8 +70,11 @@ def test_a_body_goes_on_after_its_sender_waited_and_the_next_message_is_whole() 
 
 def test_messages_for_people() -> None:
     assert http1.read(POST) == {
-        "method": "POST", "path": "/buy", "headers": {"x-key": "k"}, "body": {"n": 1},
-    }  # fmt: skip
+        "method": "POST",
+        "path": "/buy",
+        "headers": {"x-key": "k"},
+        "body": {"n": 1},
+    }
     assert http1.read(CHUNKED) == {"status": 201, "body": "abcde"}
     assert http1.read(http1.answer(503, "No"))["status"] == 503
 
@@ -82,9 +87,11 @@ def test_what_is_not_http_says_so() -> None:
 def frame(body: bytes, opcode: int, mask: bytes = b"") -> bytes:
     size = len(body)
     masked = 0x80 if mask else 0
-    head = bytes([0x80 | opcode, masked | size]) if size < 126 else (
-        bytes([0x80 | opcode, masked | 126]) + size.to_bytes(2, "big")
-    )  # fmt: skip
+    head = (
+        bytes([0x80 | opcode, masked | size])
+        if size < 126
+        else (bytes([0x80 | opcode, masked | 126]) + size.to_bytes(2, "big"))
+    )
     hidden = bytes(b ^ mask[i % 4] for i, b in enumerate(body)) if mask else body
     return head + mask + hidden
 

@@ -76,15 +76,18 @@ def test_a_call_is_a_message_and_so_is_each_one_of_a_stream() -> None:
     client, server = Http2().pair()
     asked, answered = streams()
     assert said(client, asked) == [
-        ("KV/Put", {}), ("KV/Watch", {}), ("KV/Put", {"message": {"1": "a"}}), ("end KV/Watch", {}),
+        ("KV/Put", {}),
+        ("KV/Watch", {}),
+        ("KV/Put", {"message": {"1": "a"}}),
+        ("end KV/Watch", {}),
         ("GET /page", {"method": "GET", "path": "/page?a=1"}),
-    ]  # fmt: skip
+    ]
     assert said(server, answered) == [
         ("OK KV/Put", {"status": "OK", "message": {"1": 7}}),
         ("KV/Watch", {"message": {"1": "one"}}),
         ("NOT_FOUND KV/Watch", {"status": "NOT_FOUND", "message": {"1": "two"}}),
         ("200 GET /page", {"status": "200", "body": "<p>!"}),
-    ]  # fmt: skip
+    ]
 
 
 def test_messages_do_not_depend_on_where_bytes_are_cut() -> None:

@@ -65,10 +65,18 @@ def did(world: ActorWorld, step: Step) -> tuple[object, ...]:
     """All that can be seen of a step and of where it led."""
     view = world.observe()
     return (
-        step.sent, step.armed, step.cancelled, step.lost, step.received, step.failure,
-        tuple(step.log), list(view.touched), [view.state(n) for n in range(len(world.names))],
-        list(world.enabled()), world.digest(),
-    )  # fmt: skip
+        step.sent,
+        step.armed,
+        step.cancelled,
+        step.lost,
+        step.received,
+        step.failure,
+        tuple(step.log),
+        list(view.touched),
+        [view.state(n) for n in range(len(world.names))],
+        list(world.enabled()),
+        world.digest(),
+    )
 
 
 @pytest.mark.parametrize("name", WORLDS)

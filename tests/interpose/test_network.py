@@ -104,9 +104,11 @@ def reference(
         return any(o.at in m.past for o in others)
 
     def search(
-        all_: list[Message], done: frozenset[int], known: dict[str, frozenset[int]],
+        all_: list[Message],
+        done: frozenset[int],
+        known: dict[str, frozenset[int]],
         path: tuple[str, ...],
-    ) -> None:  # fmt: skip
+    ) -> None:
         flying = [m for m in all_ if m.at not in done]
         if not flying:
             runs.add(path)

@@ -77,8 +77,9 @@ def programs(folder: Path, timers: str) -> ThreadsWorld:
     return ThreadsWorld(
         {"lease": demi.Program(f"{path}:serve"), "client": demi.Program(f"{path}:idle")},
         observe=lambda threads, modules: (modules["leases"].AGE or [None])[-1],
-        inputs={"ask": lambda modules, args: modules["leases"].ask()}, timers=timers,
-    )  # fmt: skip
+        inputs={"ask": lambda modules, args: modules["leases"].ask()},
+        timers=timers,
+    )
 
 
 @pytest.fixture(params=["asyncio", "threads"])
@@ -107,9 +108,10 @@ def deliver(world: Any, most: int = 50) -> None:
     """Everything that is in flight arrives, and threads that may go on do."""
     for _ in range(most):
         events = [
-            event for event in world.enabled()
+            event
+            for event in world.enabled()
             if event[0] == demi.Kind.DELIVER or world.label(event).endswith(":resume")
-        ]  # fmt: skip
+        ]
         if not events:
             return
         world.take(events[0])
@@ -151,9 +153,12 @@ def test_a_hunt_finds_what_only_time_breaks() -> None:
     fine = StateInvariant("Fresh", "the lease is fresh when it is asked", late)
     asks = Choice("ask", 1.0, lambda draw, names, i: [demi.input("client", "ask")])
     target = Target(
-        "lease", "", lambda config: services("free"), lambda config: (fine,),
+        "lease",
+        "",
+        lambda config: services("free"),
+        lambda config: (fine,),
         lambda config: Profile(choices=(asks,), items=(2, 4)),
-    )  # fmt: skip
+    )
     subject = Subject(target, {})
     try:
         plan = FuzzPlan(target.profile({}), "random")

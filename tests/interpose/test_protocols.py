@@ -26,70 +26,97 @@ REDIS = (
     b"+OK\r\n-ERR no such key\r\n:7\r\n$2\r\nab\r\n$-1\r\n*-1\r\n*2\r\n$1\r\na\r\n*1\r\n:1\r\n"
     b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$2\r\nhi\r\n%1\r\n+a\r\n#t\r\n_\r\n+PONG\r\n",
     [
-        ("SET", ["set", "a", "\r\n"]), ("PING", ["PING"]), ("GET", ["GET", "a"]),
+        ("SET", ["set", "a", "\r\n"]),
+        ("PING", ["PING"]),
+        ("GET", ["GET", "a"]),
     ],
     [
-        ("ok", "OK"), ("error", {"error": "ERR no such key"}), ("integer", 7), ("bulk", "ab"),
-        ("nil", None), ("nil", None), ("array", ["a", [1]]), ("message", ["message", "c", "hi"]),
-        ("map", {"a": "t"}), ("nil", None), ("pong", "PONG"),
+        ("ok", "OK"),
+        ("error", {"error": "ERR no such key"}),
+        ("integer", 7),
+        ("bulk", "ab"),
+        ("nil", None),
+        ("nil", None),
+        ("array", ["a", [1]]),
+        ("message", ["message", "c", "hi"]),
+        ("map", {"a": "t"}),
+        ("nil", None),
+        ("pong", "PONG"),
     ],
-)  # fmt: skip
+)
 REPLICA = (
     b"*3\r\n$5\r\nPSYNC\r\n$1\r\n?\r\n$2\r\n-1\r\n",
     b"+FULLRESYNC abc 0\r\n\n" + SNAPSHOT + b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n",
     [("PSYNC", ["PSYNC", "?", "-1"])],
     [
-        ("fullresync", "FULLRESYNC abc 0"), ("line", []), ("rdb", "a snapshot of 9 bytes"),
+        ("fullresync", "FULLRESYNC abc 0"),
+        ("line", []),
+        ("rdb", "a snapshot of 9 bytes"),
         ("INCR", ["INCR", "a"]),
     ],
-)  # fmt: skip
+)
 DISKLESS = (
-    REPLICA[0], b"+FULLRESYNC abc 0\r\n" + ENDLESS + b"*1\r\n$4\r\nPING\r\n", REPLICA[2],
+    REPLICA[0],
+    b"+FULLRESYNC abc 0\r\n" + ENDLESS + b"*1\r\n$4\r\nPING\r\n",
+    REPLICA[2],
     [("fullresync", "FULLRESYNC abc 0"), ("rdb", "a snapshot of 92 bytes"), ("PING", ["PING"])],
-)  # fmt: skip
+)
 NATS = (
     b'CONNECT {"verbose":false}\r\nPING\r\nSUB _INBOX.x7 1\r\nPUB orders.new _INBOX.x7 5\r\nhe\r\no\r\n'
     b"HPUB a 18 20\r\nNATS/1.0\r\nA: b\r\n\r\nhi\r\n",
     b'INFO {"server_id":"n"}\r\n+OK\r\nPONG\r\nMSG orders.new 1 2\r\nhi\r\nRMSG $G a 0\r\n\r\n'
     b"-ERR 'Unknown'\r\n",
     [
-        ("CONNECT", {"CONNECT": {"verbose": False}}), ("PING", "PING"),
+        ("CONNECT", {"CONNECT": {"verbose": False}}),
+        ("PING", "PING"),
         ("SUB _INBOX", "SUB _INBOX.x7 1"),
         ("PUB orders.new", {"to": "orders.new _INBOX.x7", "data": "he\r\no"}),
         ("HPUB a", {"to": "a", "headers": ["NATS/1.0", "A: b"], "data": "hi"}),
     ],
     [
-        ("INFO", {"INFO": {"server_id": "n"}}), ("ok", "+OK"), ("PONG", "PONG"),
+        ("INFO", {"INFO": {"server_id": "n"}}),
+        ("ok", "+OK"),
+        ("PONG", "PONG"),
         ("MSG orders.new", {"to": "orders.new 1", "data": "hi"}),
-        ("RMSG a", {"to": "$G a", "data": ""}), ("error", "-ERR 'Unknown'"),
+        ("RMSG a", {"to": "$G a", "data": ""}),
+        ("error", "-ERR 'Unknown'"),
     ],
-)  # fmt: skip
+)
 MQTT = (
-    b"\x10\x0d\0\4MQTT\4\2\0\x3c\0\1c" b"\x82\x06\0\1\0\1a\1" b"\x32\x0b\0\1a\0\2{\"n\":1"
-    b"\x30\x04\0\1a!" b"\xc0\0",
-    b"\x20\x02\0\0" b"\x90\x03\0\1\1" b"\x40\x02\0\2" b"\xd0\0",
+    b"\x10\x0d\0\4MQTT\4\2\0\x3c\0\1c"
+    b"\x82\x06\0\1\0\1a\1"
+    b'\x32\x0b\0\1a\0\2{"n":1'
+    b"\x30\x04\0\1a!"
+    b"\xc0\0",
+    b"\x20\x02\0\0\x90\x03\0\1\1\x40\x02\0\2\xd0\0",
     [
-        ("CONNECT", {"version": 4, "client": "c"}), ("SUBSCRIBE", {"id": 1, "topics": ["a"]}),
+        ("CONNECT", {"version": 4, "client": "c"}),
+        ("SUBSCRIBE", {"id": 1, "topics": ["a"]}),
         ("PUBLISH a", {"topic": "a", "qos": 1, "id": 2, "data": '{"n":1'}),
-        ("PUBLISH a", {"topic": "a", "data": "!"}), ("PINGREQ", ""),
+        ("PUBLISH a", {"topic": "a", "data": "!"}),
+        ("PINGREQ", ""),
     ],
     [
-        ("CONNACK", "0000"), ("SUBACK", {"id": 1, "codes": "01"}), ("PUBACK", {"id": 2}),
+        ("CONNACK", "0000"),
+        ("SUBACK", {"id": 1, "codes": "01"}),
+        ("PUBACK", {"id": 2}),
         ("PINGRESP", ""),
     ],
-)  # fmt: skip
+)
 MQTT5 = (
-    b"\x10\x11\0\4MQTT\5\2\0\x3c\3\x21\0\1\0\1c" b"\x30\x07\0\1a\2\1\1!", b"\x20\x03\0\0\0",
+    b"\x10\x11\0\4MQTT\5\2\0\x3c\3\x21\0\1\0\1c\x30\x07\0\1a\2\1\1!",
+    b"\x20\x03\0\0\0",
     [("CONNECT", {"version": 5, "client": "c"}), ("PUBLISH a", {"topic": "a", "data": "!"})],
     [("CONNACK", "000000")],
-)  # fmt: skip
+)
 ECHO = b'{"src": "c1", "dest": "n1", "body": {"type": "echo", "msg_id": 1}}\n'
 ECHO_OK = b'{"src": "n1", "dest": "c1", "body": {"type": "echo_ok"}}\n'
 MAELSTROM = (
-    ECHO, ECHO_OK,
+    ECHO,
+    ECHO_OK,
     [("echo", {"src": "c1", "dest": "n1", "body": {"type": "echo", "msg_id": 1}})],
     [("echo_ok", {"src": "n1", "dest": "c1", "body": {"type": "echo_ok"}})],
-)  # fmt: skip
+)
 
 
 def small(kind: bytes, body: bytes = b"") -> bytes:
@@ -97,21 +124,37 @@ def small(kind: bytes, body: bytes = b"") -> bytes:
 
 
 POSTGRES = (
-    b"\0\0\0\x08\x04\xd2\x16\x2f" b"\0\0\0\x0d\0\3\0\0user\0"
-    + small(b"Q", b"select 1\0") + small(b"P", b"\0INSERT INTO a\0\0\0") + small(b"B", b"\0\0")
-    + small(b"E", b"\0\0\0\0\0") + small(b"S") + small(b"X"),
-    b"N" + small(b"R", b"\0\0\0\0") + small(b"Z", b"I")
-    + small(b"T", b"\0\0") + small(b"D", b"\0\2\0\0\0\1x\xff\xff\xff\xff") + small(b"C", b"SELECT 1\0")
-    + small(b"Z", b"I") + small(b"E", b"SERROR\0Mno a\0\0") + small(b"Z", b"I"),
+    b"\0\0\0\x08\x04\xd2\x16\x2f"
+    b"\0\0\0\x0d\0\3\0\0user\0"
+    + small(b"Q", b"select 1\0")
+    + small(b"P", b"\0INSERT INTO a\0\0\0")
+    + small(b"B", b"\0\0")
+    + small(b"E", b"\0\0\0\0\0")
+    + small(b"S")
+    + small(b"X"),
+    b"N"
+    + small(b"R", b"\0\0\0\0")
+    + small(b"Z", b"I")
+    + small(b"T", b"\0\0")
+    + small(b"D", b"\0\2\0\0\0\1x\xff\xff\xff\xff")
+    + small(b"C", b"SELECT 1\0")
+    + small(b"Z", b"I")
+    + small(b"E", b"SERROR\0Mno a\0\0")
+    + small(b"Z", b"I"),
     [
-        ("tls?", "tls?"), ("startup", "startup"), ("SELECT", {"sql": "select 1"}),
-        ("INSERT", {"sql": "INSERT INTO a"}), ("terminate", "X"),
+        ("tls?", "tls?"),
+        ("startup", "startup"),
+        ("SELECT", {"sql": "select 1"}),
+        ("INSERT", {"sql": "INSERT INTO a"}),
+        ("terminate", "X"),
     ],
     [
-        ("no tls", "no tls"), ("authentication", "RZ"),
-        ("ok SELECT", {"rows": [["x", None]], "done": "SELECT 1"}), ("error", {"error": "no a"}),
+        ("no tls", "no tls"),
+        ("authentication", "RZ"),
+        ("ok SELECT", {"rows": [["x", None]], "done": "SELECT 1"}),
+        ("error", {"error": "no a"}),
     ],
-)  # fmt: skip
+)
 
 
 def packet(number: int, body: bytes) -> bytes:
@@ -126,27 +169,50 @@ def mysql_talk(short: bool) -> tuple[bytes, bytes, Said, Said]:
     more = packet(9, b"\xfe\0\0\x0a\0\0\0" if short else b"\xfe\0\0\x0a\0")
     columns = packet(1, b"\2") + packet(2, b"\3def") + packet(3, b"\3def") + end
     asked = (
-        packet(1, can + bytes(28) + b"root\0\0demi\0") + packet(0, b"\3select 1, null; select 2, 3")
-        + packet(0, b"\3\0\1insert a") + packet(0, b"\3x") + packet(0, b"\x16select ?")
-        + packet(0, b"\x19\1\0\0\0") + packet(0, b"\x0e") + packet(0, b"\1")
-    )  # fmt: skip
+        packet(1, can + bytes(28) + b"root\0\0demi\0")
+        + packet(0, b"\3select 1, null; select 2, 3")
+        + packet(0, b"\3\0\1insert a")
+        + packet(0, b"\3x")
+        + packet(0, b"\x16select ?")
+        + packet(0, b"\x19\1\0\0\0")
+        + packet(0, b"\x0e")
+        + packet(0, b"\1")
+    )
     answered = (
-        packet(0, b"\x0a8.4.0\0" + bytes(30)) + packet(2, bytes(7))
-        + columns + packet(5, b"\0011\xfb") + more + columns + packet(5, b"\0012\0013") + last
-        + packet(1, b"\0\2\0\2\0\0\0") + packet(1, b"\xff\x28\4#42000no x")
-        + packet(1, b"\0\1\0\0\0\0\0\1\0\0\0\0") + packet(2, b"\3def") + end
+        packet(0, b"\x0a8.4.0\0" + bytes(30))
+        + packet(2, bytes(7))
+        + columns
+        + packet(5, b"\0011\xfb")
+        + more
+        + columns
+        + packet(5, b"\0012\0013")
+        + last
+        + packet(1, b"\0\2\0\2\0\0\0")
+        + packet(1, b"\xff\x28\4#42000no x")
+        + packet(1, b"\0\1\0\0\0\0\0\1\0\0\0\0")
+        + packet(2, b"\3def")
+        + end
         + packet(1, bytes(7))
-    )  # fmt: skip
+    )
     asks: Said = [
-        ("login", "root"), ("SELECT", {"sql": "select 1, null; select 2, 3"}),
-        ("INSERT", {"sql": "insert a"}), ("X", {"sql": "x"}), ("SELECT", {"sql": "select ?"}),
-        ("close", b"\1\0\0\0".hex()), ("ping", ""), ("quit", ""),
-    ]  # fmt: skip
+        ("login", "root"),
+        ("SELECT", {"sql": "select 1, null; select 2, 3"}),
+        ("INSERT", {"sql": "insert a"}),
+        ("X", {"sql": "x"}),
+        ("SELECT", {"sql": "select ?"}),
+        ("close", b"\1\0\0\0".hex()),
+        ("ping", ""),
+        ("quit", ""),
+    ]
     answers: Said = [
-        ("hello", "8.4.0"), ("ok login", {}), ("ok SELECT", {"rows": [["1", None], ["2", "3"]]}),
-        ("ok INSERT", {"changed": 2}), ("error", {"error": "no x"}), ("ok SELECT", {}),
+        ("hello", "8.4.0"),
+        ("ok login", {}),
+        ("ok SELECT", {"rows": [["1", None], ["2", "3"]]}),
+        ("ok INSERT", {"changed": 2}),
+        ("error", {"error": "no x"}),
+        ("ok SELECT", {}),
         ("ok ping", {}),
-    ]  # fmt: skip
+    ]
     return asked, answered, asks, answers
 
 
@@ -168,9 +234,12 @@ MONGO = (
     + mongo(2, 0, b"\0" + bson(b"\x10ping\0\1\0\0\0")),
     mongo(8, 1, b"\0" + bson(b"\x10n\0\1\0\0\0", b"\1ok\0\0\0\0\0\0\0\xf0\x3f"))
     + mongo(9, 2, b"\0" + bson(b"\1ok\0" + bytes(8), b"\2errmsg\0\3\0\0\0no\0")),
-    [("insert", {"insert": "a", "documents": [{"n": 7, "l": [True], "x": None}]}), ("ping", {"ping": 1})],
+    [
+        ("insert", {"insert": "a", "documents": [{"n": 7, "l": [True], "x": None}]}),
+        ("ping", {"ping": 1}),
+    ],
     [("ok insert", {"n": 1, "ok": 1.0}), ("error", {"ok": 0.0, "errmsg": "no"})],
-)  # fmt: skip
+)
 
 
 def amqp(kind: int, body: bytes, channel: int = 1) -> bytes:
@@ -178,27 +247,43 @@ def amqp(kind: int, body: bytes, channel: int = 1) -> bytes:
 
 
 AMQP = (
-    b"AMQP\0\0\x09\1" + amqp(1, b"\0\x32\0\x0a\0\0\1q\0\0\0\0\0")
-    + amqp(1, b"\0\x3c\0\x28\0\0\0\1q\0") + amqp(2, b"\0\x3c\0\0\0\0\0\0\0\0\0\2\0\0")
-    + amqp(8, b"", 0) + amqp(3, b"4") + amqp(3, b"2") + amqp(8, b"", 0),
-    amqp(1, b"\0\x0a\0\x0a", 0) + amqp(1, b"\0\x32\0\x0b\1q\0\0\0\0\0\0\0\1")
+    b"AMQP\0\0\x09\1"
+    + amqp(1, b"\0\x32\0\x0a\0\0\1q\0\0\0\0\0")
+    + amqp(1, b"\0\x3c\0\x28\0\0\0\1q\0")
+    + amqp(2, b"\0\x3c\0\0\0\0\0\0\0\0\0\2\0\0")
+    + amqp(8, b"", 0)
+    + amqp(3, b"4")
+    + amqp(3, b"2")
+    + amqp(8, b"", 0),
+    amqp(1, b"\0\x0a\0\x0a", 0)
+    + amqp(1, b"\0\x32\0\x0b\1q\0\0\0\0\0\0\0\1")
     + amqp(1, b"\0\x3c\0\x50\0\0\0\0\0\0\0\1\0"),
     [
-        ("begin", "0.9.1"), ("queue.declare", {"queue": "q"}),
-        ("basic.publish q", {"exchange": "", "key": "q", "data": 42}), ("heartbeat", ""),
+        ("begin", "0.9.1"),
+        ("queue.declare", {"queue": "q"}),
+        ("basic.publish q", {"exchange": "", "key": "q", "data": 42}),
+        ("heartbeat", ""),
     ],
     [
-        ("connection.start", {}), ("queue.declare-ok", {"queue": "q", "messages": 0, "consumers": 1}),
+        ("connection.start", {}),
+        ("queue.declare-ok", {"queue": "q", "messages": 0, "consumers": 1}),
         ("basic.ack", {"number": 1, "several": False}),
     ],
-)  # fmt: skip
+)
 TALKS = {
-    "postgres": (Postgres(), POSTGRES), "mysql": (MySql(), mysql_talk(False)),
-    "mysql without ends": (MySql(), mysql_talk(True)), "mongodb": (Mongo(), MONGO), "amqp": (Amqp(), AMQP),
-    "redis": (Resp(), REDIS), "a replica of redis": (Resp(), REPLICA),
-    "a replica of redis without a disk": (Resp(), DISKLESS), "nats": (Nats(), NATS),
-    "mqtt": (Mqtt(), MQTT), "mqtt 5": (Mqtt(), MQTT5), "maelstrom": (Maelstrom(), MAELSTROM),
-}  # fmt: skip
+    "postgres": (Postgres(), POSTGRES),
+    "mysql": (MySql(), mysql_talk(False)),
+    "mysql without ends": (MySql(), mysql_talk(True)),
+    "mongodb": (Mongo(), MONGO),
+    "amqp": (Amqp(), AMQP),
+    "redis": (Resp(), REDIS),
+    "a replica of redis": (Resp(), REPLICA),
+    "a replica of redis without a disk": (Resp(), DISKLESS),
+    "nats": (Nats(), NATS),
+    "mqtt": (Mqtt(), MQTT),
+    "mqtt 5": (Mqtt(), MQTT5),
+    "maelstrom": (Maelstrom(), MAELSTROM),
+}
 
 
 def cut(decoder: Decoder, data: bytes) -> Said:

@@ -195,9 +195,10 @@ def test_postgres() -> None:
     answers = {
         "startup": b"R\0\0\0\x08\0\0\0\0" + ready,
         "SELECT": b"T\0\0\0\x1a\0\1a\0\0\0\0\0\0\0\0\0\0\x17\0\4\xff\xff\xff\xff\0\0"
-        b"D\0\0\0\x0b\0\1\0\0\0\0017" b"C\0\0\0\x0dSELECT 1\0" + ready,
+        b"D\0\0\0\x0b\0\1\0\0\0\0017"
+        b"C\0\0\0\x0dSELECT 1\0" + ready,
         "terminate": b"",
-    }  # fmt: skip
+    }
     with hearing(answers, ready) as heard:
         client = native.Connection("me", port=heard.port, host="127.0.0.1", ssl_context=False)
         assert client.run("SELECT a FROM b") == [[7]]
@@ -225,7 +226,10 @@ def test_nats() -> None:
         asyncio.run(talk(heard.port))
     assert got == [b"tea"]
     assert [label for label, _ in heard.said][:4] == [
-        "CONNECT", "PING", "SUB orders.*", "PUB orders.new",
-    ]  # fmt: skip
+        "CONNECT",
+        "PING",
+        "SUB orders.*",
+        "PUB orders.new",
+    ]
     assert heard.said[3][1] == {"to": "orders.new", "data": "tea"}
     assert heard.answered == ["INFO", "PONG", "MSG orders.new"]

@@ -99,8 +99,9 @@ def services(folder: Path) -> AsyncioWorld:
 
     return AsyncioWorld(
         {"client": Service(client, tuple), "server": Service(server, tuple)},
-        inputs={"ask": ask}, timers="ordered",
-    )  # fmt: skip
+        inputs={"ask": ask},
+        timers="ordered",
+    )
 
 
 def outcome(world: Any, fault: External | None, first: bool = False) -> tuple[str, int]:

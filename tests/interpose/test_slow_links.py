@@ -40,8 +40,10 @@ class Client(demi.Node):
 def actors(timers: str, **options: Any) -> ActorWorld:
     return ActorWorld(
         {"lease": Lease, "client": Client},
-        observe=lambda node: getattr(node, "asked", None), timers=timers, **options,
-    )  # fmt: skip
+        observe=lambda node: getattr(node, "asked", None),
+        timers=timers,
+        **options,
+    )
 
 
 MAKERS: dict[str, Callable[[Path, str], Any]] = {
@@ -72,8 +74,10 @@ def test_a_slow_link(kind: str, timers: str, tmp_path: Path) -> None:
     try:
         assert asked_at(world) < 1
         assert [int(asked_at(world, demi.delay(*LINK, seconds=s))) for s in (1, 10, 30)] == [
-            1, 10, 30
-        ]  # fmt: skip
+            1,
+            10,
+            30,
+        ]
     finally:
         world.close()
 

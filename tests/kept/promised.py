@@ -17,9 +17,25 @@ from typing import Any, get_type_hints
 
 WORLDS = ("ActorWorld", "AsyncioWorld", "ProcessWorld", "ThreadsWorld")
 WORLD = (
-    "names", "capabilities", "reset", "offer", "withdraw", "external", "enabled", "allowed", "take", "step",
-    "observe", "label", "payload", "fingerprint", "in_flight", "digest", "node_digest", "close",
-)  # fmt: skip
+    "names",
+    "capabilities",
+    "reset",
+    "offer",
+    "withdraw",
+    "external",
+    "enabled",
+    "allowed",
+    "take",
+    "step",
+    "observe",
+    "label",
+    "payload",
+    "fingerprint",
+    "in_flight",
+    "digest",
+    "node_digest",
+    "close",
+)
 """What programs may use of a world; its other members were never documented."""
 Call = list[list[Any]]
 """Each argument: its name, its kind, and its default as text, null where it must be given."""

@@ -23,8 +23,10 @@ from promised import breaks, keys, look
 
 import demi
 
-RELEASES = {file.parent: tomllib.loads(file.read_text("utf-8"))
-            for file in sorted(Path(__file__).parent.glob("*/answers.toml"))}  # fmt: skip
+RELEASES = {
+    file.parent: tomllib.loads(file.read_text("utf-8"))
+    for file in sorted(Path(__file__).parent.glob("*/answers.toml"))
+}
 TRACES = [file for folder in RELEASES for file in sorted(folder.glob("traces/**/*.jsonl.gz"))]
 NEEDS = {"boxes": "dd", "raftos": "raftos", "sdn": "os_ken", "my_openflow": "os_ken"}
 """Extras that a small environment lacks."""
@@ -78,8 +80,9 @@ def test_a_trace_replays_event_for_event(file: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("folder", "name"), [(folder, name) for folder, said in RELEASES.items() for name in said["found"]]
-)  # fmt: skip
+    ("folder", "name"),
+    [(folder, name) for folder, said in RELEASES.items() for name in said["found"]],
+)
 def test_a_program_finds_its_bug(folder: Path, name: str) -> None:
     if name in NEEDS:
         pytest.importorskip(NEEDS[name])
@@ -115,9 +118,13 @@ def test_a_command_answers_as_it_did(
     environment["PYTHONPATH"] = "plugin"  # as if it were installed
     done = subprocess.run(
         [sys.executable, "-m", "demi", "--json", *line.split()],
-        cwd=projects[release] / asked.get("folder", ""), env=environment, capture_output=True, text=True,
-        timeout=600, check=False,
-    )  # fmt: skip
+        cwd=projects[release] / asked.get("folder", ""),
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=600,
+        check=False,
+    )
     said: list[dict[str, Any]] = [json.loads(one) for one in done.stdout.splitlines()]
     assert done.returncode == asked.get("exit", 0), done.stdout + done.stderr
     assert any(wanted.items() <= one.items() for one in said), done.stdout
@@ -147,7 +154,10 @@ def test_the_check_of_the_interface_can_fail() -> None:
     new["names"]["minimize"]["call"][2][2] = "'fast'"
     del new["names"]["crash"]
     assert set(breaks(old, new)) == {
-        "demi.fuzz: has no argument runs", "demi.explore: needs a new argument depth", "demi.crash is gone",
-        "demi.Node.on_timer is gone", "demi fuzz --runs is gone",
+        "demi.fuzz: has no argument runs",
+        "demi.explore: needs a new argument depth",
+        "demi.crash is gone",
+        "demi.Node.on_timer is gone",
+        "demi fuzz --runs is gone",
         "demi.minimize: pipeline was 'default' by default, and is 'fast'",
-    }  # fmt: skip
+    }

@@ -15,9 +15,26 @@ OUT = []
 BITS = select.POLLIN | select.POLLOUT | select.POLLERR | select.POLLHUP
 ABRUPT = struct.pack("ii", 1, 0)
 CALLS = [
-    "make", "connect", "connect", "accept", "accept", "send", "send", "send", "recv", "recv", "recv", "peek",
-    "shut", "shut", "close", "error", "peer", "abrupt", "refused",
-]  # fmt: skip
+    "make",
+    "connect",
+    "connect",
+    "accept",
+    "accept",
+    "send",
+    "send",
+    "send",
+    "recv",
+    "recv",
+    "recv",
+    "peek",
+    "shut",
+    "shut",
+    "close",
+    "error",
+    "peer",
+    "abrupt",
+    "refused",
+]
 
 
 class Calls:

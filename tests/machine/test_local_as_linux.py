@@ -26,9 +26,26 @@ FIONREAD = 0x541B
 SIZES = 1, 5, 700, 3_000, 4_096, 5_000, 30_000, 60_000, 90_000
 ANY_FIRST = {"ENOTCONN", "EPIPE", "EMSGSIZE"}  # versions of Linux look for these in another order
 CALLS = [
-    "make", "bind", "listen", "connect", "connect", "accept", "send", "send", "send", "recv", "recv", "recv",
-    "peek", "send_to", "shut", "close", "error", "peer", "pair",
-]  # fmt: skip
+    "make",
+    "bind",
+    "listen",
+    "connect",
+    "connect",
+    "accept",
+    "send",
+    "send",
+    "send",
+    "recv",
+    "recv",
+    "recv",
+    "peek",
+    "send_to",
+    "shut",
+    "close",
+    "error",
+    "peer",
+    "pair",
+]
 
 
 def bits_of(numbers: list[int]) -> list[int]:

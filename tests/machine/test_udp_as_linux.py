@@ -142,9 +142,12 @@ BOUND = [("make", 0), ("bind", 0, NEAR[0], 1), ("make", 0), ("connect", 1, NEAR[
 
 
 @settings(
-    max_examples=int(os.environ.get("EXAMPLES", "150")), deadline=None, derandomize=True, database=None,
+    max_examples=int(os.environ.get("EXAMPLES", "150")),
+    deadline=None,
+    derandomize=True,
+    database=None,
     suppress_health_check=list(HealthCheck),
-)  # fmt: skip
+)
 @given(st.sampled_from(([], BOUND)), st.lists(CALLS, min_size=1, max_size=25))
 def test_random_calls_give_the_same(begin: Any, calls: list[tuple[Any, ...]]) -> None:
     linux = Linux()

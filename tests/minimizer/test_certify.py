@@ -222,9 +222,17 @@ def test_states_without_a_json_form_do_no_harm() -> None:
 
 
 @pytest.mark.parametrize(
-    "why", [None, 3, [], {}, {"result": 3}, {"result": "x", "ends": {"n": 3}, "absent": 3},
-            {"result": "not enabled", "absent": 7, "ends": {"n": {"f": [1]}}}]
-)  # fmt: skip
+    "why",
+    [
+        None,
+        3,
+        [],
+        {},
+        {"result": 3},
+        {"result": "x", "ends": {"n": 3}, "absent": 3},
+        {"result": "not enabled", "absent": 7, "ends": {"n": {"f": [1]}}},
+    ],
+)
 def test_a_strangers_certificate_does_no_harm(why: object) -> None:
     _, trace = raft("raft-45")
     first = trace.entries[0]

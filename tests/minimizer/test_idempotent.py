@@ -17,11 +17,20 @@ from demi.trace.model import Trace
 
 QUICK = [("spark", "spark-2294"), ("spark", "spark-3150"), ("spark", "spark-9256")]
 SLOW = [
-    ("aiohttp_shop", "double-charge"), ("aiohttp_shop", "oversell"), ("redis_client", "lost-update"),
-    ("websockets_chat", "late-member"), ("raft", "raft-46"), ("raft", "raft-56"),
-    ("raft", "raft-58b"), ("raft", "raft-66"), ("raft", "raft-42"), ("raft", "raft-45"),
-    ("raft", "raft-58a"), ("pysyncobj", "84"), ("raftos", "stale-vote"),
-]  # fmt: skip
+    ("aiohttp_shop", "double-charge"),
+    ("aiohttp_shop", "oversell"),
+    ("redis_client", "lost-update"),
+    ("websockets_chat", "late-member"),
+    ("raft", "raft-46"),
+    ("raft", "raft-56"),
+    ("raft", "raft-58b"),
+    ("raft", "raft-66"),
+    ("raft", "raft-42"),
+    ("raft", "raft-45"),
+    ("raft", "raft-58a"),
+    ("pysyncobj", "84"),
+    ("raftos", "stale-vote"),
+]
 NEEDS = {"aiohttp_shop": "aiohttp", "redis_client": "redis", "websockets_chat": "websockets"}
 
 

@@ -144,9 +144,14 @@ def test_minimizing_again_does_not_grow(number: int, lossy: bool) -> None:
 def test_every_network_model_is_minimized_to_the_minimum(network: str) -> None:
     subject = lock(network=network)
     items = program(
-        inject("c3", "ask"), Wait(steps=8), *BOUNCE, Wait(steps=8), inject("c2", "ask"),
-        inject("c1", "ask"), Wait(steps=20),
-    )  # fmt: skip
+        inject("c3", "ask"),
+        Wait(steps=8),
+        *BOUNCE,
+        Wait(steps=8),
+        inject("c2", "ask"),
+        inject("c1", "ask"),
+        Wait(steps=20),
+    )
     done = 0
     for seed in range(60):
         original = recorded(subject, seed, items)

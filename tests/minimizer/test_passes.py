@@ -133,8 +133,10 @@ def test_what_one_search_knows_does_not_change_what_the_next_one_says() -> None:
     """The numbers are those of a search that takes every step: 678 states by 1,484, then 767 by 2,003."""
     _, problem = raft("raft-66")
     for ordered, states, steps in (
-        (True, 678, 1_484), (False, 767, 2_003), (True, 678, 1_484),
-    ):  # fmt: skip
+        (True, 678, 1_484),
+        (False, 767, 2_003),
+        (True, 678, 1_484),
+    ):
         assert search(problem, problem.best, 3_000, ordered) is problem.best
         assert problem.bound == Bound(18, 0, states, steps, ordered)
 
@@ -400,8 +402,12 @@ def test_passes_go_by_what_they_gave_per_replay() -> None:
 
     assert order() == ["a", "b", "look", "c", "d"]
     assert order(("a", 5, 10), ("b", 5, 10), ("c", 4, 4), ("d", 0, 9), ("look", 50, 1)) == [
-        "c", "a", "look", "b", "d",
-    ]  # fmt: skip
+        "c",
+        "a",
+        "look",
+        "b",
+        "d",
+    ]
     assert order(("c", 4, 4), ("c", 0, 36), ("b", 2, 10)) == ["b", "c", "look", "a", "d"]
 
 

@@ -60,12 +60,14 @@ def till(
         return Detail(("till",), f"got {got}") if wrong(got) else None
 
     target = Target(
-        name="till", doc="amounts", make=make,
+        name="till",
+        doc="amounts",
+        make=make,
         invariants=lambda config: [StateInvariant("Right", "nothing is wrong", look)],
         profile=lambda config: Profile(
             choices=(Choice("put", 1.0, put),), items=items, spacing=(9, 9), strategy="random"
         ),
-    )  # fmt: skip
+    )
     return Subject(target, {})
 
 

@@ -79,20 +79,36 @@ def test_statements_on_other_tables_are_folded_and_the_racing_lines_are_annotate
         (READ, WRITE, LOST_UPDATE),
         ("SELECT … FROM posts WHERE id = ?", WRITE, LOST_UPDATE),
         ("SELECT … FROM lists WHERE lists.owner_id = ?", "INSERT INTO lists VALUES (?)", None),
-        ("SELECT ? AS a FROM settings LIMIT ?", "INSERT INTO settings VALUES (?)", CHECK_THEN_INSERT),
-        ('SELECT * FROM "p" WHERE "id" = %s', 'UPDATE "p" SET "n" = %(n)s WHERE "id" = %s', LOST_UPDATE),
+        (
+            "SELECT ? AS a FROM settings LIMIT ?",
+            "INSERT INTO settings VALUES (?)",
+            CHECK_THEN_INSERT,
+        ),
+        (
+            'SELECT * FROM "p" WHERE "id" = %s',
+            'UPDATE "p" SET "n" = %(n)s WHERE "id" = %s',
+            LOST_UPDATE,
+        ),
         (READ, "UPDATE posts SET likes = likes + 1 WHERE id = ?", None),
         (READ, f"{WRITE} AND likes = ?", None),
         (READ, "UPDATE posts SET title = ? WHERE id = ?", None),
         (f"{READ} FOR UPDATE", WRITE, None),
         (READ, "DELETE FROM posts WHERE id = ?", None),
         ("SELECT 1 FROM users WHERE name = ?", "INSERT INTO users VALUES (?)", CHECK_THEN_INSERT),
-        ("SELECT 1 FROM users WHERE name = ?", "INSERT INTO users VALUES (?) ON CONFLICT DO NOTHING", None),
+        (
+            "SELECT 1 FROM users WHERE name = ?",
+            "INSERT INTO users VALUES (?) ON CONFLICT DO NOTHING",
+            None,
+        ),
         ("SELECT max(n) FROM bills WHERE year = ?", "INSERT INTO bills VALUES (?)", None),
-        ("SELECT count(*) FROM staff WHERE on_call", "UPDATE staff SET on_call = 0 WHERE id = ?", WRITE_SKEW),
+        (
+            "SELECT count(*) FROM staff WHERE on_call",
+            "UPDATE staff SET on_call = 0 WHERE id = ?",
+            WRITE_SKEW,
+        ),
         ("SELECT * FROM staff WHERE on_call", "UPDATE staff SET on_call = 0 WHERE id = ?", None),
     ],
-)  # fmt: skip
+)
 def test_a_pattern_needs_all_of_its_parts(read, write, pattern):
     assert recognize_race([("A", read), ("B", read), ("B", write), ("A", write)]) == pattern
     assert recognize_race([("A", read), ("A", write), ("B", read), ("B", write)]) is None

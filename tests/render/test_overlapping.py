@@ -76,9 +76,15 @@ def interrupted(statements: int = 0, beats: int = 0) -> Run:
 
 
 RACE = [
-    "ext:interrupt(shop)#1", "ext:buy(ann)#1", "ann>shop:POST#1", "ext:buy(bob)#1", "bob>shop:POST#1",
-    "shop>bob:200#1", "shop!next turn#1", "shop>ann:200#1",
-]  # fmt: skip
+    "ext:interrupt(shop)#1",
+    "ext:buy(ann)#1",
+    "ann>shop:POST#1",
+    "ext:buy(bob)#1",
+    "bob>shop:POST#1",
+    "shop>bob:200#1",
+    "shop!next turn#1",
+    "shop>ann:200#1",
+]
 
 
 def test_a_short_run_is_the_race_alone() -> None:

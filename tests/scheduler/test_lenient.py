@@ -204,8 +204,10 @@ def test_equal_records_of_different_types_do_not_match() -> None:
 def test_externals_without_their_precondition_are_absent() -> None:
     subject = lock()
     crash, restart, again = (
-        fault(Kind.CRASH, "server"), fault(Kind.RESTART, "server"), fault(Kind.HEAL, "server", "c1")
-    )  # fmt: skip
+        fault(Kind.CRASH, "server"),
+        fault(Kind.RESTART, "server"),
+        fault(Kind.HEAL, "server", "c1"),
+    )
     wanted = [RequestedEvent(e.id, e, "") for e in (restart, again, crash, crash, restart, restart)]
     strategy, executed = follow(subject, wanted)
     assert strategy.used == [2, 4] and strategy.absent == [0, 1, 3, 5]

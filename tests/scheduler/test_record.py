@@ -29,9 +29,13 @@ def test_steps_written_later_are_those_written_at_once(
         second = Recorder(subject.world, later.append)
         program = generate(target.profile(subject.config), subject.world.names, seed)
         ended = execute(
-            subject, SrcDstFifo(), seed, program=program, steps=3 * BLOCK + 1,
+            subject,
+            SrcDstFifo(),
+            seed,
+            program=program,
+            steps=3 * BLOCK + 1,
             observer=Observers(first, second),
-        )  # fmt: skip
+        )
         assert len(at_once) == ended.steps
         assert len(later) == ended.steps - ended.steps % BLOCK
         second.write()

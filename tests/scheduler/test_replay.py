@@ -51,9 +51,11 @@ LOCKS = {(network, lossy): lock(network=network, lossy=lossy) for network, lossy
 
 @settings(max_examples=80, suppress_health_check=[HealthCheck.too_slow])
 @given(
-    st.sampled_from(sorted(LOCKS)), st.sampled_from(sorted(STRATEGIES)),
-    st.integers(0, 10**6), st.integers(0, 10**6),
-)  # fmt: skip
+    st.sampled_from(sorted(LOCKS)),
+    st.sampled_from(sorted(STRATEGIES)),
+    st.integers(0, 10**6),
+    st.integers(0, 10**6),
+)
 def test_replaying_a_record_gives_the_record(
     model: tuple[str, bool], name: str, outside: int, seed: int
 ) -> None:
@@ -100,8 +102,11 @@ def test_a_quiet_system_replays_to_its_end() -> None:
     items = program(Wait(), inject("a", "x"), Wait(), inject("a", "x"))
     trace = recorded(subject, "fifo", 0, items)
     assert [entry.id for entry in trace] == [
-        "ext:x(a)#1", "a>b:int#1", "ext:x(a)#2", "a>b:int#2",
-    ]  # fmt: skip
+        "ext:x(a)#1",
+        "a>b:int#1",
+        "ext:x(a)#2",
+        "a>b:int#2",
+    ]
     assert replay(subject, trace).divergence is None
 
 
@@ -199,9 +204,13 @@ def test_another_start_is_a_divergence_before_the_first_step() -> None:
 def violating() -> tuple[Subject, Trace]:
     subject = lock()
     items = program(
-        inject("c1", "ask"), Wait(steps=3), fault(Kind.CRASH, "server"), fault(Kind.RESTART, "server"),
-        Wait(steps=3), inject("c2", "ask"),
-    )  # fmt: skip
+        inject("c1", "ask"),
+        Wait(steps=3),
+        fault(Kind.CRASH, "server"),
+        fault(Kind.RESTART, "server"),
+        Wait(steps=3),
+        inject("c2", "ask"),
+    )
     for seed in range(50):
         trace = recorded(subject, "random", seed, items, 40)
         if trace.violation is not None:

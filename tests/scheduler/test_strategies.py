@@ -155,9 +155,12 @@ def test_fifo_is_arrival_order_also_for_what_the_outside_offers() -> None:
         item if isinstance(item, tuple) else item.id for item in taken(subject, "fifo", 0, items)
     ]
     assert got == [
-        pick(world, "b", "a"), pick(world, "a", "b"), pick(world, "b", "b"), "ext:in(a)#1",
+        pick(world, "b", "a"),
+        pick(world, "a", "b"),
+        pick(world, "b", "b"),
+        "ext:in(a)#1",
         pick(world, "a", "a"),
-    ]  # fmt: skip
+    ]
 
 
 class Ticker(Node):

@@ -142,9 +142,21 @@ def test_a_spawned_process_outlives_the_forks_that_do_its_tasks() -> None:
 
 COMMANDS = {
     "fuzz": ("fuzz", "raft", "--bug", "none", "-n", "200", "--steps", "100", "--seed", "1"),
-    "explore": ("explore", "raft", "--bug", "none", "--set", "nodes=3", "--bound", "steps=9",
-                "--bound", "timers=4", "--algorithm", "source"),
-}  # fmt: skip
+    "explore": (
+        "explore",
+        "raft",
+        "--bug",
+        "none",
+        "--set",
+        "nodes=3",
+        "--bound",
+        "steps=9",
+        "--bound",
+        "timers=4",
+        "--algorithm",
+        "source",
+    ),
+}
 
 
 def answer(words: list[str], moment: int) -> tuple[list[str], bool]:

@@ -106,10 +106,16 @@ def test_rows_come_back_with_their_numbers(kind: DatabaseKind) -> None:
 @pytest.mark.parametrize(
     ("text", "address"),
     [
-        ("postgresql+psycopg://ann:a%40b@db:5433/shop?ssl=off", ("postgres", "db", 5433, "ann", "shop")),
+        (
+            "postgresql+psycopg://ann:a%40b@db:5433/shop?ssl=off",
+            ("postgres", "db", 5433, "ann", "shop"),
+        ),
         ("postgres://localhost", ("postgres", "localhost", 0, "", "")),
         ("postgresql:///shop", ("postgres", "localhost", 0, "", "shop")),
-        ("host=/var/run/postgresql dbname='shop' user=ann", ("postgres", "localhost", 0, "ann", "shop")),
+        (
+            "host=/var/run/postgresql dbname='shop' user=ann",
+            ("postgres", "localhost", 0, "ann", "shop"),
+        ),
         ("jdbc:mysql://127.0.0.1:3306/shop", ("mariadb", "localhost", 3306, "", "shop")),
         ("mysql+pymysql://ann@my.host,other/shop", ("mariadb", "my.host", 0, "ann", "shop")),
         ("rediss://:secret@cache:6379/0", ("redis", "cache", 6379, "", "0")),
@@ -117,7 +123,7 @@ def test_rows_come_back_with_their_numbers(kind: DatabaseKind) -> None:
         ("sqlite:///shop.db", None),
         ("https://example.com", None),
     ],
-)  # fmt: skip
+)
 def test_addresses_as_applications_have_them(text: str, address: Any) -> None:
     found = DatabaseAddress.of(text)
     told = found and (found.kind, found.host, found.port, found.data.user, found.data.database)

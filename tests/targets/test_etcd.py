@@ -28,8 +28,9 @@ def stream(name: str, *pieces: bytes) -> list[tuple[str, Any]]:
 def test_messages_of_raft_are_named_by_their_type() -> None:
     vote, heartbeat = b"\x08\x05\x10\x02", b"\x08\x08\x10\x02"
     assert stream("message", number(4) + vote, number(4) + heartbeat) == [
-        ("vote", {"1": 5, "2": 2}), ("heartbeat", {"1": 8, "2": 2}),
-    ]  # fmt: skip
+        ("vote", {"1": 5, "2": 2}),
+        ("heartbeat", {"1": 8, "2": 2}),
+    ]
     entry = b"\x10\x07"
     assert stream(
         "msgapp",

@@ -292,11 +292,16 @@ def test_a_missing_library_is_named_with_the_command(monkeypatch: pytest.MonkeyP
 
 
 FORGOTTEN_VOTE: tuple[str | External, ...] = (
-    "n2!election", "n2>n3", "n3>n2",  # n3 votes for n2 in term 1; n2 leads
-    crash("n3"), restart("n3"), "n1>n3", "n3>n1",  # n3 is connected to n1 again
+    "n2!election",
+    "n2>n3",
+    "n3>n2",  # n3 votes for n2 in term 1; n2 leads
+    crash("n3"),
+    restart("n3"),
+    "n1>n3",
+    "n3>n1",  # n3 is connected to n1 again
     "n3>n1",
     "n3!election",
-)  # fmt: skip
+)
 
 
 def test_a_forgotten_vote_makes_two_leaders_of_one_term(drive: Driver) -> None:

@@ -68,9 +68,12 @@ def test_unmodified_nodes_elect_a_leader_and_commit(world: Any) -> None:
 
 def test_the_same_seed_gives_the_same_run_with_faults(world: Any) -> None:
     externals = (
-        External(Kind.CRASH, ("n2",)), External(Kind.RESTART, ("n2",)), External(Kind.CUT, ("n1", "n3")),
-        External(Kind.HEAL, ("n1", "n3")), External(Kind.CUT, ("n1", "n2"), one_way=True),
-    )  # fmt: skip
+        External(Kind.CRASH, ("n2",)),
+        External(Kind.RESTART, ("n2",)),
+        External(Kind.CUT, ("n1", "n3")),
+        External(Kind.HEAL, ("n1", "n3")),
+        External(Kind.CUT, ("n1", "n2"), one_way=True),
+    )
     assert walk(world, 5, 400, externals) == walk(world, 5, 400, externals)
     assert walk(world, 5, 100, externals) != walk(world, 6, 100, externals)
 

@@ -28,7 +28,7 @@ DOCTORS: dict[str, Any] = {
         ]
     },
     "never": "select 'nobody' where not exists (select from doctor where on_call)",
-}  # fmt: skip
+}
 
 
 def test_write_skew_is_found_where_the_level_allows_it() -> None:

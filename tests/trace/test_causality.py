@@ -74,9 +74,12 @@ def closure(edges: set[tuple[int, int]], count: int) -> set[tuple[int, int]]:
     reach = set(edges)
     for middle in range(count):
         reach |= {
-            (i, j) for i in range(middle) if (i, middle) in reach
-            for j in range(middle + 1, count) if (middle, j) in reach
-        }  # fmt: skip
+            (i, j)
+            for i in range(middle)
+            if (i, middle) in reach
+            for j in range(middle + 1, count)
+            if (middle, j) in reach
+        }
     return reach
 
 

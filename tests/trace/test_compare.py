@@ -35,18 +35,12 @@ def entry(**changes: Any) -> Entry:
 
 SAME = {
     "a key of a message": ({"msg": {"term": 1, "call": "c1"}}, ("messages have call",)),
-    "a key in a list in it": (
-        {"msg": {"term": [{"n": 1, "more": 2}]}}, ("messages have more",)
-    ),
+    "a key in a list in it": ({"msg": {"term": [{"n": 1, "more": 2}]}}, ("messages have more",)),
     "a field": ({"st": "bb", "delta": {"term": 1, "match": 3}}, ("n shows match",)),
-    "a field of another node": (
-        {"extra": {"also": {"m": {"match": 3}}}}, ("m shows match",)
-    ),
-    "a key in a field": (
-        {"st": "bb", "delta": {"term": 1, "log": {"a": 1}}}, ("n shows log",)
-    ),
+    "a field of another node": ({"extra": {"also": {"m": {"match": 3}}}}, ("m shows match",)),
+    "a key in a field": ({"st": "bb", "delta": {"term": 1, "log": {"a": 1}}}, ("n shows log",)),
     "the line of an exception": ({"fail": {"error": "E", "where": "f:9", "text": "x"}}, ()),
-}  # fmt: skip
+}
 OTHER = {
     "the content": ({"msg": {"term": 2}}, "msg"),
     "less content": ({"msg": {}}, "msg"),

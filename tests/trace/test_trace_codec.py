@@ -50,22 +50,45 @@ def entries(draw: st.DrawFn, nth: int) -> Entry:
         )
     )
     return Entry(
-        name, draw(texts), draw(jsons), draw(words), draw(words), draw(words),
-        draw(st.integers(0, 99)), draw(texts), draw(st.booleans()),
+        name,
+        draw(texts),
+        draw(jsons),
+        draw(words),
+        draw(words),
+        draw(words),
+        draw(st.integers(0, 99)),
+        draw(texts),
+        draw(st.booleans()),
         draw(st.none() | st.dictionaries(texts, texts, min_size=1, max_size=3)),
-        draw(objects), draw(words), draw(texts), draw(extras),
-    )  # fmt: skip
+        draw(objects),
+        draw(words),
+        draw(texts),
+        draw(extras),
+    )
 
 
 @st.composite
 def traces(draw: st.DrawFn) -> Trace:
     boot = {"out": draw(st.lists(texts, max_size=2)), "state": {"n1": draw(objects)}}
     header = RunHeader(
-        draw(texts), draw(objects), NODES, draw(texts), draw(st.booleans()), draw(texts),
-        draw(texts), draw(st.integers(0, 2**63)), draw(texts), draw(texts), draw(texts),
-        draw(texts), draw(texts), draw(st.dictionaries(texts, texts, max_size=2)),
-        draw(st.just({}) | st.just(boot)), draw(texts), draw(extras),
-    )  # fmt: skip
+        draw(texts),
+        draw(objects),
+        NODES,
+        draw(texts),
+        draw(st.booleans()),
+        draw(texts),
+        draw(texts),
+        draw(st.integers(0, 2**63)),
+        draw(texts),
+        draw(texts),
+        draw(texts),
+        draw(texts),
+        draw(texts),
+        draw(st.dictionaries(texts, texts, max_size=2)),
+        draw(st.just({}) | st.just(boot)),
+        draw(texts),
+        draw(extras),
+    )
     steps = draw(st.integers(0, 4))
     body = tuple([draw(entries(nth)) for nth in range(1, steps + 1)])
     if draw(st.booleans()):
@@ -73,9 +96,12 @@ def traces(draw: st.DrawFn) -> Trace:
     detail = Detail(draw(words), draw(texts), draw(texts))
     violation = Violation(draw(texts), detail, draw(st.integers(0, max(0, steps - 1))))
     footer = Footer(
-        draw(st.sampled_from(Verdict)), draw(texts), steps,
-        draw(st.none() | st.just(violation)), draw(extras),
-    )  # fmt: skip
+        draw(st.sampled_from(Verdict)),
+        draw(texts),
+        steps,
+        draw(st.none() | st.just(violation)),
+        draw(extras),
+    )
     return Trace(header, body, footer)
 
 

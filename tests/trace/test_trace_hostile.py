@@ -18,8 +18,12 @@ from demi.trace.model import NODES_MAX, VERSION
 from demi.trace.oversize import LINE_BYTES_MAX
 
 HEADER: dict[str, Any] = {
-    "demi": "trace", "version": VERSION, "target": "raft", "config": {}, "nodes": ["n1", "n2"],
-}  # fmt: skip
+    "demi": "trace",
+    "version": VERSION,
+    "target": "raft",
+    "config": {},
+    "nodes": ["n1", "n2"],
+}
 ENTRY = {"id": "n1>n2:Vote#1"}
 VIOLATION: dict[str, Any] = {"invariant": "X", "key": "", "step": 0, "nodes": ["n1"], "text": "t"}
 FOOTER = {"verdict": "violated", "reason": "", "steps": 1, "violation": VIOLATION}
@@ -83,12 +87,16 @@ def test_the_file_that_the_others_spoil_is_good() -> None:
         (lines(HEADER, ENTRY, FOOTER | {"verdict": "\x1b[1mfine"}), 3, "no such verdict"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": {}} | {"verdict": 1}), 3, "must be str"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": {"step": 0}}), 3, "a violation needs"),
-        (lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"step": 5}}), 3, "refers to step 5"),
+        (
+            lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"step": 5}}),
+            3,
+            "refers to step 5",
+        ),
         (lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"step": 1e300}}), 3, "needs"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": VIOLATION | {"nodes": [{}]}}), 3, "needs"),
         (lines(HEADER, ENTRY, FOOTER | {"violation": [1]}), 3, "'violation' must be"),
     ],
-)  # fmt: skip
+)
 def test_a_spoiled_file_is_refused_at_its_line(data: bytes, line: int, says: str) -> None:
     error = refused(data)
     assert says in error.what

@@ -36,12 +36,17 @@ class Terminal:
         said = [*map(str, words)]
         self._process = (
             subprocess.Popen(
-                [sys.executable, *program, *said], stdin=slave, stdout=slave, stderr=slave, cwd=ROOT,
-                start_new_session=True, env=environment,
+                [sys.executable, *program, *said],
+                stdin=slave,
+                stdout=slave,
+                stderr=slave,
+                cwd=ROOT,
+                start_new_session=True,
+                env=environment,
             )
             if program
             else OnTerminal(said, ROOT, environment, os.ttyname(slave))
-        )  # fmt: skip
+        )
         self._slave = slave
         self.said = b""
 

@@ -34,10 +34,15 @@ def history(count: int = 60, violations: tuple[str, ...] = ()) -> Curves:
         }
         told.take(
             ProgressStats(
-                float(second), counts, {"runs": 10_000}, ("states", "classes"), ("a note",),
-                violations, 120.0,
+                float(second),
+                counts,
+                {"runs": 10_000},
+                ("states", "classes"),
+                ("a note",),
+                violations,
+                120.0,
             )
-        )  # fmt: skip
+        )
     return told
 
 
@@ -176,8 +181,12 @@ def test_an_exploration_is_watched_and_interrupted(tmp_path: Path) -> None:
 def test_without_a_terminal_a_line_says_so(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "demi", "fuzz", TOY, "-n", "3", "--bug", "none", "--ui"],
-        cwd=tmp_path, capture_output=True, text=True, check=True, env={**os.environ, "PYTHONPATH": str(ROOT)},
-    )  # fmt: skip
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=True,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+    )
     assert "--ui needs a terminal" in done.stdout
     assert ENTERED.decode() not in done.stdout
 

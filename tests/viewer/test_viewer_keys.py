@@ -43,15 +43,26 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     "first": [((), "g", at(1)), ((), "home", at(1))],
     "last": [(("g",), "G", at(22)), (("g",), "end", at(22))],
     "next_on_node": [(("g",), "J", at(2)), (("g",), "right", at(2)), ((), "J", at(22, "no later"))],
-    "previous_on_node": [((), "K", at(21)), ((), "left", at(21)), (("g",), "K", at(1, "no earlier"))],
+    "previous_on_node": [
+        ((), "K", at(21)),
+        ((), "left", at(21)),
+        (("g",), "K", at(1, "no earlier")),
+    ],
     "cause": [((), "c", at(16)), (("g",), "c", at(1, "this is an input"))],
     "effect": [(("c",), "e", at(22)), ((), "e", at(22, "none of the messages"))],
     "sibling": [(("colon", "9", "enter"), "E", at(12)), (("g",), "E", at(1, "no other effect"))],
     "follow": [((), "m", at(16, "follows n3>n2:VoteCandidate#2")), (("m",), "m", at(22))],
-    "jump_back": [(("c", "c"), "b", at(16)), (("c",), "backspace", at(22)), ((), "b", at(22, "no jump"))],
+    "jump_back": [
+        (("c", "c"), "b", at(16)),
+        (("c",), "backspace", at(22)),
+        ((), "b", at(22, "no jump")),
+    ],
     "goto": [((), "colon", asks("goto"))],
     "search": [((), "slash", asks("search"))],
-    "next_match": [(("slash", *"n4", "enter"), "n", at(9)), ((), "n", at(22, "nothing was searched"))],
+    "next_match": [
+        (("slash", *"n4", "enter"), "n", at(9)),
+        ((), "n", at(22, "nothing was searched")),
+    ],
     "previous_match": [(("slash", *"n4", "enter"), "N", at(20))],
     "filter": [((), "f", asks("filter"))],
     "what_if": [((), "w", at(22, "the target was not asked"))],
@@ -66,12 +77,17 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     "fold": [((), "z", at(22, "press d to compare two"))],
     "calls": [((), "t", at(22, "no tree"))],
     "panels": [((), "v", lambda s: "both leader of term 2" not in s.text())],
-    "copy": [((), "y", lambda s: s.app.clipboard == f"demi replay {MCS}"),
-             (("k",), "y", lambda s: s.app.clipboard == f"demi replay {MCS} --until 21")],
-    "help": [((), "question_mark", shows("Select the next step.")), ((), "f1", shows("Select the next"))],
+    "copy": [
+        ((), "y", lambda s: s.app.clipboard == f"demi replay {MCS}"),
+        (("k",), "y", lambda s: s.app.clipboard == f"demi replay {MCS} --until 21"),
+    ],
+    "help": [
+        ((), "question_mark", shows("Select the next step.")),
+        ((), "f1", shows("Select the next")),
+    ],
     "command_palette": [((), "ctrl+p", shows("An action, or a part of its name"))],
     "leave": [((), "q", lambda s: s.app._exit), ((), "ctrl+c", lambda s: s.app._exit)],
-}  # fmt: skip
+}
 
 
 def test_the_table_is_whole() -> None:

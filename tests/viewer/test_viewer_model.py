@@ -31,8 +31,14 @@ def test_lines_and_rows_lead_to_each_other() -> None:
     lines = ShownLines(5, (1, 4))
     assert len(lines) == 7
     assert [lines.at(n) for n in range(7)] == [
-        (0, False), (1, False), (1, True), (2, False), (3, False), (4, False), (4, True),
-    ]  # fmt: skip
+        (0, False),
+        (1, False),
+        (1, True),
+        (2, False),
+        (3, False),
+        (4, False),
+        (4, True),
+    ]
     assert [lines.at(lines.line(row)) for row in range(5)] == [(row, False) for row in range(5)]
 
 

@@ -178,7 +178,10 @@ def test_traces_that_have_nothing_in_common_are_refused(tmp_path: Path) -> None:
 def test_two_traces_are_printed_where_there_is_no_terminal() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "demi", "view", ORIGINAL, MCS],
-        cwd=ROOT, capture_output=True, check=True, text=True,
-    )  # fmt: skip
+        cwd=ROOT,
+        capture_output=True,
+        check=True,
+        text=True,
+    )
     assert "steps only in the first" in done.stdout
     assert max(map(len, done.stdout.splitlines())) <= 80

@@ -102,10 +102,12 @@ def test_a_pipe_gets_rows() -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("nowhere.jsonl",), "cannot read"), ((ROOT / "README.md",), "not JSON"),
-        ((MCS, "--theme", "nordd"), "no theme 'nordd'"), ((MCS, "--filter", "kin:x"), "no filter"),
+        (("nowhere.jsonl",), "cannot read"),
+        ((ROOT / "README.md",), "not JSON"),
+        ((MCS, "--theme", "nordd"), "no theme 'nordd'"),
+        ((MCS, "--filter", "kin:x"), "no filter"),
     ],
-)  # fmt: skip
+)
 def test_what_cannot_be_shown_is_said_before_the_screen_changes(
     words: tuple[Path | str, ...], said: str
 ) -> None:

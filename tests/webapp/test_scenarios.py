@@ -132,8 +132,9 @@ def test_who_gets_something_from_a_user_is_another_one():
     login = {**LOGIN["paths"], "/send": {"post": {**body(to=TEXT), "security": [{"oauth": []}]}}}
     plan, *others = scenarios({**LOGIN, "paths": login}, "POST /send")
     assert [one["body"]["email"] for one in plan.first if one["path"] == "/users"] == [
-        "ann@example.com", "bob@example.com",
-    ]  # fmt: skip
+        "ann@example.com",
+        "bob@example.com",
+    ]
     assert {one.at_once[0]["body"]["to"] for one in (plan, *others)} == {"bob"}
 
 
@@ -153,9 +154,19 @@ def test_two_users_ask_for_the_same():
 
 
 def test_a_path_begins_with_that_of_the_server_and_a_file_is_sent_as_one():
-    body = {"content": {"multipart/form-data": {"schema": {"properties": {
-        "picture": {"type": "string", "format": "binary"}, "name": {"type": "string"}},
-        "required": ["picture", "name"]}}}}  # fmt: skip
+    body = {
+        "content": {
+            "multipart/form-data": {
+                "schema": {
+                    "properties": {
+                        "picture": {"type": "string", "format": "binary"},
+                        "name": {"type": "string"},
+                    },
+                    "required": ["picture", "name"],
+                }
+            }
+        }
+    }
     servers = [{"url": "{how}://x.org/{v}", "variables": {"v": {"default": "v2"}}}]
     document = {"servers": servers, "paths": {"/pictures": {"post": {"requestBody": body}}}}
     (request, _) = scenarios(document, "POST /v2/pictures")[0].at_once
@@ -206,24 +217,73 @@ def api(*operations):
     ("operations", "first", "at_once", "answer", "sent"),
     [
         (["POST /coupons"], ["/coupons"], "/redeem/{code}", {"code": "1"}, "/redeem/1"),
-        (["POST /orders", "POST /coupons"], ["/orders", "/coupons"], "/redeem/{code}",
-         {"coupon": {"code": "1"}}, "/redeem/1"),
-        (["POST /orders -> id", "POST /coupons -> code"], ["/coupons"], "/redeem/{code}",
-         {"code": "1"}, "/redeem/1"),
-        (["POST /loans member isbn", "POST /catalogue isbn title"], ["/catalogue"], "/lend/{isbn}",
-         True, "/lend/9780140449131"),
-        (["POST /join full_name username"], ["/join"], "/follow/{username}", {"ok": True}, "/follow/ann"),
-        (["POST /people/{name}"], ["/people/ann"], "/people/{name}/follow", None, "/people/ann/follow"),
-        (["POST /coupons"], ["/coupons"], "/coupons/redeem/{code}", {"code": "x"}, "/coupons/redeem/x"),
-        (["POST /users -> id", "POST /wallets/create -> id"], ["/wallets/create"], "/wallets/pay/{id}",
-         {"id": 3}, "/wallets/pay/3"),
-        (["POST /users -> id", "POST /gifts -> id"], ["/users", "/gifts"], "/open/{id}",
-         {"id": 3}, "/open/3"),
-        (["GET /items", "POST /orders item_id"], ["/items"], "/like/{item_id}", [{"id": 5}], "/like/5"),
+        (
+            ["POST /orders", "POST /coupons"],
+            ["/orders", "/coupons"],
+            "/redeem/{code}",
+            {"coupon": {"code": "1"}},
+            "/redeem/1",
+        ),
+        (
+            ["POST /orders -> id", "POST /coupons -> code"],
+            ["/coupons"],
+            "/redeem/{code}",
+            {"code": "1"},
+            "/redeem/1",
+        ),
+        (
+            ["POST /loans member isbn", "POST /catalogue isbn title"],
+            ["/catalogue"],
+            "/lend/{isbn}",
+            True,
+            "/lend/9780140449131",
+        ),
+        (
+            ["POST /join full_name username"],
+            ["/join"],
+            "/follow/{username}",
+            {"ok": True},
+            "/follow/ann",
+        ),
+        (
+            ["POST /people/{name}"],
+            ["/people/ann"],
+            "/people/{name}/follow",
+            None,
+            "/people/ann/follow",
+        ),
+        (
+            ["POST /coupons"],
+            ["/coupons"],
+            "/coupons/redeem/{code}",
+            {"code": "x"},
+            "/coupons/redeem/x",
+        ),
+        (
+            ["POST /users -> id", "POST /wallets/create -> id"],
+            ["/wallets/create"],
+            "/wallets/pay/{id}",
+            {"id": 3},
+            "/wallets/pay/3",
+        ),
+        (
+            ["POST /users -> id", "POST /gifts -> id"],
+            ["/users", "/gifts"],
+            "/open/{id}",
+            {"id": 3},
+            "/open/3",
+        ),
+        (
+            ["GET /items", "POST /orders item_id"],
+            ["/items"],
+            "/like/{item_id}",
+            [{"id": 5}],
+            "/like/5",
+        ),
         (["POST /reset"], [], "/vote/{option}", None, "/vote/ann"),
         (["POST /visits"], ["/visits"], "/vote/{option}", {"id": 4}, "/vote/ann"),
     ],
-)  # fmt: skip
+)
 def test_a_path_names_what_an_earlier_request_made(operations, first, at_once, answer, sent):
     plans = scenarios(
         api(*operations, f"POST {at_once}"), f"POST {at_once}", variants=range(0, 40, 2)
@@ -258,9 +318,11 @@ def test_headers_that_a_request_needs_are_sent():
     talk = HttpSession()
     talk.heard({"method": "POST", "path": "/users"}, 201, {}, b'{"id": 7}', 0)
     assert talk.ask(twice[0])[2] == {
-        "accept": "application/json", "x-user-id": "7", "idempotency-key": keys[0],
+        "accept": "application/json",
+        "x-user-id": "7",
+        "idempotency-key": keys[0],
         "content-type": "application/json",
-    }  # fmt: skip
+    }
 
 
 def test_a_code_in_a_body_is_that_of_the_thing_which_has_one():

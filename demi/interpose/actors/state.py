@@ -85,9 +85,25 @@ class ActorState:
     """
 
     __slots__ = (  # the fields of the hot path: attribute access slows down beyond 30 dict entries
-        "__dict__", "_canon", "_clocks", "_contexts", "_free", "_late", "_marks", "_nodes", "_outside",
-        "_saved", "_shown", "_take", "_view", "current", "delivered", "events", "network", "push",
-    )  # fmt: skip
+        "__dict__",
+        "_canon",
+        "_clocks",
+        "_contexts",
+        "_free",
+        "_late",
+        "_marks",
+        "_nodes",
+        "_outside",
+        "_saved",
+        "_shown",
+        "_take",
+        "_view",
+        "current",
+        "delivered",
+        "events",
+        "network",
+        "push",
+    )
     names: Sequence[str]
     capabilities: Capabilities
     seed: int
@@ -377,8 +393,19 @@ class ActorState:
     def restore(self, saved: Any) -> None:
         """Return the world to a checkpoint, reloading only the nodes that differ."""
         (
-            seed, nodes, enabled, network, armed, armings, clocks, cut, promised, late, outside, seen
-        ) = saved  # fmt: skip
+            seed,
+            nodes,
+            enabled,
+            network,
+            armed,
+            armings,
+            clocks,
+            cut,
+            promised,
+            late,
+            outside,
+            seen,
+        ) = saved
         current_states, view, immutable = self._saved, self._view, self.freezer.immutable
         if seed != self.seed:
             self.seed = seed

@@ -141,10 +141,28 @@ _REAL_KILL, _REAL_RUN = os.kill, asyncio.run
 _running_host: Any = HOST.get  # these functions are called only while a host runs
 _CLOCKS = time_functions(lambda: _running_host().wall(), lambda: _running_host().monotonic(), int)
 _RANDOM_FUNCTIONS = (
-    "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",
-    "normalvariate", "lognormvariate", "expovariate", "vonmisesvariate", "gammavariate", "gauss",
-    "betavariate", "paretovariate", "weibullvariate", "getrandbits", "randbytes", "seed",
-)  # fmt: skip
+    "random",
+    "uniform",
+    "triangular",
+    "randint",
+    "choice",
+    "randrange",
+    "sample",
+    "shuffle",
+    "choices",
+    "normalvariate",
+    "lognormvariate",
+    "expovariate",
+    "vonmisesvariate",
+    "gammavariate",
+    "gauss",
+    "betavariate",
+    "paretovariate",
+    "weibullvariate",
+    "getrandbits",
+    "randbytes",
+    "seed",
+)
 
 
 def _without_host(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -33,10 +33,21 @@ from demi.interpose.framing.base import (
 DEPTH_MAX = 32  # of nested values
 _LINES, _TEXTS, _LISTS, _PAIRS = b"+-:_,#(", b"$!=", b"*~>", b"%|"
 _LABELS = {
-    ord("-"): "error", ord("!"): "error", ord(":"): "integer", ord("$"): "bulk", ord("="): "bulk",
-    ord("_"): "nil", ord(","): "double", ord("#"): "boolean", ord("("): "integer", ord("*"): "array",
-    ord("~"): "set", ord("%"): "map", ord("|"): "attribute", ord(">"): "push",
-}  # fmt: skip
+    ord("-"): "error",
+    ord("!"): "error",
+    ord(":"): "integer",
+    ord("$"): "bulk",
+    ord("="): "bulk",
+    ord("_"): "nil",
+    ord(","): "double",
+    ord("#"): "boolean",
+    ord("("): "integer",
+    ord("*"): "array",
+    ord("~"): "set",
+    ord("%"): "map",
+    ord("|"): "attribute",
+    ord(">"): "push",
+}
 _PUSHED = frozenset(
     {
         "message",

@@ -39,10 +39,25 @@ _QUERY, _FIELDS, _STATISTICS, _USER, _PREPARE, _EXECUTE, _FETCH = 3, 4, 9, 17, 2
 _SILENT = frozenset((1, 24, 25))  # nobody answers these
 _ENDLESS = frozenset((18, 30))  # a replica asks for the log, and each packet is a message
 _COMMANDS = {
-    1: "quit", 2: "use", 4: "columns", 9: "statistics", 12: "kill", 13: "debug", 14: "ping", 17: "login",
-    18: "binlog", 21: "register", 23: "execute", 24: "data", 25: "close", 26: "reset", 27: "option",
-    28: "fetch", 30: "binlog", 31: "reset",
-}  # fmt: skip
+    1: "quit",
+    2: "use",
+    4: "columns",
+    9: "statistics",
+    12: "kill",
+    13: "debug",
+    14: "ping",
+    17: "login",
+    18: "binlog",
+    21: "register",
+    23: "execute",
+    24: "data",
+    25: "close",
+    26: "reset",
+    27: "option",
+    28: "fetch",
+    30: "binlog",
+    31: "reset",
+}
 
 
 class MySql(WireProtocol):

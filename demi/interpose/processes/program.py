@@ -50,8 +50,14 @@ else:
 _NONE: Mapping[str, str] = MappingProxyType({})
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _PATH_LENGTH = 2048
-_ENVIRONMENT = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": ".", "TZ": "UTC", "PYTHONDONTWRITEBYTECODE": "1",
-                "GOMAXPROCS": "1"}  # fmt: skip
+_ENVIRONMENT = {
+    "PATH": _PATH,
+    "LANG": "C.UTF-8",
+    "HOME": ".",
+    "TZ": "UTC",
+    "PYTHONDONTWRITEBYTECODE": "1",
+    "GOMAXPROCS": "1",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,17 +126,33 @@ class Server:
 
 
 _DEBIAN = {
-    "curl": "curl", "etcd": "etcd-server", "etcdctl": "etcd-client", "java": "default-jre",
-    "haproxy": "haproxy", "mariadb": "mariadb-client", "mariadbd": "mariadb-server",
-    "memcached": "memcached", "mosquitto": "mosquitto", "mosquitto_pub": "mosquitto-clients",
-    "nats-server": "nats-server", "nginx": "nginx", "patroni": "patroni", "node": "nodejs",
-    "postgres": "postgresql", "psql": "postgresql-client", "rabbitmq-server": "rabbitmq-server",
-    "redis-cli": "redis-tools", "redis-server": "redis-server",
-}  # fmt: skip
+    "curl": "curl",
+    "etcd": "etcd-server",
+    "etcdctl": "etcd-client",
+    "java": "default-jre",
+    "haproxy": "haproxy",
+    "mariadb": "mariadb-client",
+    "mariadbd": "mariadb-server",
+    "memcached": "memcached",
+    "mosquitto": "mosquitto",
+    "mosquitto_pub": "mosquitto-clients",
+    "nats-server": "nats-server",
+    "nginx": "nginx",
+    "patroni": "patroni",
+    "node": "nodejs",
+    "postgres": "postgresql",
+    "psql": "postgresql-client",
+    "rabbitmq-server": "rabbitmq-server",
+    "redis-cli": "redis-tools",
+    "redis-server": "redis-server",
+}
 _CONDA = {
-    "consul": "consul", "mongod": "mongodb", "mysqld": "mysql-server", "valkey-server": "valkey-server",
+    "consul": "consul",
+    "mongod": "mongodb",
+    "mysqld": "mysql-server",
+    "valkey-server": "valkey-server",
     "weed": "seaweedfs",
-}  # fmt: skip
+}
 INSTALLS = {
     **{program: f"apt-get install {package}" for program, package in _DEBIAN.items()},
     **{program: f"conda install -c conda-forge {package}" for program, package in _CONDA.items()},
@@ -388,8 +410,16 @@ class NodeOutput:
     """
 
     __slots__ = (
-        "_commands", "_fatal", "_open", "_patterns", "fatal", "fields", "journal", "lines", "replies",
-    )  # fmt: skip
+        "_commands",
+        "_fatal",
+        "_open",
+        "_patterns",
+        "fatal",
+        "fields",
+        "journal",
+        "lines",
+        "replies",
+    )
 
     def __init__(self, server: Server) -> None:
         self.lines: list[str] = []

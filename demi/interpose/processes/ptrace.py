@@ -113,27 +113,43 @@ def _step(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
 def filter_program() -> bytes:
     """Return the seccomp BPF program that traps every system call not left to the kernel."""
     made = [
-        _step(_LOAD, 4), _step(_EQUAL, _X86_64, 1, 0), _step(_RETURN, _REFUSE | ENOSYS),
+        _step(_LOAD, 4),
+        _step(_EQUAL, _X86_64, 1, 0),
+        _step(_RETURN, _REFUSE | ENOSYS),
         _step(_LOAD, 0),
-        _step(_EQUAL, NUMBERS["mmap"], 0, 4), _step(_LOAD, 32),  # of code: see `rdrand.py`
-        _step(_ANY_OF, _EXECUTE, 0, 1), _step(_RETURN, _TRACE), _step(_RETURN, _ALLOW),
-    ]  # fmt: skip
+        _step(_EQUAL, NUMBERS["mmap"], 0, 4),
+        _step(_LOAD, 32),  # of code: see `rdrand.py`
+        _step(_ANY_OF, _EXECUTE, 0, 1),
+        _step(_RETURN, _TRACE),
+        _step(_RETURN, _ALLOW),
+    ]
     made += [  # locks that a call waits for, and the question who has one
-        _step(_EQUAL, NUMBERS["flock"], 0, 4), _step(_LOAD, 24),
-        _step(_ANY_OF, _NO_WAIT | _UNLOCK, 0, 1), _step(_RETURN, _ALLOW), _step(_RETURN, _TRACE),
-        _step(_EQUAL, NUMBERS["fcntl"], 0, 7), _step(_LOAD, 24),
-        _step(_EQUAL, _WHO_HAS_PART, 3, 0), _step(_EQUAL, _WHO_HAS_OPEN, 2, 0),
-        _step(_EQUAL, _WAIT_FOR_PART, 1, 0), _step(_EQUAL, _WAIT_FOR_OPEN, 0, 1), _step(_RETURN, _TRACE),
+        _step(_EQUAL, NUMBERS["flock"], 0, 4),
+        _step(_LOAD, 24),
+        _step(_ANY_OF, _NO_WAIT | _UNLOCK, 0, 1),
+        _step(_RETURN, _ALLOW),
+        _step(_RETURN, _TRACE),
+        _step(_EQUAL, NUMBERS["fcntl"], 0, 7),
+        _step(_LOAD, 24),
+        _step(_EQUAL, _WHO_HAS_PART, 3, 0),
+        _step(_EQUAL, _WHO_HAS_OPEN, 2, 0),
+        _step(_EQUAL, _WAIT_FOR_PART, 1, 0),
+        _step(_EQUAL, _WAIT_FOR_OPEN, 0, 1),
+        _step(_RETURN, _TRACE),
         _step(_LOAD, 0),
-    ]  # fmt: skip
+    ]
     for name in KERNEL:
         made += [_step(_EQUAL, NUMBERS[name], 0, 1), _step(_RETURN, _ALLOW)]
     for name in BY_DESCRIPTOR:
         made += [
-            _step(_EQUAL, NUMBERS[name], 0, 6), _step(_LOAD, 16), _step(_AT_LEAST, 1 << 31, 3, 0),
-            _step(_AT_LEAST, FIRST_FD, 1, 0), _step(_ABOVE, 2, 1, 0), _step(_RETURN, _TRACE),
+            _step(_EQUAL, NUMBERS[name], 0, 6),
+            _step(_LOAD, 16),
+            _step(_AT_LEAST, 1 << 31, 3, 0),
+            _step(_AT_LEAST, FIRST_FD, 1, 0),
+            _step(_ABOVE, 2, 1, 0),
+            _step(_RETURN, _TRACE),
             _step(_RETURN, _ALLOW),
-        ]  # fmt: skip
+        ]
     return b"".join([*made, _step(_RETURN, _TRACE)])
 
 
@@ -143,11 +159,16 @@ def filter_of(first: int, last: int) -> bytes:
     made = [_step(_LOAD, 0)]
     made += [_step(_EQUAL, NUMBERS[name], len(traced) - i) for i, name in enumerate(traced)]
     made += [  # the call is asked for first: then the kernel knows of all others that they go through
-        _step(_RETURN, _ALLOW), _step(_LOAD, 16), _step(_AT_LEAST, first, 0, 7), _step(_ABOVE, last, 6, 0),
-        _step(_LOAD, 12), _step(_EQUAL, 0, 0, 3),  # but not from the first instruction of a copy of our code
-        _step(_LOAD, 8), _step(_AND, ~(OWN_CODE_SIZE - OWN_ROOM) & 0xFFFFFFFF),
+        _step(_RETURN, _ALLOW),
+        _step(_LOAD, 16),
+        _step(_AT_LEAST, first, 0, 7),
+        _step(_ABOVE, last, 6, 0),
+        _step(_LOAD, 12),
+        _step(_EQUAL, 0, 0, 3),  # but not from the first instruction of a copy of our code
+        _step(_LOAD, 8),
+        _step(_AND, ~(OWN_CODE_SIZE - OWN_ROOM) & 0xFFFFFFFF),
         _step(_EQUAL, OWN_CODE + SYSCALL_SIZE, 1, 0),
-    ]  # fmt: skip
+    ]
     return b"".join([*made, _step(_RETURN, _TRACE), _step(_RETURN, _ALLOW)])
 
 
@@ -313,11 +334,39 @@ class Registers:
         self._status = ctypes.c_uint()
         at, status = ctypes.addressof(self.regs), ctypes.addressof(self._status)
         self._calls = (ctypes.c_longlong * 32)(
-            SYS_PTRACE, SETREGS, tid, 0, at, 0, 0, 0,
-            SYS_PTRACE, CONT, tid, 0, 0, 0, 0, 0,
-            SYS_WAIT4, tid, status, WALL, 0, 0, 0, 0,
-            SYS_PTRACE, GETREGS, tid, 0, at, 0, 0, 0,
-        )  # fmt: skip
+            SYS_PTRACE,
+            SETREGS,
+            tid,
+            0,
+            at,
+            0,
+            0,
+            0,
+            SYS_PTRACE,
+            CONT,
+            tid,
+            0,
+            0,
+            0,
+            0,
+            0,
+            SYS_WAIT4,
+            tid,
+            status,
+            WALL,
+            0,
+            0,
+            0,
+            0,
+            SYS_PTRACE,
+            GETREGS,
+            tid,
+            0,
+            at,
+            0,
+            0,
+            0,
+        )
         self.base = ctypes.addressof(self._calls)
         self._from = [ctypes.byref(self._calls, 64 * call) for call in range(4)]
         self._run = _machine()[1]

@@ -411,12 +411,32 @@ def link(host: FileHost, src: Any, dst: Any, **options: Any) -> None:
 
 
 HELD = {
-    "access": access, "lseek": seek, "chmod": change, "utime": change, "link": link, "fstat": stat,
-    "stat": stat, "lstat": stat, "remove": remove, "unlink": remove, "rename": rename, "replace": rename,
-    "fsync": fsync, "fdatasync": fsync, "open": low_open, "close": close, "write": write, "read": read,
-    "truncate": truncate, "ftruncate": truncate, "writev": write_many, "pread": read_at, "pwrite": write_at,
-    "dup": duplicate, "listxattr": list_attributes,
-}  # fmt: skip
+    "access": access,
+    "lseek": seek,
+    "chmod": change,
+    "utime": change,
+    "link": link,
+    "fstat": stat,
+    "stat": stat,
+    "lstat": stat,
+    "remove": remove,
+    "unlink": remove,
+    "rename": rename,
+    "replace": rename,
+    "fsync": fsync,
+    "fdatasync": fsync,
+    "open": low_open,
+    "close": close,
+    "write": write,
+    "read": read,
+    "truncate": truncate,
+    "ftruncate": truncate,
+    "writev": write_many,
+    "pread": read_at,
+    "pwrite": write_at,
+    "dup": duplicate,
+    "listxattr": list_attributes,
+}
 HELD = {
     name: simulated for name, simulated in HELD.items() if hasattr(os, name)
 }  # macOS lacks some

@@ -36,9 +36,28 @@ class Task:
         between: Functions to call in this thread that interrupt its wait.
     """
 
-    __slots__ = ("args", "between", "deadline", "done", "func", "green", "host", "ident", "key",
-                 "killed", "kwargs", "lock", "name", "nth", "ready", "sentinel", "serving", "slot",
-                 "waits", "woken")  # fmt: skip
+    __slots__ = (
+        "args",
+        "between",
+        "deadline",
+        "done",
+        "func",
+        "green",
+        "host",
+        "ident",
+        "key",
+        "killed",
+        "kwargs",
+        "lock",
+        "name",
+        "nth",
+        "ready",
+        "sentinel",
+        "serving",
+        "slot",
+        "waits",
+        "woken",
+    )
 
     def __init__(
         self, host: ThreadHost, ident: int, name: str, func: Any, args: Any, kwargs: Any

@@ -49,9 +49,28 @@ from demi.interpose.threads.stdlib.socket import socket_module
 from demi.interpose.threads.stdlib.threading import hold_futures, hold_threading, thread_module
 from demi.interpose.threads.stdlib.time import time_module
 
-AGAIN = ("threading", "_threading_local", "queue", "socket", "selectors", "logging", "socketserver",
-         "http", "concurrent", "urllib", "xmlrpc", "wsgiref", "sched", "uuid", "secrets", "tempfile",
-         "random", "asyncio", "subprocess", "multiprocessing")  # fmt: skip
+AGAIN = (
+    "threading",
+    "_threading_local",
+    "queue",
+    "socket",
+    "selectors",
+    "logging",
+    "socketserver",
+    "http",
+    "concurrent",
+    "urllib",
+    "xmlrpc",
+    "wsgiref",
+    "sched",
+    "uuid",
+    "secrets",
+    "tempfile",
+    "random",
+    "asyncio",
+    "subprocess",
+    "multiprocessing",
+)
 
 HARDWARE = 0x02_00_00_00_00_00  # the address of the first node's network card, for `uuid.uuid1`
 

@@ -67,10 +67,28 @@ _PLACE = re.compile(
     r"(?:(POSTGRES|POSTGRESQL|PG|MYSQL|MARIADB|REDIS|VALKEY|DB|DATABASE)_?)(?:HOST(?:NAME)?|SERVER)$"
 )
 _KINDS = {"POSTGRESQL": "postgres", "PG": "postgres", "DB": "", "DATABASE": ""}
-_OF_SHELLS = frozenset((
-    "PATH", "HOME", "USER", "SHELL", "PWD", "OLDPWD", "LANG", "TERM", "LOGNAME", "SHLVL", "TMPDIR", "TZ", "_",
-    "PYTHONPATH", "VIRTUAL_ENV", "HOSTNAME", "EDITOR", "PAGER",
-))  # fmt: skip
+_OF_SHELLS = frozenset(
+    (
+        "PATH",
+        "HOME",
+        "USER",
+        "SHELL",
+        "PWD",
+        "OLDPWD",
+        "LANG",
+        "TERM",
+        "LOGNAME",
+        "SHLVL",
+        "TMPDIR",
+        "TZ",
+        "_",
+        "PYTHONPATH",
+        "VIRTUAL_ENV",
+        "HOSTNAME",
+        "EDITOR",
+        "PAGER",
+    )
+)
 
 
 @dataclass(frozen=True, slots=True)

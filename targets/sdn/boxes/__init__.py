@@ -33,9 +33,15 @@ _KEPT = (
 )
 DEFAULTS: dict[str, Any] = {
     **{name: NETWORK[name] for name in _KEPT},
-    "topology": "office:8", "defect": "", "without": "", "app": ROUTES, "inputs": "send:6 cut:1", "count": 10,
-    "spacing": 20, "failures": 0,
-}  # fmt: skip
+    "topology": "office:8",
+    "defect": "",
+    "without": "",
+    "app": ROUTES,
+    "inputs": "send:6 cut:1",
+    "count": 10,
+    "spacing": 20,
+    "failures": 0,
+}
 _WHAT = ("topology", "defect", "without")
 INPUTS = ("send", "cut", "sever", "wait", "drop")
 

@@ -57,10 +57,34 @@ FIELDS = (
 INDEX = {field.name: i for i, field in enumerate(FIELDS)}
 _BY_NUMBER = {field.number: i for i, field in enumerate(FIELDS)}
 (
-    IN_PORT, METADATA, ETH_DST, ETH_SRC, ETH_TYPE, VLAN_VID, VLAN_PCP, IP_DSCP, IP_PROTO, IPV4_SRC,
-    IPV4_DST, TCP_SRC, TCP_DST, UDP_SRC, UDP_DST, ICMPV4_TYPE, ICMPV4_CODE, ARP_OP, ARP_SPA, ARP_TPA,
-    ARP_SHA, ARP_THA, IPV6_SRC, IPV6_DST, ICMPV6_TYPE, ICMPV6_CODE, ND_TARGET,
-) = range(len(FIELDS))  # fmt: skip
+    IN_PORT,
+    METADATA,
+    ETH_DST,
+    ETH_SRC,
+    ETH_TYPE,
+    VLAN_VID,
+    VLAN_PCP,
+    IP_DSCP,
+    IP_PROTO,
+    IPV4_SRC,
+    IPV4_DST,
+    TCP_SRC,
+    TCP_DST,
+    UDP_SRC,
+    UDP_DST,
+    ICMPV4_TYPE,
+    ICMPV4_CODE,
+    ARP_OP,
+    ARP_SPA,
+    ARP_TPA,
+    ARP_SHA,
+    ARP_THA,
+    IPV6_SRC,
+    IPV6_DST,
+    ICMPV6_TYPE,
+    ICMPV6_CODE,
+    ND_TARGET,
+) = range(len(FIELDS))
 
 INNER = len(FIELDS)
 """The index at which headers store the inner VLAN tags, which matches cannot see.

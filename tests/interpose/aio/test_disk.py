@@ -157,12 +157,16 @@ def reading() -> Iterator[AsyncioWorld]:
 
 CALLS = st.lists(
     st.tuples(
-        st.sampled_from(["append", "append", "write", "cut", "sync", "sync directory", "rename", "remove"]),
-        st.sampled_from("ab"), st.sampled_from("ab"), st.integers(0, 5),
+        st.sampled_from(
+            ["append", "append", "write", "cut", "sync", "sync directory", "rename", "remove"]
+        ),
+        st.sampled_from("ab"),
+        st.sampled_from("ab"),
+        st.integers(0, 5),
         st.text("xyz", min_size=1, max_size=3),
     ),
     max_size=10,
-)  # fmt: skip
+)
 
 
 @settings(deadline=None, derandomize=True, database=None, max_examples=150)

@@ -24,10 +24,20 @@ REAL = (time.time, random.random, os.urandom, datetime.datetime, random.Random, 
 async def drawer(host: Host) -> None:
     generator = random.Random()
     host.state = (
-        random.random(), random.randint(0, 99), os.urandom(4), uuid.uuid4().hex, uuid.uuid1().hex,
-        secrets.token_hex(4), generator.random(), time.time(), time.monotonic(), time.time_ns(),
-        datetime.datetime.now().isoformat(), datetime.datetime.now(datetime.UTC).isoformat(), os.getpid(),
-    )  # fmt: skip
+        random.random(),
+        random.randint(0, 99),
+        os.urandom(4),
+        uuid.uuid4().hex,
+        uuid.uuid1().hex,
+        secrets.token_hex(4),
+        generator.random(),
+        time.time(),
+        time.monotonic(),
+        time.time_ns(),
+        datetime.datetime.now().isoformat(),
+        datetime.datetime.now(datetime.UTC).isoformat(),
+        os.getpid(),
+    )
 
 
 def states(world: AsyncioWorld, seed: int) -> list[Any]:
@@ -44,9 +54,17 @@ def test_a_seed_decides_everything_that_a_host_draws() -> None:
 
         assert first[0][:7] != first[1][:7]
         assert first[0][:7] != other[0][:7]
-        assert first[0][7:12] == other[1][7:12] == (
-            1.7e9, 0.0, 1_700_000_000 * 10**9, "2023-11-14T22:13:20", "2023-11-14T22:13:20+00:00"
-        )  # fmt: skip
+        assert (
+            first[0][7:12]
+            == other[1][7:12]
+            == (
+                1.7e9,
+                0.0,
+                1_700_000_000 * 10**9,
+                "2023-11-14T22:13:20",
+                "2023-11-14T22:13:20+00:00",
+            )
+        )
         assert states(alone, 1)[0][:7] == first[1][:7]
     finally:
         world.close()

@@ -150,7 +150,7 @@ CASES: dict[str, tuple[Sequence[Main], Sequence[External]]] = {
     "cut": ([hears, hears], [told("n1", "n2", "a"), ext(Kind.CUT, "n1", "n2")]),
     "crash": ([hears, hears], [told("n1", "n2", "a"), ext(Kind.CRASH, "n2")]),
     "power": ([hears, hears], [told("n1", "n2", "a"), ext(Kind.INJECT, "n2", label="power_loss")]),
-}  # fmt: skip
+}
 
 
 ASK = ext(Kind.INJECT, "n1", label="ask")
@@ -182,12 +182,18 @@ def random_case(seed: int) -> tuple[list[Main], list[External]]:
         a, b = draw.sample(names, 2)
         lines = [draw.choice("xyz") for _ in range(draw.choice([1, 1, 2]))]
         externals.append(
-            draw.choice([
-                told(a, b, *lines), told(a, b, *lines), told(a, b, *lines, rests=draw.choice([0, 1])),
-                ext(Kind.CRASH, a), ext(Kind.CUT, a, b), ext(Kind.CUT, a, b, one_way=True),
-                ext(Kind.INJECT, a, label="torn_write"),
-            ])
-        )  # fmt: skip
+            draw.choice(
+                [
+                    told(a, b, *lines),
+                    told(a, b, *lines),
+                    told(a, b, *lines, rests=draw.choice([0, 1])),
+                    ext(Kind.CRASH, a),
+                    ext(Kind.CUT, a, b),
+                    ext(Kind.CUT, a, b, one_way=True),
+                    ext(Kind.INJECT, a, label="torn_write"),
+                ]
+            )
+        )
     return mains, externals
 
 

@@ -84,8 +84,9 @@ def run(fault: External | None) -> tuple[Any, int, list[Any]]:
     """What the client saw, how often the server was paid, and the calls."""
     world = AsyncioWorld(
         {"client": Service(client, tuple), "server": Service(server, int)},
-        inputs={"pay": pay}, timers="ordered",
-    )  # fmt: skip
+        inputs={"pay": pay},
+        timers="ordered",
+    )
     try:
         world.reset(1)
         play(world, [demi.input("client", "pay"), *([fault] if fault else [])], 60)
@@ -135,9 +136,12 @@ def test_what_http2_cannot_do_is_refused_by_name(fault: External) -> None:
 
 def test_a_hunt_leaves_out_what_http2_cannot_do_and_says_so() -> None:
     target = demi.services(
-        "bank", {"client": client, "server": server}, steps=60, items=(4, 4),
+        "bank",
+        {"client": client, "server": server},
+        steps=60,
+        items=(4, 4),
         faults=("wrong_status", "duplicate", "fail_after"),
-    )  # fmt: skip
+    )
 
     @target.input("client")
     async def order(host: Any) -> None:
@@ -198,8 +202,9 @@ async def pay_both(host: Any, args: Any) -> None:
 def test_calls_that_share_a_connection_have_their_own_calls_below_them() -> None:
     world = AsyncioWorld(
         {"client": Service(client), "shop": Service(shop), "server": Service(server)},
-        inputs={"both": pay_both}, timers="ordered",
-    )  # fmt: skip
+        inputs={"both": pay_both},
+        timers="ordered",
+    )
     try:
         world.reset(1)
         world.take(world.offer([demi.input("client", "both")])[0])

@@ -54,9 +54,12 @@ async def keeper(host: Host) -> None:
     attic = cellar.late()
     attic.KEPT.append(host.name)
     host.state = (
-        tuple(cellar.Box.names), tuple(attic.KEPT), cellar.late() is attic,
-        Path(cellar.__file__).name, cellar.Box.__module__,
-    )  # fmt: skip
+        tuple(cellar.Box.names),
+        tuple(attic.KEPT),
+        cellar.late() is attic,
+        Path(cellar.__file__).name,
+        cellar.Box.__module__,
+    )
 
 
 def test_state_in_classes_and_modules_is_per_host_and_per_start(package: Path) -> None:

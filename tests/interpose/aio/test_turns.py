@@ -151,9 +151,16 @@ def explored(
     externals = number([ext(Kind.INJECT, "n", label="do", args={"nth": i}) for i in range(count)])
     try:
         result = explore(
-            subject, Inputs(externals), algorithm="source", keep=0, on_leaf=leaf, seed=seed,
-            bounds=Bounds(interruptions=interruptions), verify=False, **options,
-        )  # fmt: skip
+            subject,
+            Inputs(externals),
+            algorithm="source",
+            keep=0,
+            on_leaf=leaf,
+            seed=seed,
+            bounds=Bounds(interruptions=interruptions),
+            verify=False,
+            **options,
+        )
     finally:
         subject.world.close()
     return seen, result
@@ -181,8 +188,12 @@ def test_an_exploration_by_turns_goes_on_where_it_stopped() -> None:
     assert pieces > 2
     assert seen == expected
     assert (result.executions, result.complete, result.limit, result.notes, result.seeds) == (
-        whole.executions, whole.complete, whole.limit, whole.notes, whole.seeds
-    )  # fmt: skip
+        whole.executions,
+        whole.complete,
+        whole.limit,
+        whole.notes,
+        whole.seeds,
+    )
 
 
 def test_without_a_bound_one_event_runs_a_node_to_rest() -> None:
@@ -263,8 +274,10 @@ def test_a_hunt_draws_interruptions_and_they_replay() -> None:
         trace = record_run(subject, plan, found[0])  # also replays it
         small = minimize(subject, trace).trace
         assert [entry.id.split("#")[0] for entry in small] == [
-            "ext:interrupt(n)", "ext:do(n)", "ext:do(n)"
-        ]  # fmt: skip
+            "ext:interrupt(n)",
+            "ext:do(n)",
+            "ext:do(n)",
+        ]
         calm = replace(plan, profile=replace(plan.profile, interruptions=0))
         assert not any(one_run(subject, calm, n).violation for n in range(20))
     finally:
@@ -279,9 +292,7 @@ def test_an_exploration_by_turns_gives_a_schedule_of_whole_events() -> None:
         result = explore(subject, Inputs(number(inputs)), bounds=Bounds(interruptions=2))
         trace = record(subject, result.violations[0][1], 0, strategy="explore")
         assert trace.violation is not None
-        assert [entry.id for entry in trace] == [
-            "ext:interrupt(n)#1", "ext:do(n)#1", "ext:do(n)#2"
-        ]  # fmt: skip
+        assert [entry.id for entry in trace] == ["ext:interrupt(n)#1", "ext:do(n)#1", "ext:do(n)#2"]
     finally:
         subject.world.close()
 

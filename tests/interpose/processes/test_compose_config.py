@@ -34,10 +34,24 @@ Q=a$$b
 
 def test_a_file_of_variables_is_read_as_compose_reads_it() -> None:
     assert read_variables(ENV, ".env", demi.TargetError, {}) == {
-        "A": "shop", "B": "shop/path", "C": 'a shop \n "q" $A', "D": r"a $A \n", "E": "4", "F": "yaml",
-        "G": "spaced", "H": "a#b", "I": "", "J": "dd", "K": "two\nlines", "L": r"c:\temp\shop", "M": "",
-        "N": 'x=y "z"', "O": "m", "P": "#x", "Q": "a$b",
-    }  # fmt: skip
+        "A": "shop",
+        "B": "shop/path",
+        "C": 'a shop \n "q" $A',
+        "D": r"a $A \n",
+        "E": "4",
+        "F": "yaml",
+        "G": "spaced",
+        "H": "a#b",
+        "I": "",
+        "J": "dd",
+        "K": "two\nlines",
+        "L": r"c:\temp\shop",
+        "M": "",
+        "N": 'x=y "z"',
+        "O": "m",
+        "P": "#x",
+        "Q": "a$b",
+    }
 
 
 @pytest.mark.parametrize(
@@ -147,11 +161,20 @@ def test_services_are_those_of_compose(project: Path) -> None:
         "words": (
             [],
             {
-                "A": "yes", "B": "on", "C": "true", "D": "1", "E": "1.5", "F": "493", "G": "12:30",
-                "H": "1000", "I": "2026-01-02 00:00:00 +0000 UTC", "J": "1000", "K": "NO",
+                "A": "yes",
+                "B": "on",
+                "C": "true",
+                "D": "1",
+                "E": "1.5",
+                "F": "493",
+                "G": "12:30",
+                "H": "1000",
+                "I": "2026-01-02 00:00:00 +0000 UTC",
+                "J": "1000",
+                "K": "NO",
             },
         ),
-    }  # fmt: skip
+    }
     assert config.services["a"].fields["build"] == {"context": project / "app", "target": "dev"}
     assert config.services["b"].fields["build"] == {"context": project / "sub/ctx"}
     assert config.notes == [
@@ -164,13 +187,25 @@ def test_services_are_those_of_compose(project: Path) -> None:
     ("file", "old", "new", "where", "said"),
     [
         ("compose.yaml", "env_file: one", "env_file: no", "compose.yaml:6", "no.env is not there"),
-        ("compose.override.yaml", "command: two", "comand: two", "override.yaml:4", "did you mean 'command'"),
+        (
+            "compose.override.yaml",
+            "command: two",
+            "comand: two",
+            "override.yaml:4",
+            "did you mean 'command'",
+        ),
         ("sub/other.yaml", "${A}", "${B}", "sub/other.yaml:3", "the variable B has no value"),
         ("sub/other.yaml", "extends: t}", "extends: s}", "sub/other.yaml:3", "s extends itself"),
-        ("compose.yaml", "service: s}", "service: r}", "sub/other.yaml:2", "the service r is not there"),
+        (
+            "compose.yaml",
+            "service: s}",
+            "service: r}",
+            "sub/other.yaml:2",
+            "the service r is not there",
+        ),
         ("one.env", "F=one", "F one", "one.env:1", "no variable: 'F one'"),
     ],
-)  # fmt: skip
+)
 def test_each_error_names_its_own_file(
     file: str, old: str, new: str, where: str, said: str, project: Path
 ) -> None:

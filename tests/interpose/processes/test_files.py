@@ -92,8 +92,12 @@ def test_a_power_loss_leaves_what_was_synced(node: Node) -> None:
     node(demi.power_loss("n1"))
     node(demi.restart("n1"))
     assert node.files() == {
-        "disk.py": PROGRAM, "kept": "one", "always": "direct", "new": "moved", "logs/a": "in a folder",
-    }  # fmt: skip
+        "disk.py": PROGRAM,
+        "kept": "one",
+        "always": "direct",
+        "new": "moved",
+        "logs/a": "in a folder",
+    }
     node.do("os.rename('new', 'old')")
     node.do("sync('.')")
     node(demi.power_loss("n1"))

@@ -69,9 +69,11 @@ def test_reads_and_writes_without_a_stop_are_the_same(monkeypatch: pytest.Monkey
 
     def run() -> list[object]:
         world = ProcessWorld(
-            servers, inputs={"say": lambda args: "heard"}, beside=Path(__file__).parent,
+            servers,
+            inputs={"say": lambda args: "heard"},
+            beside=Path(__file__).parent,
             timers="bounded(1)",
-        )  # fmt: skip
+        )
         seen: list[object] = [world.reset(1).log]
         asked.append(0)
         for inputs in ([], [External(Kind.INJECT, ("a",), "say")]):

@@ -160,8 +160,11 @@ def test_a_client_reads_and_answers_lines_of_json(world: ProcessWorld) -> None:
     give(world, demi.input("json", "decline"))
     history = world.observe()["json"].history
     assert [(e.type, e.f, e.value) for e in history] == [
-        ("invoke", "say", 5), ("ok", "say", 5), ("invoke", "decline", None), ("fail", "decline", None),
-    ]  # fmt: skip
+        ("invoke", "say", 5),
+        ("ok", "say", 5),
+        ("invoke", "decline", None),
+        ("fail", "decline", None),
+    ]
     json.dumps([event.value for event in history])
 
 

@@ -150,12 +150,17 @@ def random_case(seed: int) -> tuple[list[str], list[External]]:
         a, b = draw.sample(names, 2)
         lines = [draw.choice("xyz") for _ in range(draw.choice([1, 1, 2]))]
         externals.append(
-            draw.choice([
-                told(a, b, *lines), told(a, b, *lines, patience=1),
-                told(a, b, *lines, keep=draw.choice([False, True])),
-                fault(Kind.CRASH, a), fault(Kind.CUT, a, b), fault(Kind.CUT, a, b, one_way=True),
-            ])
-        )  # fmt: skip
+            draw.choice(
+                [
+                    told(a, b, *lines),
+                    told(a, b, *lines, patience=1),
+                    told(a, b, *lines, keep=draw.choice([False, True])),
+                    fault(Kind.CRASH, a),
+                    fault(Kind.CUT, a, b),
+                    fault(Kind.CUT, a, b, one_way=True),
+                ]
+            )
+        )
     return mains, externals
 
 

@@ -24,9 +24,13 @@ RESULTS: dict[str, list[Any]] = {
     "aio": [5],
     "prints": ["written"],
     "local": [
-        "import", (False, "fresh"), ("main", "fresh", True), ("other", "other", ["word"]), False,
+        "import",
+        (False, "fresh"),
+        ("main", "fresh", True),
+        ("other", "other", ["word"]),
+        False,
     ],
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("name", RESULTS)
@@ -81,8 +85,11 @@ def test_http_is_recognized(monkeypatch: pytest.MonkeyPatch) -> None:
             labels.append(world.label(event))
             shown.append(world.payload(event))
     assert [label for label in labels if "/" in label] == [
-        "GET /", "200 GET /", "PUT /", "200 PUT /",
-    ]  # fmt: skip
+        "GET /",
+        "200 GET /",
+        "PUT /",
+        "200 PUT /",
+    ]
     put = {"call": "client/2", "status": 200, "body": {"count": 1}}
     assert shown[labels.index("200 PUT /")] == put
     world.close()
@@ -105,8 +112,12 @@ def test_what_a_real_client_says_is_recognized() -> None:
             said.append((world.label(event), world.payload(event)))
     world.close()
     assert said[-5:] == [
-        ("SET", ["SET", "a", "7"]), ("ok", "OK"), ("GET", ["GET", "a"]), ("bulk", "7"), ("fin", None),
-    ]  # fmt: skip
+        ("SET", ["SET", "a", "7"]),
+        ("ok", "OK"),
+        ("GET", ["GET", "a"]),
+        ("bulk", "7"),
+        ("fin", None),
+    ]
 
 
 def test_what_a_run_imports_is_as_new_in_the_next_one(tmp_path: Path) -> None:

@@ -469,8 +469,9 @@ def main():
         assert kernel.spun[0].startswith("thread loop was stopped in held.")
     assert set(seen) == {seen[0]}
     assert (seen[0].where, seen[0].message) == (
-        "loop:5", "thread loop never waits; it began in held.loop"
-    )  # fmt: skip
+        "loop:5",
+        "thread loop never waits; it began in held.loop",
+    )
 
 
 def test_programs_that_cannot_be_held_are_refused(tmp_path: Path) -> None:

@@ -212,20 +212,28 @@ def test_a_hunt_finds_it_and_the_result_has_one_interruption(tmp_path: Path) -> 
         found = next(n for n in range(200) if one_run(subject, plan, n).violation)
         small = minimize(subject, record_run(subject, plan, found)).trace
         assert [entry.id.split("#")[0] for entry in small] == [
-            "ext:interrupt(n)", "ext:add(n)", "ext:add(n)", "n!add:resume"
-        ]  # fmt: skip
+            "ext:interrupt(n)",
+            "ext:add(n)",
+            "ext:add(n)",
+            "n!add:resume",
+        ]
     finally:
         subject.world.close()
 
 
-DEEP = """
+DEEP = (
+    """
 import socket, threading
 COUNT, GOT = [0], []
 def handle(client):
     client.recv(9)
-""" + "    pass\n" * 5 + """
+"""
+    + "    pass\n" * 5
+    + """
     seen = COUNT[0]
-""" + "    pass\n" * 6 + """
+"""
+    + "    pass\n" * 6
+    + """
     COUNT[0] = seen + 1
     client.sendall(b"%d" % seen)
 def serve():
@@ -236,7 +244,8 @@ def ask():
     with socket.create_connection(("server", 7000)) as made:
         made.sendall(b"add")
         GOT.append(made.recv(9))
-"""  # fmt: skip
+"""
+)
 
 
 def test_a_race_deep_in_a_request_is_found_behind_short_steps(tmp_path: Path) -> None:

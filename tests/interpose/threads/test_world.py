@@ -285,11 +285,15 @@ def test_the_hash_seed_does_not_matter(tmp_path: Path) -> None:
     )
     said = {
         subprocess.run(
-            [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": seed}, cwd=ROOT,
-            check=True, capture_output=True, text=True,
+            [sys.executable, "-c", code],
+            env={**os.environ, "PYTHONHASHSEED": seed},
+            cwd=ROOT,
+            check=True,
+            capture_output=True,
+            text=True,
         ).stdout
         for seed in ("0", "77")
-    }  # fmt: skip
+    }
     assert len(said) == 1
 
 

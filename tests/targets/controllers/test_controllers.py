@@ -235,8 +235,9 @@ def test_a_child_that_does_not_start_again_is_an_event_of_the_run(tmp_path: Path
     controller.restart()
     (trouble,) = controller.errors()
     assert (trouble.kind, trouble.text) == (
-        "start", "the controller c1 ended with code 4, when started again",
-    )  # fmt: skip
+        "start",
+        "the controller c1 ended with code 4, when started again",
+    )
     assert "the store is locked" in trouble.remedy
     assert not controller.alive
     controller.close()

@@ -108,13 +108,17 @@ def test_a_loop_and_a_dead_port_that_no_host_meets() -> None:
     strange = make_match(eth_type=0x0806)
     loop = network(("s1", strange, 2), ("s2", strange, int(Port.IN_PORT)))
     assert said(loop) == ("", "")  # s1 does not send it back where it came from
-    back = network(("s1", strange, 2), ("s2", strange, int(Port.IN_PORT)),
-                   ("s1", make_match(eth_type=0x0806, in_port=2), int(Port.IN_PORT)))  # fmt: skip
+    back = network(
+        ("s1", strange, 2),
+        ("s2", strange, int(Port.IN_PORT)),
+        ("s1", make_match(eth_type=0x0806, in_port=2), int(Port.IN_PORT)),
+    )
     assert said(back)[0] == "EveryPacket/loop"
     dead = network(("s2", make_match(eth_type=0x0806, in_port=1), 9))
     assert said(dead) == (
-        "EveryPacket/dead port", "packets of h2 leave by a dead port of s2, such as eth_type=0x806",
-    )  # fmt: skip
+        "EveryPacket/dead port",
+        "packets of h2 leave by a dead port of s2, such as eth_type=0x806",
+    )
 
 
 def test_it_is_a_setting() -> None:

@@ -22,21 +22,56 @@ from demi.trace.model import Trace
 
 pytest.importorskip("os_ken", reason="os-ken is an extra")
 PUBLISHED = {  # inputs of STS's minimal sequence for a bug of that kind (SIGCOMM'14, table 1)
-    "R1": 3, "R2": 3, "R4": 0, "premature-packet-in": 2, "memory-corruption": 2, "in-flight": 7,
-    "discovery-loop": 18, "failover": 2, "overlapping-entries": 2, "load-balancer": 24,
-    "timer-interleaving": 39, "null-pointer": 2, "thread-race": 2, "memory-leak": 30,
-    "ghost-link": 3, "ghost-switch": 1,
-    "order-dependent": 4, "tug-of-war": 4, "digest-gap": 5, "agent-restart": 2, "empty-table": 2,
-    "fail-open": 3, "fail-closed": 2,
-}  # fmt: skip
+    "R1": 3,
+    "R2": 3,
+    "R4": 0,
+    "premature-packet-in": 2,
+    "memory-corruption": 2,
+    "in-flight": 7,
+    "discovery-loop": 18,
+    "failover": 2,
+    "overlapping-entries": 2,
+    "load-balancer": 24,
+    "timer-interleaving": 39,
+    "null-pointer": 2,
+    "thread-race": 2,
+    "memory-leak": 30,
+    "ghost-link": 3,
+    "ghost-switch": 1,
+    "order-dependent": 4,
+    "tug-of-war": 4,
+    "digest-gap": 5,
+    "agent-restart": 2,
+    "empty-table": 2,
+    "fail-open": 3,
+    "fail-closed": 2,
+}
 """R2, the ghosts and those of SCL are no rows of theirs: that many inputs they take.  R4 needs none."""
 OS_KEN = {"R4", "ghost-link", "ghost-switch"}  # its own defects
 SLOW = {
-    "in-flight", "discovery-loop", "failover", "load-balancer", "null-pointer", "memory-leak",
-    "premature-packet-in", "timer-interleaving", "overlapping-entries", "R1", "R2", "ghost-link",
-    "thread-race", "R4", "order-dependent", "tug-of-war", "digest-gap", "agent-restart", "empty-table",
-    "fail-open", "fail-closed", "ghost-switch",
-}  # fmt: skip
+    "in-flight",
+    "discovery-loop",
+    "failover",
+    "load-balancer",
+    "null-pointer",
+    "memory-leak",
+    "premature-packet-in",
+    "timer-interleaving",
+    "overlapping-entries",
+    "R1",
+    "R2",
+    "ghost-link",
+    "thread-race",
+    "R4",
+    "order-dependent",
+    "tug-of-war",
+    "digest-gap",
+    "agent-restart",
+    "empty-table",
+    "fail-open",
+    "fail-closed",
+    "ghost-switch",
+}
 QUICK = {"R4", "memory-corruption", "failover"}
 CLEAN = [
     pytest.param(bug, marks=[pytest.mark.slow] * (bug not in QUICK)) for bug in sorted(PUBLISHED)

@@ -66,9 +66,9 @@ def toys() -> NetworkWorld:
 
 def test_a_link_that_is_cut_ends_one_connection_only() -> None:
     world = toys()
-    part, again, join = world.offer(number([
-        link("part", "c1", "s2"), link("reconnect", "s2"), link("join", "c1", "s2")
-    ]))  # fmt: skip
+    part, again, join = world.offer(
+        number([link("part", "c1", "s2"), link("reconnect", "s2"), link("join", "c1", "s2")])
+    )
     assert join not in world.enabled()
     assert world.step(part).enabled
     assert sorted(world.open) == [(0, 2), (1, 2), (1, 3)]
@@ -79,9 +79,15 @@ def test_a_link_that_is_cut_ends_one_connection_only() -> None:
 
 def test_the_messages_of_one_link_wait() -> None:
     world = toys()
-    block, cut, unblock = world.offer(number([
-        link("block", "c1", "s1"), External(Kind.CUT, ("s1", "s2")), link("unblock", "c1", "s1")
-    ]))  # fmt: skip
+    block, cut, unblock = world.offer(
+        number(
+            [
+                link("block", "c1", "s1"),
+                External(Kind.CUT, ("s1", "s2")),
+                link("unblock", "c1", "s1"),
+            ]
+        )
+    )
     world.step(block)
     world.step(cut)
     assert [event[:3] for event in world.enabled() if event[0] == 0] == [
@@ -167,9 +173,11 @@ def beating(folder: Path) -> NetworkWorld:
     pytest.importorskip("os_ken", reason="os-ken is an extra")
     (folder / "beats.py").write_text(BEATS, "utf-8")
     settings = {
-        "app": str(folder / "beats.py"), "topology": "line:2", "controllers": 2,
+        "app": str(folder / "beats.py"),
+        "topology": "line:2",
+        "controllers": 2,
         "options": "--other {others}",
-    }  # fmt: skip
+    }
     world = TARGET.make(configure(TARGET, "", settings))
     assert isinstance(world, NetworkWorld)
     world.reset(1)

@@ -44,9 +44,11 @@ subject.world.close()
 def records(hash_seed: int, case: str) -> str:
     done = subprocess.run(
         [sys.executable, "-c", RECORD, case],
-        check=False, capture_output=True, text=True,
+        check=False,
+        capture_output=True,
+        text=True,
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
-    )  # fmt: skip
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 

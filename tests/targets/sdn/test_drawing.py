@@ -77,8 +77,12 @@ def test_a_loop_on_a_ring() -> None:
         "way      h2 ─▶ s2 ─▶ s3 ─▶ s1 ─▶ s2 ↻   (h2 > h1)",
     ]
     assert lines[3:] == [
-        "reaches  h1  h2  h3", "     h1      ?   ?", "     h2  ↻       ?", "     h3  ↻   ?", KEY,
-    ]  # fmt: skip
+        "reaches  h1  h2  h3",
+        "     h1      ?   ?",
+        "     h2  ↻       ?",
+        "     h3  ↻   ?",
+        KEY,
+    ]
 
 
 def test_a_switch_that_is_down_and_its_host() -> None:

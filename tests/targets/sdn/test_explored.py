@@ -71,10 +71,13 @@ def test_a_reduced_search_ends_where_a_full_one_does(
     for algorithm in ("naive", "source", "optimal"):
         found: set[bytes] = set()
         explore(
-            subject(topology, "free"), program, algorithm=algorithm, keep=0,
+            subject(topology, "free"),
+            program,
+            algorithm=algorithm,
+            keep=0,
             on_leaf=lambda space, found=found: found.add(space.world.digest()),
             on_begin=found.clear,
-        )  # fmt: skip
+        )
         ends[algorithm] = found
     assert ends["naive"] == ends["source"] == ends["optimal"]
     assert ends["naive"]

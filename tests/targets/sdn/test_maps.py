@@ -70,5 +70,6 @@ def test_a_switch_that_is_not_connected() -> None:
     found = one.check(world.observe(), one.start())[1]
     assert found is not None
     assert (found.key, found.text) == (
-        "ghost switch", "c1 (Map) believes in s3, which is not connected",
-    )  # fmt: skip
+        "ghost switch",
+        "c1 (Map) believes in s3, which is not connected",
+    )

@@ -489,14 +489,29 @@ def test_a_run_is_the_same_bytes_again() -> None:
 
 
 HAPPENS = {
-    "send": "send", "arp": "arp", "flow": "send", "migrate": "migrate",
-    "cut": "cut heal", "sever": "cut", "crash": "crash restart", "down": "crash",
-    "channel": "disconnect reconnect", "twice": "reopen lapse", "block": "block unblock",
-    "port": "portdel portadd", "drop": "drop", "controller": "crash restart", "kill": "crash",
-    "pause": "pause resume", "reload": "reload", "wait": "wait", "part": "part join", "split": "part",
+    "send": "send",
+    "arp": "arp",
+    "flow": "send",
+    "migrate": "migrate",
+    "cut": "cut heal",
+    "sever": "cut",
+    "crash": "crash restart",
+    "down": "crash",
+    "channel": "disconnect reconnect",
+    "twice": "reopen lapse",
+    "block": "block unblock",
+    "port": "portdel portadd",
+    "drop": "drop",
+    "controller": "crash restart",
+    "kill": "crash",
+    "pause": "pause resume",
+    "reload": "reload",
+    "wait": "wait",
+    "part": "part join",
+    "split": "part",
     "peers": "",  # its controller is alone
     "lag": "block unblock",
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("name", HAPPENS)

@@ -51,9 +51,18 @@ def match_of(draw: st.DrawFn) -> Match:
 
 
 _UNMASKED = {
-    "in_port", "eth_type", "vlan_pcp", "ip_dscp", "ip_proto", "icmpv4_type", "icmpv4_code", "arp_op",
-    "icmpv6_type", "icmpv6_code", "vlan_vid",
-}  # fmt: skip
+    "in_port",
+    "eth_type",
+    "vlan_pcp",
+    "ip_dscp",
+    "ip_proto",
+    "icmpv4_type",
+    "icmpv4_code",
+    "arp_op",
+    "icmpv6_type",
+    "icmpv6_code",
+    "vlan_vid",
+}
 ACTIONS = st.lists(
     st.one_of(
         st.tuples(st.just("output"), st.integers(1, 0xFFFFFFFF), st.integers(0, 0xFFFF)),
@@ -109,9 +118,15 @@ def test_a_flow_mod_of_os_ken_is_read_as_meant(
     message.serialize()
     mod = messages.decode_flow_mod(unpack(bytes(message.buf)))
     assert mod == FlowMod(
-        messages.ADD, 2, priority, match, Instructions(apply, write, False, goto), idle=3,
-        out_port=0, out_group=0,
-    )  # fmt: skip
+        messages.ADD,
+        2,
+        priority,
+        match,
+        Instructions(apply, write, False, goto),
+        idle=3,
+        out_port=0,
+        out_group=0,
+    )
     again = messages.decode_flow_mod(unpack(messages.encode_flow_mod(mod)))
     assert again == mod
 
@@ -168,15 +183,20 @@ def test_random_bytes_are_answered_not_obeyed(data: bytes) -> None:
 VALID = [
     messages.encode_flow_mod(
         FlowMod(
-            messages.ADD, 0, 5, make_match(in_port=1, eth_dst=(4, 6)),
-            Instructions((("set", oxm.ETH_SRC, 3), ("output", 2, 0)), (("group", 1),), True, 3, (1, 1)),
+            messages.ADD,
+            0,
+            5,
+            make_match(in_port=1, eth_dst=(4, 6)),
+            Instructions(
+                (("set", oxm.ETH_SRC, 3), ("output", 2, 0)), (("group", 1),), True, 3, (1, 1)
+            ),
         )
     ),
     messages.encode_packet_out(PacketOut(1, (("output", int(Port.FLOOD), 0),), b"f" * 60)),
     messages.encode_group_mod(messages.GroupMod(0, 1, 2, (messages.Bucket((("output", 1, 0),)),))),
     pack(Type.MULTIPART_REQUEST, struct.pack("!HH4x", 13, 0)),
     pack(Type.ROLE_REQUEST, struct.pack("!I4xQ", 2, 1)),
-]  # fmt: skip
+]
 
 
 @given(

@@ -16,8 +16,11 @@ def test_an_application_that_depends_on_the_order_is_found_without_any_input(
     order: str, found: bool
 ) -> None:
     settings = {
-        "app": "pairs", "topology": "ring:4", "options": f"--order {order}", "replay_orders": 4,
-    }  # fmt: skip
+        "app": "pairs",
+        "topology": "ring:4",
+        "options": f"--order {order}",
+        "replay_orders": 4,
+    }
     subject = Subject(TARGET, configure(TARGET, "none", settings))
     subject.world.reset(1)
     details = []

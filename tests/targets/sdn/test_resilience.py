@@ -188,9 +188,12 @@ def test_the_groups_work_under_a_controller(tmp_path: Path) -> None:
     file.write_text(json.dumps(written(topology, "h1", rows(topology, graph, groups, answer.true))))
     reach = [[host, "h1"] for host in topology.hosts if host != "h1"]
     given = {
-        "app": "groups", "options": f"--tables {file}", "topology": "ring:4", "failures": 4,
+        "app": "groups",
+        "options": f"--tables {file}",
+        "topology": "ring:4",
+        "failures": 4,
         "policy": json.dumps({"reach": reach}),
-    }  # fmt: skip
+    }
     found = {}
     for variant in ("", "one-list"):
         subject = Subject(TARGET, configure(TARGET, "", {**given, "variant": variant}))

@@ -24,13 +24,17 @@ ALL = range(1, 8)
 EXPECTED = {  # awareness, agreement, ... that are broken, as the paper argues
     "all connected, a link fails and comes back": ([], [], []),
     "c2 does not reach s1, whose link fails": (
-        ["Awareness", "Agreement", "Installed", "Responsive"], [], []
+        ["Awareness", "Agreement", "Installed", "Responsive"],
+        [],
+        [],
     ),
     "c3 and s3 are alone, a link of s3 fails": ([], ["Responsive"], []),
     "tables depend on the order of events": (
-        ["Agreement", "Installed"], [], ["Churn", "Agreement", "Installed"]
+        ["Agreement", "Installed"],
+        [],
+        ["Churn", "Agreement", "Installed"],
     ),
-}  # fmt: skip
+}
 
 
 def log(numbers: object, gap: bool = False) -> LinkLog:

@@ -128,9 +128,13 @@ def test_a_network_shrinks_to_what_its_bug_needs() -> None:
 def test_waits_become_one_of_the_least_time() -> None:
     pytest.importorskip("os_ken", reason="os-ken is an extra")
     settings = {
-        "app": "discovery", "inputs": "wait:1", "count": 6, "probes": 5.0, "topology": "line:2",
+        "app": "discovery",
+        "inputs": "wait:1",
+        "count": 6,
+        "probes": 5.0,
+        "topology": "line:2",
         "policy": '{"reach": []}',
-    }  # fmt: skip
+    }
     config, inputs = shrunk(settings, "Discovery")
     (one,) = inputs
     assert (one.label, one.args) == ("wait", {"seconds": 6})

@@ -287,11 +287,25 @@ def timerfd_gettime(thread: Thread, fd: int, at: int, *_: int) -> int:
 
 
 ANSWERS: dict[str, Answer] = {
-    "close": close, "close_range": close_range, "dup": dup, "dup2": dup2, "dup3": dup3,
-    "fcntl": fcntl, "lseek": lseek, "ioctl": ioctl, "fstat": fstat, "stat": stat, "lstat": stat,
-    "statx": statx, "getdents64": getdents64,
-    "statfs": statfs, "fstatfs": statfs, "newfstatat": newfstatat,
-    "eventfd": eventfd, "eventfd2": eventfd2,
+    "close": close,
+    "close_range": close_range,
+    "dup": dup,
+    "dup2": dup2,
+    "dup3": dup3,
+    "fcntl": fcntl,
+    "lseek": lseek,
+    "ioctl": ioctl,
+    "fstat": fstat,
+    "stat": stat,
+    "lstat": stat,
+    "statx": statx,
+    "getdents64": getdents64,
+    "statfs": statfs,
+    "fstatfs": statfs,
+    "newfstatat": newfstatat,
+    "eventfd": eventfd,
+    "eventfd2": eventfd2,
     "timerfd_create": timerfd_create,
-    "timerfd_settime": timerfd_settime, "timerfd_gettime": timerfd_gettime,
-}  # fmt: skip
+    "timerfd_settime": timerfd_settime,
+    "timerfd_gettime": timerfd_gettime,
+}

@@ -33,7 +33,7 @@ from demi.interpose.processes.ptrace import (
     RDI,
     RDX,
     RSI,
-    limit,  # fmt: skip
+    limit,
 )
 from demi.interpose.processes.rdrand import hide
 from demi.interpose.processes.syscalls.basic import PASS, Answer, node_of, number
@@ -295,12 +295,25 @@ def msync(thread: Thread, at: int, size: int, flags: int, *_: int) -> int:
 
 
 ANSWERS: dict[str, Answer] = {
-    "open": open_file, "openat": openat, "creat": creat,
-    "fsync": fsync, "fdatasync": fsync, "sync_file_range": begin_to_write, "sync": sync, "syncfs": sync,
-    "msync": msync, "mmap": mmap, "mknod": mknod, "mknodat": mknodat,
+    "open": open_file,
+    "openat": openat,
+    "creat": creat,
+    "fsync": fsync,
+    "fdatasync": fsync,
+    "sync_file_range": begin_to_write,
+    "sync": sync,
+    "syncfs": sync,
+    "msync": msync,
+    "mmap": mmap,
+    "mknod": mknod,
+    "mknodat": mknodat,
     **dict.fromkeys(("mkdir", "rmdir", "unlink", "truncate", "chmod"), _changes((None, 0))),
     **dict.fromkeys(("mkdirat", "unlinkat", "fchmodat"), _changes((0, 1))),
-    "rename": _changes((None, 0), (None, 1)), "link": _changes((None, 1)), "symlink": _changes((None, 1)),
-    "renameat": _changes((0, 1), (2, 3)), "renameat2": _changes((0, 1), (2, 3)),
-    "linkat": _changes((2, 3)), "symlinkat": _changes((1, 2)),
-}  # fmt: skip
+    "rename": _changes((None, 0), (None, 1)),
+    "link": _changes((None, 1)),
+    "symlink": _changes((None, 1)),
+    "renameat": _changes((0, 1), (2, 3)),
+    "renameat2": _changes((0, 1), (2, 3)),
+    "linkat": _changes((2, 3)),
+    "symlinkat": _changes((1, 2)),
+}

@@ -92,17 +92,34 @@ def _stack_size(size: int = 0) -> int:
 def thread_module() -> StubModule:
     """Return a node's replacement for `_thread`."""
     offers = {
-        "start_new_thread": start_new_thread, "start_new": start_new_thread,
-        "allocate_lock": Lock, "allocate": Lock, "LockType": Lock, "lock": Lock, "RLock": RLock,
-        "get_ident": get_ident, "get_native_id": get_ident, "_set_sentinel": _set_sentinel,
-        "_excepthook": _excepthook, "_ExceptHookArgs": lambda args: SimpleNamespace(
-            exc_type=args[0], exc_value=args[1], exc_traceback=args[2], thread=args[3]),
-        "exit": _exit, "exit_thread": _exit, "stack_size": _stack_size, "error": RuntimeError,
-        "_count": lambda: len(here().tasks), "daemon_threads_allowed": lambda: True,
-        "_is_main_interpreter": lambda: True, "_ThreadHandle": Handle, "_make_thread_handle": Handle,
-        "start_joinable_thread": start_joinable_thread, "_shutdown": lambda: None,
-        "_get_main_thread_ident": lambda: here().main_ident, "_local": Local,
-    }  # fmt: skip
+        "start_new_thread": start_new_thread,
+        "start_new": start_new_thread,
+        "allocate_lock": Lock,
+        "allocate": Lock,
+        "LockType": Lock,
+        "lock": Lock,
+        "RLock": RLock,
+        "get_ident": get_ident,
+        "get_native_id": get_ident,
+        "_set_sentinel": _set_sentinel,
+        "_excepthook": _excepthook,
+        "_ExceptHookArgs": lambda args: SimpleNamespace(
+            exc_type=args[0], exc_value=args[1], exc_traceback=args[2], thread=args[3]
+        ),
+        "exit": _exit,
+        "exit_thread": _exit,
+        "stack_size": _stack_size,
+        "error": RuntimeError,
+        "_count": lambda: len(here().tasks),
+        "daemon_threads_allowed": lambda: True,
+        "_is_main_interpreter": lambda: True,
+        "_ThreadHandle": Handle,
+        "_make_thread_handle": Handle,
+        "start_joinable_thread": start_joinable_thread,
+        "_shutdown": lambda: None,
+        "_get_main_thread_ident": lambda: here().main_ident,
+        "_local": Local,
+    }
     if hasattr(_thread, "set_name"):  # from Python 3.14 on: for tools of the system
         offers["set_name"] = lambda name: None
     return StubModule("_thread", offers, _thread)
