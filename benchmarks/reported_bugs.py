@@ -1,6 +1,7 @@
 """Search the releases of public bug reports with plain `demi fuzz`, and their fixed releases.
 
-    python benchmarks/reported_bugs.py [NAME ...] [--seed 1] [--seconds 120] [--fixed] [--packages DIR]
+    python benchmarks/reported_bugs.py [NAME ...] [--seed 1] [--seconds 120] [--runs 1000] [--fixed]
+                                       [--packages DIR]
 
 Each target in `reported/` states the symptom of one report. Its pinned packages are installed from
 PyPI into a folder of their own. `--strict` ends a search at a possible finding, too. A search is
@@ -68,10 +69,10 @@ def cpu_seconds_of_tree(pid: int) -> float:
     return 0.0
 
 
-def search(name: str, libraries: Path, seed: int, seconds: float) -> str:
+def search(name: str, libraries: Path, seed: int, seconds: float, runs: int) -> str:
     """Run one search, and return its line of the report."""
     command = [sys.executable, "-m", "demi", "fuzz", TARGETS / f"{name}.py", "--seed", str(seed)]
-    command += ["-j", "1", "--strict", "--no-minimize", "--json"]
+    command += ["-n", str(runs), "-j", "1", "--strict", "--no-minimize", "--json"]
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as output:
         environment = {**os.environ, "PYTHONPATH": str(libraries)}
@@ -98,6 +99,7 @@ def main() -> None:
     parser.add_argument("names", nargs="*", metavar="NAME", help="default: all reports")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--seconds", type=float, default=120, help="of CPU time for each search")
+    parser.add_argument("--runs", type=int, default=1000, help="at most, in each search")
     parser.add_argument("--fixed", action="store_true", help="search the fixed releases")
     parser.add_argument("--packages", type=Path, default=Path.home() / ".cache" / "demi-reports")
     options = parser.parse_args()
@@ -107,7 +109,7 @@ def main() -> None:
         requirements = REPORTS[name].fixed if options.fixed else REPORTS[name].affected
         if requirements:
             libraries = install(requirements, options.packages.resolve())
-            result = search(name, libraries, options.seed, options.seconds)
+            result = search(name, libraries, options.seed, options.seconds, options.runs)
             print(f"{name:16} {requirements}: {result}", flush=True)
 
 
