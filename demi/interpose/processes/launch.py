@@ -37,7 +37,8 @@ _PR_SET_PDEATHSIG, _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _PR_SET_TSC = 1, 22, 3
 _PR_SET_DUMPABLE, _FILTER, _TSC_FAULTS = 4, 2, 2
 _CLOSE, _SIGACTION, _SIGPROCMASK, _DUP2 = 3, 13, 14, 33
 _EXECVE, _KILL, _CHDIR, _UMASK = 59, 62, 80, 95
-_SETSID, _PERSONALITY, _PRCTL, _PRLIMIT = 112, 135, 157, 302
+_IOCTL, _TIOCNOTTY = 16, 0x5422
+_SETPGID, _PERSONALITY, _PRCTL, _PRLIMIT = 109, 135, 157, 302
 _SETGROUPS, _SETRESUID, _SETRESGID = 116, 117, 119
 BUSY_SECONDS = 4  # of processor time without a system call: more is a thread that spins
 _WHY = {
@@ -155,12 +156,16 @@ class _Kept:
     Attributes:
         nothing: A descriptor of `/dev/null`.
         ends: The ends of an empty pipe.
+        terminal: A descriptor of this process's controlling terminal, or None if it has none.
     """
 
     def __init__(self) -> None:
         self._buffers: list[Any] = []
         self.ruleset: landlock.Ruleset | None = None
         self.nothing, self.ends = os.open("/dev/null", os.O_RDWR), os.pipe()
+        self.terminal: int | None = None
+        with suppress(OSError):
+            self.terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK)
 
     def put(self, data: bytes) -> int:
         """Store null-terminated bytes and return their address."""
@@ -171,6 +176,8 @@ class _Kept:
         """Close the descriptors, once the new process has called `exec` or ended."""
         if self.ruleset is not None:
             self.ruleset.close()
+        if self.terminal is not None:
+            os.close(self.terminal)
         for descriptor in (self.nothing, *self.ends):
             os.close(descriptor)
 
@@ -213,7 +220,10 @@ def _preparation(command: Command, page: int, kept: _Kept) -> list[tuple[int, ..
             (_SETRESUID, uid, uid, uid),
         ]
     return [
-        (_SETSID,),
+        # Leave the terminal and its Ctrl-C, but not the session. Linux schedules each session as a group
+        # (autogroup), and on a busy core every stop would then wait for another program's time slice.
+        (_SETPGID, 0, 0),
+        *([(_IOCTL, kept.terminal, _TIOCNOTTY)] if kept.terminal is not None else []),
         *mounts,
         (_CHDIR, put(os.fsencode(folder))),
         *[(_CLOSE, descriptor) for descriptor in _inherited()],

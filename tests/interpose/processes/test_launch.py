@@ -1,0 +1,38 @@
+"""A traced program is cut off from demi's terminal, but is scheduled together with demi."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from demi.interpose.processes.launch import missing
+
+IN_A_TERMINAL = """
+import fcntl, os, termios
+from demi.interpose.processes.launch import Command, launch
+
+def describe(pid):
+    group, session, terminal = open(f"/proc/{pid}/stat").read().rpartition(")")[2].split()[2:5]
+    print(group, session, terminal)
+
+_, terminal = os.openpty()
+fcntl.ioctl(terminal, termios.TIOCSCTTY, 0)
+pid, _ = launch(Command(("/bin/true",), "/"), lambda pid: pid)
+describe(os.getpid())
+describe(pid)
+os._exit(0)
+"""
+
+
+@pytest.mark.skipif(bool(missing()[0]), reason="programs cannot be traced here")
+def test_a_program_has_no_terminal_and_its_own_group_in_the_same_session():
+    command = [sys.executable, "-u", "-c", IN_A_TERMINAL]
+    done = subprocess.run(command, capture_output=True, text=True, start_new_session=True)
+    assert not done.stderr
+    (own_group, own_session, own_terminal), (group, session, terminal) = map(
+        str.split, done.stdout.splitlines()
+    )
+    assert own_terminal != "0" == terminal
+    assert (group != own_group, session) == (True, own_session)
