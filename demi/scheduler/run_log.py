@@ -73,11 +73,12 @@ class RunLog:
 
     def faults(self) -> Sequence[Fault]:
         faults = self.entry.faults
-        return faults and [fault for fault in faults if self._is_in_force(fault)]
+        if not faults:
+            return faults
+        now = self.now()
+        return [fault for fault in faults if fault.until > now and self._has_effect(fault)]
 
-    def _is_in_force(self, fault: Fault) -> bool:
-        if fault.until <= self.now():
-            return False
+    def _has_effect(self, fault: Fault) -> bool:
         # A stall disturbs nothing until some thread has entered its function.
         world = self._world
         is_stall = fault.kind == STALL and supports(world, SupportsFunctions)
