@@ -119,7 +119,7 @@ async def measure(path: Path) -> None:
         print(f"memory           {memory() - base:6.0f} MB more than before it was opened")
         await keys(app, "while reading")
         before = cpu()
-        while app.model.reading:
+        while app.model.is_reading:
             app._tick()
         print(f"reading it all   {cpu() - before:6.1f} s CPU in the background")
         print(f"memory           {memory() - base:6.0f} MB more")

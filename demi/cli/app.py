@@ -107,6 +107,7 @@ class GroupedCommands(TyperGroup):
 
     # The parameters are untyped because typer uses its own copy of click or the installed one.
     def format_options(self, ctx: Any, formatter: Any) -> None:
+        """Write the commands of each group under its heading, followed by the global options."""
         width = max(map(len, COMMANDS))
         for heading, group in GROUPS.items():
             with formatter.section(heading):
@@ -118,6 +119,7 @@ class GroupedCommands(TyperGroup):
 
 
 def _print_version(requested: bool) -> None:
+    """Print demi's version and exit, if `--version` was given."""
     if requested:
         print(f"demi {__version__}")
         raise typer.Exit()
@@ -223,7 +225,7 @@ def _load_command(name: str, location: str) -> Callable[..., object]:
     return function
 
 
-def general_first(words: Sequence[str]) -> list[str]:
+def move_global_options_first(words: Sequence[str]) -> list[str]:
     """Move the global options in front of the command, where the parser expects them."""
     global_options, others = split_global_options(words)
     return [*global_options, *others]

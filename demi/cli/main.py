@@ -248,7 +248,7 @@ def perform(words: list[str], own_process: bool = False) -> int:
     """
     from typer.main import get_command
 
-    from demi.cli.app import general_first, make_app
+    from demi.cli.app import make_app, move_global_options_first
     from demi.console.session import plain_session
 
     session = plain_session()
@@ -259,7 +259,10 @@ def perform(words: list[str], own_process: bool = False) -> int:
         result = get_command(
             make_app(words)
         )(  # calling the app itself would replace sys.excepthook
-            args=general_first(words), prog_name="demi", standalone_mode=False, obj=session
+            args=move_global_options_first(words),
+            prog_name="demi",
+            standalone_mode=False,
+            obj=session,
         )
         session.writer.finish(int(result or 0))
         sys.stdout.flush()

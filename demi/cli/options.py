@@ -102,7 +102,7 @@ FullScreen = Annotated[
 ]
 
 
-def names_trace(argument: object) -> bool:
+def is_trace_argument(argument: object) -> bool:
     """Tell whether an argument is a trace, in a command whose trace may be left out before others."""
     text = str(argument)
     return text.isdigit() or ".jsonl" in text or os.path.isfile(text)
@@ -112,7 +112,7 @@ REPEATABLE_SETTINGS = frozenset({"header", "worker", "setup", "host"})
 """Settings of a target whose option may be repeated. The values are joined by newlines."""
 
 
-def own_options(context: typer.Context, target: Target) -> list[str]:
+def parse_target_options(context: typer.Context, target: Target) -> list[str]:
     """Read the unknown options as settings of a target, and return them as `KEY=VALUE`."""
     defaults = {**dict.fromkeys(target.unlisted, ""), **target.defaults}
     known = {name.replace("_", "-"): name for name in defaults}

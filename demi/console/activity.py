@@ -71,8 +71,8 @@ def activity_lines(result: HuntResult) -> list[Line]:
             lines.append(Line("loop", text, "warn"))
     lines += [Line("untested", text, "warn") for text in _untested_operations(stats)]
     where = f" in {_describe_sample(result)}"
-    lines += [Line("never", text, "warn") for text in _never_seen(stats, where)]
-    lines += [Line("never", text, "warn") for text in _never_reached(stats)]
+    lines += [Line("never", text, "warn") for text in _describe_unseen_events(stats, where)]
+    lines += [Line("never", text, "warn") for text in _describe_unreached_code(stats)]
     if stats.never_applied and was_cut_off(result):
         lines.append(Line("never", f"became quiescent{where}: {NEVER_QUIESCENT}", "warn"))
     logged = _notable_log_lines(stats)
@@ -89,7 +89,10 @@ def activity_in_one_line(result: HuntResult) -> str:
         [
             *([f"tests nothing: {result.blind.why}"] if result.blind else []),
             f"{plural(result.runs, 'run')}, {_describe_inputs(result)}",
-            *(f"never {text}" for text in (*_never_seen(stats), *_never_reached(stats))),
+            *(
+                f"never {text}"
+                for text in (*_describe_unseen_events(stats), *_describe_unreached_code(stats))
+            ),
             *(f"logged {text}" for text in _notable_log_lines(stats)[:1]),
         ]
     )
@@ -159,7 +162,7 @@ def _untested_operations(stats: RunStats) -> list[str]:
     return texts if hidden <= 0 else [*texts[:MAX_NAMES], f"and {plural(hidden, 'more operation')}"]
 
 
-def _never_seen(stats: RunStats, where: str = "") -> list[str]:
+def _describe_unseen_events(stats: RunStats, where: str = "") -> list[str]:
     """List the events that never happened, and the invariants that never had anything to check."""
     events = list(stats.never)
     if len(events) > MAX_NAMES:
@@ -174,7 +177,7 @@ def _never_seen(stats: RunStats, where: str = "") -> list[str]:
     return [f"{verb}{where}: {', '.join(names)}" for verb, names in groups.items() if names]
 
 
-def _never_reached(stats: RunStats) -> list[str]:
+def _describe_unreached_code(stats: RunStats) -> list[str]:
     """List the program's assertions that were never met, and its functions that never ran."""
     texts = [f"reached or true: the assertion '{name}'" for name in stats.never_reached(ASSERTION)]
     if functions := stats.never_reached(FUNCTION):
@@ -199,4 +202,5 @@ def _notable_log_lines(stats: RunStats) -> list[str]:
 
 
 def _shorten(line: str) -> str:
+    """Cut a log line to `MAX_LOG_LINE_WIDTH` characters, ending it with an ellipsis."""
     return line if len(line) <= MAX_LOG_LINE_WIDTH else line[: MAX_LOG_LINE_WIDTH - 1] + "…"

@@ -48,6 +48,7 @@ class ExplorationProgress:
         self._warnings: list[str] = []
 
     def __call__(self, progress: SearchProgress | ParallelProgress) -> None:
+        """Update the progress line and the dashboard with the exploration's latest counts."""
         if isinstance(progress, ParallelProgress):
             self._show_parallel(progress)
             return
@@ -160,15 +161,17 @@ class ExplorationSummary:
             ),
             *(Line("note", note) for note in (*self.limitations, *result.notes)),
         ]
-        verdict_lines, commands = ([], []) if self.has_failure else self._without_failure()
+        verdict_lines, commands = ([], []) if self.has_failure else self._conclude_without_failure()
         lines += verdict_lines
         if result.ended is SearchEnd.SECONDS and not self.user_set_budget:
             lines.append(Line("stopped", DEFAULT_BUDGET_SPENT, "warn"))
-            commands.insert(0, _same_command("--max-time", "30m"))
+            commands.insert(0, _extend_command_line("--max-time", "30m"))
         if self.checkpoint is not None:
             lines.append(Line("rest", f"the unexplored part is saved in {self.checkpoint}"))
             resumes = any(argument.startswith("--resume") for argument in sys.argv[1:])
-            commands.insert(0, _same_command(*(() if resumes else ("--resume", self.checkpoint))))
+            commands.insert(
+                0, _extend_command_line(*(() if resumes else ("--resume", self.checkpoint)))
+            )
         only_advisories = result.violations and not self.has_failure
         return summary(
             (Verdict.NOT_FOUND if only_advisories else result.verdict).value,
@@ -195,7 +198,7 @@ class ExplorationSummary:
             seconds=round(result.seconds, 3),
         )
 
-    def _without_failure(self) -> tuple[list[Line], list[str]]:
+    def _conclude_without_failure(self) -> tuple[list[Line], list[str]]:
         """Return the verdict and the next commands of an exploration that found no failure."""
         result, target = self.result, (self.job.loaded.spec, *self.options)
         if result.violations:
@@ -212,20 +215,20 @@ class ExplorationSummary:
                 command("run", *target)
             ]
         if result.verdict is Verdict.EXHAUSTED:
-            return [self._exhausted()], []
+            return [self._describe_exhausted_search()], []
         lines = [Line("result", "not found in what was explored. This is not a proof.")]
         commands = [command("fuzz", *target)]
         is_endless = result.cut and not result.executions and "timers" not in result.bounds
         timer_bound = ("--bound", "timers=4") if is_endless else ()
         if self.accepts_delay_bound and result.ended is SearchEnd.SECONDS:
             lines.append(Line("hint", TRY_DELAY_BOUND))
-            commands.insert(0, _same_command(*timer_bound, "--bound", "delays=1..4"))
+            commands.insert(0, _extend_command_line(*timer_bound, "--bound", "delays=1..4"))
         if is_endless:
             lines.append(Line("endless", ENDLESS, "warn"))
-            commands.insert(0, _same_command(*timer_bound))
+            commands.insert(0, _extend_command_line(*timer_bound))
         return lines, commands
 
-    def _exhausted(self) -> Line:
+    def _describe_exhausted_search(self) -> Line:
         """Return the result line for an exploration that finished without a violation."""
         result = self.result
         scope = "anywhere" if result.complete else "within these bounds"
@@ -238,6 +241,6 @@ class ExplorationSummary:
         return Line("result", f"no violation {scope}, in one run of each class (see the notes)")
 
 
-def _same_command(*more: object) -> str:
+def _extend_command_line(*more: object) -> str:
     """Return the command line of this process with further arguments."""
     return command(*sys.argv[1:], *more)

@@ -88,10 +88,10 @@ def _read_recording(text: str) -> _RequestRecording:
 
     history, begun = read_archive(text)
     parts, unanswered = parts_of(history), ""
-    for at, part in enumerate(parts):
+    for index, part in enumerate(parts):
         silent = [request for request in (*part.at_once, *part.then) if not request.answer.answered]
         if silent:
-            parts, unanswered = parts[:at], silent[0].answer.asked[:200]
+            parts, unanswered = parts[:index], silent[0].answer.asked[:200]
             break
         if len(part.at_once) > AT_ONCE_MAX:
             asked = part.at_once[0].answer.asked[:200]
@@ -109,7 +109,7 @@ def _read_recording(text: str) -> _RequestRecording:
 
 @dataclass(frozen=True, slots=True)
 class _ServiceVerdict:
-    """The result of the check. `longer` says whether a larger budget might decide it."""
+    """The result of checking a HAR recording. `longer` says whether a larger budget might decide it."""
 
     verdict: str
     code: ExitCode

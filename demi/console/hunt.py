@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from demi.console.hunt_summary import describe_strategy
-from demi.console.messages import command, notice, refused, started
+from demi.console.messages import command, notice, refused_runs_message, search_started_message
 from demi.console.progress import ProgressLine, describe_search
 from demi.console.session import CommandSession
 from demi.console.violation import (
@@ -66,6 +66,7 @@ class HuntReporter:
         self._display.close()
 
     def __call__(self, event: HuntEvent) -> None:
+        """Print one event of the search, or update the progress display for it."""
         self._minimizing(event)  # which also prints notices
         session, loaded, subject = self._session, self._prepared.loaded, self._prepared.subject
         match event:
@@ -94,7 +95,7 @@ class HuntReporter:
         """Announce the search with its target, strategy and seed."""
         target, settings = prepared.loaded.target, prepared.settings
         self._session.writer.note(
-            started(
+            search_started_message(
                 target.name,
                 target.version(prepared.config),
                 describe_strategy(prepared.plan),
@@ -115,6 +116,7 @@ class HuntReporter:
         self._progress, self._job = self._display.enter_context(display), job
 
     def _show_progress(self, progress: HuntProgress) -> None:
+        """Update the progress line and the dashboard with the search's latest counts."""
         job, line = self._job, self._progress
         assert job is not None  # `SearchStarted` comes first
         self._session.show_notices(progress.start_notices)
@@ -131,7 +133,9 @@ class HuntReporter:
             key = group.error.kind, group.error.where
             if key not in self._shown_errors:  # a search can stop and continue several times
                 self._shown_errors.add(key)
-                session.writer.fail(refused(group, result.runs, event.job.plan.seed + group.number))
+                session.writer.fail(
+                    refused_runs_message(group, result.runs, event.job.plan.seed + group.number)
+                )
         hidden = len(result.refused) - MAX_ERROR_KINDS_SHOWN
         if hidden > 0:
             session.show_notices([f"runs ended in {plural(hidden, 'more kind')} of errors"])

@@ -239,8 +239,10 @@ def _next_commands(
     base += ["--new-only"] if prepared.mode.new_only else []
     cluster = ["--on", settings.on] if finished.job.cluster else []
     same = [*(["--strategy", settings.strategy] if settings.strategy else []), *cluster]
-    commands = [command(*words) for words in _follow_ups(prepared, finished, verdict, base, same)]
-    if verdict in (HuntVerdict.NOT_FOUND, HuntVerdict.INTERRUPTED) and _suggests_strategy(
+    commands = [
+        command(*words) for words in _suggest_follow_ups(prepared, finished, verdict, base, same)
+    ]
+    if verdict in (HuntVerdict.NOT_FOUND, HuntVerdict.INTERRUPTED) and _should_suggest_strategy(
         prepared, finished
     ):
         other = "random" if finished.job.plan.strategy == "pct" else "pct"
@@ -252,15 +254,15 @@ def _next_commands(
     return commands
 
 
-def _suggests_strategy(prepared: PreparedHunt, finished: HuntFinished) -> bool:
-    """Tell whether nothing stood in the way of the runs, so that only other schedules can help."""
+def _should_suggest_strategy(prepared: PreparedHunt, finished: HuntFinished) -> bool:
+    """Tell whether to suggest another strategy: the runs worked, so only other schedules can help."""
     result = finished.result
     was_hindered = result.refused or _ignore_options(result) or finished.too_many_known
     was_hindered = was_hindered or bool(_missing_options(prepared, finished))
     return not was_hindered and driver_for(prepared.loaded.target).seeds_select_runs
 
 
-def _follow_ups(
+def _suggest_follow_ups(
     prepared: PreparedHunt,
     finished: HuntFinished,
     verdict: HuntVerdict,
@@ -285,7 +287,7 @@ def _follow_ups(
     elif finished.too_many_known and not result.interrupted:
         yield [*base, *same, "-n", runs, "--max-time", "10m"]
     elif verdict is HuntVerdict.NOTHING_TESTED:
-        yield _inspection(prepared, plan)
+        yield _suggest_inspection(prepared, plan)
     elif verdict is HuntVerdict.NOTHING_RAN and result.timed_out:
         yield [*base, *same, "-n", runs, "--max-time", f"{10 * prepared.settings.max_time:g}s"]
     elif verdict is HuntVerdict.NOTHING_RAN:
@@ -312,7 +314,7 @@ def _wider_searches(
     has_timeouts = any(
         kind == TIMER and not label.endswith(":resume") for kind, label in result.activity.possible
     )
-    if not missing and can_be_free and has_timeouts and _is_open(prepared, "timers"):
+    if not missing and can_be_free and has_timeouts and _is_setting_unset(prepared, "timers"):
         yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", runs]
     if was_cut_off(result):
         index = base.index("--steps") if "--steps" in base else len(base)
@@ -327,10 +329,12 @@ def _missing_options(prepared: PreparedHunt, finished: HuntFinished) -> list[str
     if not driver_for(prepared.loaded.target).seeds_select_runs:
         return []
     settings = missing_settings(prepared.subject, finished.job.plan, finished.result.activity)
-    return [f"{name}={value}" for name, value in settings.items() if _is_open(prepared, name)]
+    return [
+        f"{name}={value}" for name, value in settings.items() if _is_setting_unset(prepared, name)
+    ]
 
 
-def _inspection(prepared: PreparedHunt, plan: FuzzPlan) -> list[object]:
+def _suggest_inspection(prepared: PreparedHunt, plan: FuzzPlan) -> list[object]:
     """Return the command after an inconclusive search: look only for crashes, or view one run."""
     spec, options = prepared.loaded.spec, prepared.options
     if missing_invariant_warning(prepared.subject, plan) is not None:
@@ -341,7 +345,7 @@ def _inspection(prepared: PreparedHunt, plan: FuzzPlan) -> list[object]:
     return ["run", spec, *settings, "--seed", plan.seed]
 
 
-def _is_open(prepared: PreparedHunt, setting: str) -> bool:
+def _is_setting_unset(prepared: PreparedHunt, setting: str) -> bool:
     """Tell whether the target has this setting, and the user has not chosen it."""
     target = prepared.loaded.target
     exists = setting in target.defaults or setting in target.unlisted

@@ -86,14 +86,14 @@ def from_notice(event: Notice) -> Message:
     return Message("note", {"about": event.topic, "text": event.text, **event.data}, (line,))
 
 
-def rated(rate: Rate, subject: str) -> Message:
+def describe_rate(rate: Rate, subject: str) -> Message:
     """Say how often something happened, with the 95 % confidence interval."""
     low, high = rate.interval
     data = {"hits": rate.hits, "tries": rate.tries, "low": round(low, 4), "high": round(high, 4)}
     return Message("rate", data, (Line("rate", f"{subject} {rate.text} runs, 95 % interval"),))
 
 
-def started(
+def search_started_message(
     target: str,
     version: str,
     plan: str,
@@ -120,7 +120,7 @@ def started(
     return Message("run", data, (Line("fuzz", text),))
 
 
-def violated(
+def violation_message(
     trace: Trace,
     violation: Violation,
     *,
@@ -322,7 +322,7 @@ def describe_reduction(before: int, report: Report) -> str:
     return text + ("; no event could be removed" if before == essential else "")
 
 
-def stage(finished: Stage, with_heading: bool) -> Message:
+def minimizer_pass_message(finished: Stage, with_heading: bool) -> Message:
     """Return the table row of one pass of the minimizer."""
     row = (
         f"{finished.name:<14}{count(finished.before):>8}{count(finished.after):>8}"
@@ -340,7 +340,7 @@ def stage(finished: Stage, with_heading: bool) -> Message:
     return Message("stage", data, (*lines, Line("", row, wrap=False)))
 
 
-def new_value(found: NewValue) -> Message:
+def value_change_message(found: NewValue) -> Message:
     """Report that a watched value has changed."""
     node, field = found.field or ("", "")
     data = {
@@ -359,7 +359,7 @@ def new_value(found: NewValue) -> Message:
     return Message("watch", data, tuple(lines))
 
 
-def diverged(
+def divergence_message(
     divergence: Divergence, times: str, next_commands: Sequence[str], cause: str = ""
 ) -> Message:
     """Report where a replay diverged, with its `cause` if known, or else the usual causes."""
@@ -391,7 +391,7 @@ def _divergence_row(row: str) -> Line:
     return Line(head.removeprefix("usual ") if text else "", (text or head).strip(), "warn")
 
 
-def refused(group: RefusedRuns, runs: int, seed: int) -> Message:
+def refused_runs_message(group: RefusedRuns, runs: int, seed: int) -> Message:
     """Report an error that ended some runs of a search. `seed` is that of the first such run."""
     error = group.error
     lines = [

@@ -61,7 +61,7 @@ class ProgressLine:
             from rich.live import Live
 
             console = Console(
-                stderr=True, markup=False, highlight=False, no_color=not self._colored()
+                stderr=True, markup=False, highlight=False, no_color=not self._uses_color()
             )
             self._live = Live("", console=console, transient=True, auto_refresh=False)
             self._live.start()
@@ -74,7 +74,8 @@ class ProgressLine:
         if self._status_file is not None:
             self._status_file.remove()
 
-    def _colored(self) -> bool:
+    def _uses_color(self) -> bool:
+        """Tell whether the progress line on standard error is coloured."""
         return wants_color(self._color, sys.stderr)
 
     @property
@@ -118,10 +119,11 @@ class ProgressLine:
 
 
 @contextlib.contextmanager
-def showing_slow_start(name: str, quiet: bool) -> Iterator[None]:
+def report_slow_start(name: str, quiet: bool) -> Iterator[None]:
     """Print progress lines while a web application inside this context is slow to start."""
 
     def show(cpu_seconds: int) -> None:
+        """Print how many CPU seconds the application has spent on starting so far."""
         line = f"fuzz {visible(name)[:40]}  starting, {cpu_seconds} CPU seconds so far\n"
         standard_error.write(line.encode())
 
@@ -172,7 +174,7 @@ class Screen(ProgressLine):
         read_end, self._pipe = os.pipe()
         os.set_blocking(self._pipe, False)  # a screen that hangs must not stop the search
         self._terminal_modes = termios.tcgetattr(sys.stdin.fileno())
-        environment = dict(os.environ) if self._colored() else {**os.environ, "NO_COLOR": "1"}
+        environment = dict(os.environ) if self._uses_color() else {**os.environ, "NO_COLOR": "1"}
         options = ["--ascii"] if self._plain else []
         self._process = subprocess.Popen(
             [sys.executable, "-m", "demi.viewer.campaign", str(read_end), self._title, *options],
@@ -195,14 +197,17 @@ class Screen(ProgressLine):
         return self._process is not None
 
     def update(self, text: str) -> None:
+        """Show a text on the ordinary progress line, but only after the full screen has been closed."""
         if not self.is_watched:
             super().update(text)
 
     def remark(self, line: Line) -> None:
+        """Print a permanent line, but only after the full screen has been closed."""
         if not self.is_watched:  # else it is among the notes of the figures
             super().remark(line)
 
     def publish(self, now: ProgressStats) -> None:
+        """Send the search's figures to the dashboard and, at a limited rate, to the full screen."""
 
         super().publish(now)
         if now.seconds < self._next_update or not self.is_watched:

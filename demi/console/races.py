@@ -42,20 +42,20 @@ def report_races(
         if severity is Severity.FAILURE or (verbose and severity is not Severity.ACCEPTED):
             lines += [*_describe_race(kept), ""]
         elif severity is not Severity.ACCEPTED:
-            lines += _labelled(
+            lines += _wrap_with_label(
                 severity.label, f"{kept.violation.detail.text} ({_view_command(kept)})"
             )
     lines += _describe_skips(report, verbose)
     for warning in result.warnings:
-        lines += _labelled("warning", warning)
+        lines += _wrap_with_label("warning", warning)
     grades = Counter(map(_grade, result.races))
     found = ", ".join(f"{grade}: {number}" for grade, number in grades.items())
-    lines += _labelled(
+    lines += _wrap_with_label(
         "raced",
         f"{len(report.raced)} of {plural(len(report.writing | report.raced), 'writing operation')}, in"
         f" {plural(report.pairs, 'pair')} and {plural(report.runs, 'run')}",
     )
-    return lines + _labelled(
+    return lines + _wrap_with_label(
         "found", found or "no race in the schedules that were tried"
     ), result.exit_code
 
@@ -86,7 +86,7 @@ def _grade(kept: KeptRace) -> str:
 
 
 def _reference(kept: KeptRace) -> object:
-    """Name a finding by its number if the store holds this very trace."""
+    """Return how commands refer to a race: by its finding number if it is new, or else by its trace file."""
     return kept.match.finding.id if kept.match is not None and kept.match.is_new else kept.path
 
 
@@ -101,27 +101,29 @@ def _describe_race(kept: KeptRace) -> Iterator[str]:
     number = f" (finding {kept.match.finding.id})" if kept.match else ""
     title, _, place = detail.key.partition(": ")
     yield f"{title.upper()}: {place}{number}"
-    yield from _labelled("", detail.text)
+    yield from _wrap_with_label("", detail.text)
     if pattern := listed_pattern(kept.violation):
-        yield from _labelled("cause", describe_pattern(pattern))
-    yield from _labelled("test", kept.race.test, wrap=False)
+        yield from _wrap_with_label("cause", describe_pattern(pattern))
+    yield from _wrap_with_label("test", kept.race.test, wrap=False)
     previous = ""
     for label, left, right in detail.rows:
         shown, previous = label if label != previous else "", label
         if not right:
-            yield from _labelled(shown, left)
+            yield from _wrap_with_label(shown, left)
         elif label == RACE and len(left) + len(right) > WIDTH - LABEL_WIDTH - 2:
-            yield from _labelled(shown, left, wrap=False)
-            yield from _labelled("", f"   {_cut(right, WIDTH - LABEL_WIDTH - 3)}", wrap=False)
+            yield from _wrap_with_label(shown, left, wrap=False)
+            yield from _wrap_with_label(
+                "", f"   {_cut(right, WIDTH - LABEL_WIDTH - 3)}", wrap=False
+            )
         else:
             room = (WIDTH - LABEL_WIDTH) * (3 if label == RESULT else 1)
-            yield from _labelled(shown, _cut(f"{left}  {right}", room), wrap=label == RESULT)
+            yield from _wrap_with_label(shown, _cut(f"{left}  {right}", room), wrap=label == RESULT)
     for line in detail.advice.splitlines():
-        yield from _labelled("", line, wrap=False)
+        yield from _wrap_with_label("", line, wrap=False)
     if kept.path is not None:
         commands = (command(name, _reference(kept)) for name in ("view", "debug"))
         for index, text in enumerate(commands):
-            yield from _labelled("" if index else "next", text, wrap=False)
+            yield from _wrap_with_label("" if index else "next", text, wrap=False)
 
 
 def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
@@ -135,14 +137,14 @@ def _describe_skips(report: SceneReport, verbose: bool) -> Iterator[str]:
         operations = by_reason[reason]
         shown = operations if verbose else operations[:MAX_OPERATIONS]
         more = f" and {len(operations) - len(shown)} more" if len(shown) < len(operations) else ""
-        yield from _labelled("skipped", f"{', '.join(shown)}{more}: {reason}")
+        yield from _wrap_with_label("skipped", f"{', '.join(shown)}{more}: {reason}")
     if not verbose and len(reasons) > MAX_REASONS:
-        yield from _labelled(
+        yield from _wrap_with_label(
             "skipped", f"for {len(reasons) - MAX_REASONS} more reasons, which -v lists"
         )
 
 
-def _labelled(label: str, text: str, wrap: bool = True) -> list[str]:
+def _wrap_with_label(label: str, text: str, wrap: bool = True) -> list[str]:
     """Return text as wrapped lines, with `label` in the first column of the first."""
     parts = (
         textwrap.wrap(text, WIDTH - LABEL_WIDTH, break_long_words=False, break_on_hyphens=False)

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class CommandSession:
-    """One use of the command line."""
+    """The context of one command-line invocation: its project, settings and output writer."""
 
     writer: Writer
     quiet: bool = False
@@ -79,14 +79,14 @@ class CommandSession:
         return self.project.settings(target, given)
 
     def ensure_hash_seed(self, seed: str) -> None:
-        """Continue under the hash seed that a target or a trace needs, if we may restart."""
+        """Restart the process with the PYTHONHASHSEED that a target or trace needs, if that is allowed."""
         if self.may_restart:
             pin(seed)
 
     # Output
 
     def show_notices(self, texts: Sequence[str]) -> None:
-        """Print notes that decide nothing. Each text is printed only once."""
+        """Print informational notices, each text only once."""
         for text in texts:
             if text not in self.shown_notices:
                 self.shown_notices.add(text)
@@ -144,7 +144,7 @@ class CommandSession:
     def resolve(self, argument: Path | None) -> Path:
         """Return the file of a trace argument: a path, a finding's number, or None for the latest.
 
-        The first argument of a command decides which stored target `recorded` uses.
+        The first argument of a command decides which stored target `load_recorded_target` uses.
         """
         if argument is not None and not is_finding_number(str(argument)):
             reference = TraceReference(argument)
@@ -175,7 +175,7 @@ class CommandSession:
         """Return the value of `--target`, or else the stored target of the named finding."""
         return given or (self.reference.target if self.reference else "")
 
-    def recorded(
+    def load_recorded_target(
         self, trace: Trace, given: str, sets: Sequence[str] = ()
     ) -> tuple[LoadedTarget, Subject]:
         """Load the target of a trace and build its world, given `--target` and each `--set`."""
@@ -238,7 +238,7 @@ def subject_of(session: CommandSession, path: Path, target: str) -> Subject:
     """Build the world of a trace file, of which only the header is read. Raise TargetError."""
     from demi.trace.model import Trace
 
-    return session.recorded(Trace(read_trace_header(path), ()), target)[1]
+    return session.load_recorded_target(Trace(read_trace_header(path), ()), target)[1]
 
 
 def read_trace_header(path: Path) -> RunHeader:

@@ -9,11 +9,11 @@ from demi.console.messages import (
     advisory_without_trace,
     command,
     debug_command,
+    describe_rate,
     from_notice,
+    minimizer_pass_message,
     notice,
-    rated,
-    stage,
-    violated,
+    violation_message,
 )
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, Writer
@@ -82,6 +82,7 @@ def next_commands(
 
 
 def _has_python_frames(trace: Trace) -> bool:
+    """Tell whether the cause of a trace's violation points to a line of Python source."""
     from demi.render.cause import find_cause
 
     sites = find_cause(trace).sites
@@ -109,10 +110,12 @@ def write_finding(
     """
     original, report = finding.original, finding.report
     for index, finished_stage in enumerate(report.stages if report else ()):
-        writer.detail(stage(finished_stage, with_heading=index == 0))
+        writer.detail(minimizer_pass_message(finished_stage, with_heading=index == 0))
     can = subject.world.capabilities
     if finding.rate is not None:
-        writer.emit(rated(finding.rate, f"{can.how}, not deterministic: the result fails in"))
+        writer.emit(
+            describe_rate(finding.rate, f"{can.how}, not deterministic: the result fails in")
+        )
     elif not can.exact:
         writer.note(notice("tier", f"{can.tier}, {can.how}: {MAY_DIFFER}"))
     varied = {
@@ -124,7 +127,7 @@ def write_finding(
         text = " ".join(f"{key}={value}" for key, value in varied.items())
         writer.emit(notice("with", f"{text}, chosen at random for this run", settings=varied))
     writer.emit(
-        violated(
+        violation_message(
             original,
             finding.violation,
             saved=finding.original_path,
@@ -179,6 +182,7 @@ class MinimizeReporter:
             self._progress.__exit__()
 
     def __call__(self, event: HuntEvent) -> None:
+        """Show a progress event on the progress line. Any other event removes that line."""
         if isinstance(event, MinimizeProgress):
             if not self._is_showing:
                 self._progress, self._is_showing = self._session.progress().__enter__(), True

@@ -104,17 +104,21 @@ class HumanWriter:
         self.masker = masker or Masker()
 
     def emit(self, message: Message) -> None:
+        """Print a result to standard output."""
         self._print(message, self._out)
 
     def note(self, message: Message) -> None:
+        """Print background information, unless `--quiet` was given."""
         if not self._quiet:
             self._print(message, self._out)
 
     def detail(self, message: Message) -> None:
+        """Print a detail, but only with `--verbose`."""
         if self._verbose:
             self._print(message, self._out)
 
     def fail(self, message: Message) -> None:
+        """Print an error to standard error."""
         self._print(message, self._err)
 
     def finish(self, code: int) -> None:
@@ -152,12 +156,14 @@ class JsonWriter:
         self.masker = self._human.masker
 
     def emit(self, message: Message) -> None:
+        """Write a message that has data as a JSON line. The summary is held back until `finish`."""
         if message.type == SUMMARY:
             self._summary = message
         elif message.data:  # a message without data is the heading of a table
             self._write(message)
 
     def finish(self, code: int) -> None:
+        """Write the summary as the last JSON line, or a default one if the command gave none."""
         whole: dict[str, Any] = {"verdict": "error" if code else "done", "exit": code, "next": []}
         data = self._summary.data if self._summary else whole
         outcome = outcome_of(data["verdict"], data["exit"], data.get("complete") is True)
@@ -171,12 +177,15 @@ class JsonWriter:
         self._out.flush()
 
     def note(self, message: Message) -> None:
+        """Write background information as a JSON line, like any other message."""
         self.emit(message)
 
     def detail(self, message: Message) -> None:
+        """Write a detail as a JSON line, like any other message."""
         self.emit(message)
 
     def fail(self, message: Message) -> None:
+        """Write an error as a JSON line, and also as text to standard error."""
         self.emit(message)
         self._human.fail(message)
 

@@ -247,7 +247,7 @@ class Asker:
 def answer_question(trace: Path, step: int, target: str, folder: str, event: str) -> Answer:
     """Answer a what-if question. This runs in the target's process."""
     from demi.console.session import plain_session, subject_of
-    from demi.viewer.comparison import choices, opened
+    from demi.viewer.comparison import choices, open_trace
     from demi.viewer.target_process import ReplayServer, answer
 
     session = plain_session()
@@ -255,7 +255,7 @@ def answer_question(trace: Path, step: int, target: str, folder: str, event: str
     _, known = answer(server, ("at", str(trace), step))
     if known.problem:
         return Answer(problem=known.problem)
-    possible = choices(opened(trace), step, known)
+    possible = choices(open_trace(trace), step, known)
     if not event:
         return Answer([*possible])
     if event not in possible:

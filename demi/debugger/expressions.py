@@ -153,14 +153,14 @@ class Watching:
             return
         story = story_of(Trace(self._trace.header, tuple(entries)))
         for word, (node, field) in wanted.items():
-            fields = story.seen(node, 0).fields
+            fields = story.node_state_after(node, 0).fields
             if field in fields:
                 yield NewValue(0, word, brief(fields[field], FIELD_MAX), "start", (node, field))
         for step, (entry, name, diff) in enumerate(story, 1):
             changed = {change.field for change in diff.changes}
             for word, (node, field) in wanted.items():
                 if (field if node == name.node else f"{node} {field}") in changed:
-                    value = brief(story.seen(node, step).fields[field], FIELD_MAX)
+                    value = brief(story.node_state_after(node, step).fields[field], FIELD_MAX)
                     yield NewValue(step, word, value, entry.id, (node, field))
 
     def guilty(self, subject: Subject, nodes: Inside) -> str:

@@ -17,7 +17,7 @@ from demi.core.events import Kind
 from demi.core.quoting import spoken
 from demi.export.steps import ExportedStep, lanes, violated
 from demi.render.call_tree import CallPicture
-from demi.render.cells import Abbreviated, brief, safe
+from demi.render.cells import AbbreviatedValue, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
 from demi.render.outline import outline
 from demi.render.payloads import shorten_sql, sql_of
@@ -45,11 +45,11 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
     place = {name: at for at, name in enumerate(names)}
     found = trace.violation
     story = story_of(trace)
-    first = {place[node]: _fields(story.after(0), node) for node in trace.header.nodes}
+    first = {place[node]: _fields(story.state_after(0), node) for node in trace.header.nodes}
     down, paused, cuts = _Spans(), _Spans(), _Spans()
     rows = []
     for step, entry in zip(shown, trace.entries, strict=True):
-        fold = story.after(step.number)
+        fold = story.state_after(step.number)
         touched = tuple(dict.fromkeys((entry.name.node, *entry.also)))
         state = {
             place[node]: fields
@@ -148,7 +148,7 @@ def _fields(fold: Fold, node: str, since: int = 0) -> Data:
 
 def _value(value: Any) -> Any:
     """Convert a value to one that JavaScript reads exactly, falling back to a short text."""
-    if isinstance(value, Abbreviated):
+    if isinstance(value, AbbreviatedValue):
         return str(value)
     if isinstance(value, int) and not isinstance(value, bool):
         return value if abs(value) < EXACT else str(value)
@@ -175,8 +175,8 @@ def _calls(trace: Trace) -> list[Data]:
         {
             "text": f"{safe(one.label)}  {safe(one.caller)} → {safe(one.server)}",
             "depth": one.id.count("/") - 1,
-            "asked": (tree.asked(one) or [0])[0] - 1,
-            "answered": (tree.answered(one) or [0])[0] - 1,
+            "asked": (tree.request_steps(one) or [0])[0] - 1,
+            "answered": (tree.response_steps(one) or [0])[0] - 1,
             "status": tree.status(one)[0],
         }
         for one in tree.calls

@@ -19,7 +19,7 @@ from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import UNICODE, brief, safe
-from demi.render.differences import phrases
+from demi.render.differences import describe_changes
 from demi.render.lanes import render
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
@@ -126,7 +126,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
     nowhere = outside(trace)
     found: list[ExportedStep] = []
     for at, (entry, name, diff) in enumerate(story_of(trace)):
-        changes = phrases(diff.changes, UNICODE, False)
+        changes = describe_changes(diff.changes, UNICODE, False)
         label = safe(name.label) + (f"#{name.nth}" if name.label else "")
         shown = entry.msg not in (None, {}, [])
         found.append(

@@ -45,7 +45,8 @@ class NotRecordedError(TraceError):
     """A query about calls needs the content of a message, which the recording lacks."""
 
 
-def _said(message: RecordedCall) -> Any:
+def _require_content(message: RecordedCall) -> Any:
+    """Return the content of a recorded message. Raise NotRecordedError if the trace lacks it."""
     if not isinstance(message.said, dict) or message.said.keys() <= {"call"}:
         what = f"the recording does not have the content of {message.label} ({message.call})"
         raise NotRecordedError(what)
@@ -59,7 +60,7 @@ class RecordedCalls(CallTree):
     """
 
     def __init__(self, trace: Trace) -> None:
-        super().__init__(trace.header.nodes, _said)
+        super().__init__(trace.header.nodes, _require_content)
         self._places = {name: place for place, name in enumerate(trace.header.nodes)}
         self._steps: list[int] = []
         self._entries = {entry.id: entry for entry in trace.entries}
@@ -73,11 +74,11 @@ class RecordedCalls(CallTree):
                 self._numbers.setdefault(parent, set()).add(int(number))
         self._inferred: dict[str, str] = {}
         for step, entry in enumerate(trace.entries, 1):
-            self._note_step(step, entry)
+            self._record_step(step, entry)
         self.now()
 
     def step(self, moment: int) -> int:
-        """Return the step of a moment, counted from 1, or 0 for the moment 0."""
+        """Convert a position in `notes` to its step in the trace. Both count from 1, and 0 stays 0."""
         return self._steps[moment - 1] if moment else 0
 
     def cause(self, entry: Entry) -> Entry | None:
@@ -85,19 +86,23 @@ class RecordedCalls(CallTree):
         cause = self._entries.get(entry.cause)
         return cause if cause is not entry else None
 
-    def _note_step(self, step: int, entry: Entry) -> None:
+    def _record_step(self, step: int, entry: Entry) -> None:
+        """Record the requests and responses that one step of the trace delivered, lost or sent."""
         if entry.id in self._arrived:
-            self._note(step, ARRIVED, entry.id)
+            self._record_message(step, ARRIVED, entry.id)
         fault = entry.name.label if entry.name.kind is Kind.INJECT else LOST
-        for one in entry.lost:
-            self._note(step, fault, one)
-        serving = self._serving(entry) if any("/" in one for one in entry.out) else ""
-        for one in entry.out:
-            if serving and "/" in one and one not in self._arrived:
-                self._infer(one, serving)
-            self._note(step, SENT, one)
+        for event_id in entry.lost:
+            self._record_message(step, fault, event_id)
+        serving = (
+            self._find_served_call(entry) if any("/" in sent_id for sent_id in entry.out) else ""
+        )
+        for event_id in entry.out:
+            if serving and "/" in event_id and event_id not in self._arrived:
+                self._infer_call(event_id, serving)
+            self._record_message(step, SENT, event_id)
 
-    def _note(self, step: int, what: str, event: str) -> None:
+    def _record_message(self, step: int, what: str, event: str) -> None:
+        """Record that a message was sent, arrived or was lost at a step, if it belongs to a call."""
         call = self._arrived.get(event) or self._inferred.get(event)
         if not call:
             return
@@ -108,7 +113,7 @@ class RecordedCalls(CallTree):
         self.notes.append((what, sender, receiver, RecordedCall(name.label, call, kind, said)))
         self._steps.append(step)
 
-    def _infer(self, event: str, serving: str) -> None:
+    def _infer_call(self, event: str, serving: str) -> None:
         """Assign a call to a message that never arrived."""
         try:
             name: EventName = parse_id(event)
@@ -124,7 +129,7 @@ class RecordedCalls(CallTree):
             known.add(number)
             self._inferred[event] = f"{serving}/{number}"
 
-    def _serving(self, entry: Entry | None) -> str:
+    def _find_served_call(self, entry: Entry | None) -> str:
         """Return the call that a step was serving, or the name of its node if an input caused it."""
         for _ in range(len(self._entries)):
             if entry is None:
@@ -157,45 +162,46 @@ class CallPicture:
         self._trace = trace
         begun: dict[tuple[str, int], int] = {}  # the request from outside -> when its tree begins
         for call in self._tree:
-            host, numbers = _place(call)
+            host, numbers = _parse_call_id(call)
             root = host, numbers[0]
-            begun[root] = min(begun.get(root, self.begins(call)), self.begins(call))
+            begun[root] = min(begun.get(root, self.first_step(call)), self.first_step(call))
 
         def order(call: Call) -> tuple[int, str, tuple[int, ...]]:
-            host, numbers = _place(call)
+            """Return the key that sorts calls by when their root request began, and then in tree order."""
+            host, numbers = _parse_call_id(call)
             return begun[host, numbers[0]], host, numbers
 
         self.calls = sorted(self._tree, key=order)
         found = trace.violation
         self._blamed: set[str] = set()
         if found is not None:
-            self._blamed = set(named_calls(found.detail.text, [one.id for one in self.calls]))
+            self._blamed = set(named_calls(found.detail.text, [call.id for call in self.calls]))
             self._blamed = self._blamed or {
-                one.id for one in self.calls if found.step + 1 in self.asked(one)
+                call.id for call in self.calls if found.step + 1 in self.request_steps(call)
             }
 
-    def asked(self, call: Call) -> list[int]:
+    def request_steps(self, call: Call) -> list[int]:
         """Return the steps, counted from 1, at which a call's request arrived."""
         return [self._tree.step(moment) for moment in call.served]
 
-    def answered(self, call: Call) -> list[int]:
+    def response_steps(self, call: Call) -> list[int]:
         """Return the steps at which a call's responses arrived."""
         return [self._tree.step(moment) for moment, _ in call.answers]
 
-    def begins(self, call: Call) -> int:
+    def first_step(self, call: Call) -> int:
         """Return the step at which a request arrived or, if it never did, the step that sent it."""
-        return next(iter(self.asked(call)), 0) or self._tree.step(call.sent) or 1
+        return next(iter(self.request_steps(call)), 0) or self._tree.step(call.sent) or 1
 
-    def place(self, step: int) -> int:
+    def index_for_step(self, step: int) -> int:
         """Return the index of the call that a step or its cause belongs to, or else of the last one sent."""
-        places = {call.id: at for at, call in enumerate(self.calls)}
+        places = {call.id: index for index, call in enumerate(self.calls)}
         entry = self._trace.entries[step - 1] if step else None
         while entry is not None:
             if (call := call_of(entry)) in places:
                 return places[call]
             entry = self._tree.cause(entry)
-        sent = [(self._tree.step(call.sent), at) for at, call in enumerate(self.calls)]
-        return max((one for one in sent if one[0] <= step), default=(0, 0))[1]
+        sent = [(self._tree.step(call.sent), index) for index, call in enumerate(self.calls)]
+        return max((index for index in sent if index[0] <= step), default=(0, 0))[1]
 
     def data(self, call: Call) -> dict[str, Any]:
         """Return a call as JSON data."""
@@ -204,7 +210,7 @@ class CallPicture:
             "caller": call.caller,
             "callee": call.server,
             "label": call.label,
-            "asked": self.asked(call),
+            "asked": self.request_steps(call),
             "faults": call.faults,
             "blamed": call.id in self._blamed,
             "answers": [[self._tree.step(moment), str(status)] for moment, status in call.answers],
@@ -214,38 +220,44 @@ class CallPicture:
         """Return a heading and one row for each call, or nothing if there are no calls."""
         if not self.calls:
             return []
-        steps = [(_numbers(self.asked(one)), _numbers(self.answered(one))) for one in self.calls]
+        steps = [
+            (_format_steps(self.request_steps(call)), _format_steps(self.response_steps(call)))
+            for call in self.calls
+        ]
         left = max(5, *(len(asked) for asked, _ in steps))
         right = max(8, *(len(answered) for _, answered in steps))
         head = Strip(cells)
         head.put(0, f"{'asked':>{left}}  {'answered':>{right}}  call", "dim")
         rows = [head.row()]
-        for one, (asked, answered) in zip(self.calls, steps, strict=True):
-            rows.append(self._row(one, f"{asked:>{left}}  {answered:>{right}}", cells, ascii))
+        for shown_call, (asked, answered) in zip(self.calls, steps, strict=True):
+            rows.append(
+                self._row(shown_call, f"{asked:>{left}}  {answered:>{right}}", cells, ascii)
+            )
         return rows
 
-    def _row(self, one: Call, steps: str, cells: int, ascii: bool) -> Row:
+    def _row(self, call: Call, steps: str, cells: int, ascii: bool) -> Row:
+        """Render one call as a row: its steps, indented label, caller, server and outcome."""
         glyphs = ASCII if ascii else UNICODE
         strip = Strip(cells)
-        at = strip.put(0, steps + "  ", "dim")
-        at += LEVEL * min(one.id.count("/") - 1, DEPTH_MAX)
-        ends = f"{safe(one.caller, ascii)} {glyphs.to} {safe(one.server, ascii)}"
-        status, style = self.status(one)
-        room = max(8, cells - at - width(ends) - width(status) - 4)
-        leads = any(blamed.startswith(one.id + "/") for blamed in self._blamed)
-        label = clip(safe(one.label, ascii), room, glyphs.more)
-        at = strip.put(at, label + "  ", "bad" if leads else "deliver")
-        at = strip.put(at, ends + "  ")
-        strip.put(at, status, style)
-        return strip.row(next(iter(self.asked(one)), 0))
+        column = strip.put(0, steps + "  ", "dim")
+        column += LEVEL * min(call.id.count("/") - 1, DEPTH_MAX)
+        ends = f"{safe(call.caller, ascii)} {glyphs.to} {safe(call.server, ascii)}"
+        status, style = self.status(call)
+        room = max(8, cells - column - width(ends) - width(status) - 4)
+        leads = any(blamed.startswith(call.id + "/") for blamed in self._blamed)
+        label = clip(safe(call.label, ascii), room, glyphs.more)
+        column = strip.put(column, label + "  ", "bad" if leads else "deliver")
+        column = strip.put(column, ends + "  ")
+        strip.put(column, status, style)
+        return strip.row(next(iter(self.request_steps(call)), 0))
 
-    def status(self, one: Call) -> tuple[str, str]:
+    def status(self, call: Call) -> tuple[str, str]:
         """Return the outcome of a call and the style in which to show it."""
-        if one.id in self._blamed:
+        if call.id in self._blamed:
             return "VIOLATED", "bad"
-        statuses = " ".join(str(status) for _, status in one.answers) or "no answer"
-        told = " ".join([statuses, *(f"({fault})" for fault in dict.fromkeys(one.faults))])
-        if not one.answers:
+        statuses = " ".join(str(status) for _, status in call.answers) or "no answer"
+        told = " ".join([statuses, *(f"({fault})" for fault in dict.fromkeys(call.faults))])
+        if not call.answers:
             return told, "lost"
         return told, "" if statuses[0] < "4" else "fault"
 
@@ -255,11 +267,12 @@ def call_rows(trace: Trace, cells: int, *, ascii: bool = False) -> list[Row]:
     return CallPicture(trace).rows(cells, ascii)
 
 
-def _place(call: Call) -> tuple[str, tuple[int, ...]]:
+def _parse_call_id(call: Call) -> tuple[str, tuple[int, ...]]:
     """Split the id of a call into its host and its numbers."""
     host, *numbers = call.id.split("/")
     return host, tuple(map(int, numbers))
 
 
-def _numbers(steps: list[int]) -> str:
+def _format_steps(steps: list[int]) -> str:
+    """Join step numbers with commas, or return `-` if there are none."""
     return ",".join(map(str, steps)) or "-"

@@ -105,13 +105,13 @@ def find_cause(trace: Trace) -> Cause:
     race = _race_in_messages(trace, violation)
     unfinished = locations_in(trace.footer.extra)
     cycle = [location for location in unfinished if location.kind == DEADLOCKED]
-    waits = [_site(location) for location in cycle or unfinished if location.kind != CITED]
+    waits = [_location_site(location) for location in cycle or unfinished if location.kind != CITED]
     steps = [*_interruptions(trace)][-(SITES_MAX - min(len(waits), SITES_MAX // 2)) :]
     steps = sorted([*steps, *race.sites], key=lambda site: site.step)
     pattern = race.pattern
     if sum(location.count for location in cycle) > 1:
         pattern = LOCK_ORDER
-    elif retry := _blind_retry(trace.entries[-STEPS_MAX:], violation):
+    elif retry := _find_blind_retry(trace.entries[-STEPS_MAX:], violation):
         first = max(0, len(trace) - STEPS_MAX)
         pattern = RETRY_AFTER_LOST_RESPONSE
         steps += [_request_site(trace, first + index + 1) for index in retry]
@@ -137,6 +137,7 @@ def listed_pattern(violation: Violation) -> Pattern | None:
 
 
 def _listed_statements(violation: Violation, texts: Mapping[tuple[str, int], str]) -> list[Site]:
+    """Parse the racing statements in a violation's table into sites with their source lines."""
     sites = []
     for label, request, sql in violation.detail.rows:
         if label == RACE and (match := _RACING_REQUEST.fullmatch(request[:500])):
@@ -181,6 +182,7 @@ def _race_in_messages(trace: Trace, violation: Violation) -> Cause:
 
 
 def _describe_statement(entry: Entry) -> str:
+    """Return the Redis command or SQL statement that a step delivers, or else its label and receiver."""
     message = entry.msg
     if isinstance(message, list):
         return _LONG_ID.sub(r"\1...", " ".join(str(word)[:200] for word in message[:WORDS_MAX]))
@@ -188,6 +190,7 @@ def _describe_statement(entry: Entry) -> str:
 
 
 def _describe_rows(reply: object) -> str:
+    """Summarize the rows in a database response, or return "" if it is not a query result."""
     rows = reply.get("rows", []) if isinstance(reply, dict) and "done" in reply else None
     return "" if rows is None else brief(rows, RESULT_MAX, "...") if rows else "no rows"
 
@@ -208,7 +211,8 @@ def race_pattern(violation: Violation, statements: Sequence[tuple[str, str]]) ->
     return None if key.startswith("note") else pattern
 
 
-def _site(location: Location, step: int = 0, entry: Entry | None = None) -> Site:
+def _location_site(location: Location, step: int = 0, entry: Entry | None = None) -> Site:
+    """Describe a recorded source location as a `Site`: when, on which node, and what the task did."""
     when = f"step {step}" if step else "in the end"
     others = f" (and {location.count - 1} more)" if location.count > 1 else ""
     what = f"{location.task}{others} {_VERBS.get(location.kind, location.kind)}"
@@ -229,41 +233,56 @@ def _interruptions(trace: Trace) -> Iterator[Site]:
         for index, entry in enumerate(entries)
         for location in locations_in(entry.extra)
     ]
-    cancelled = [one for one in found if one[1].kind == CANCELLED][-CANCELLATIONS_MAX:]
+    cancelled = [location for location in found if location[1].kind == CANCELLED][
+        -CANCELLATIONS_MAX:
+    ]
     cancelled_next = {(index - 1, location.task) for index, location in cancelled}
     for index, location in found:
         is_overtaken = (
             location.kind == PREEMPTED
             and (index, location.task) not in cancelled_next  # which says more exactly where
-            and _is_overtaken(entries, index)
+            and _runs_other_work_next(entries, index)
         )
         if is_overtaken or location.kind in _ACCESSES or (index, location) in cancelled:
-            yield _site(location, first + index + 1, entries[index])
+            yield _location_site(location, first + index + 1, entries[index])
 
 
-def _is_overtaken(entries: Sequence[Entry], index: int) -> bool:
+def _runs_other_work_next(entries: Sequence[Entry], index: int) -> bool:
     """Return whether the next step of a preempted node does anything but resume it."""
     node, armed = entries[index].name.node, entries[index].armed
     following = next((entry for entry in entries[index + 1 :] if entry.name.node == node), None)
     if following is None or following.id not in armed:
         return True
-    resumed = {one.task for one in locations_in(following.extra) if one.kind == RESUMED}
-    preempted = {one.task for one in locations_in(entries[index].extra) if one.kind == PREEMPTED}
+    resumed = {
+        location.task for location in locations_in(following.extra) if location.kind == RESUMED
+    }
+    preempted = {
+        location.task
+        for location in locations_in(entries[index].extra)
+        if location.kind == PREEMPTED
+    }
     return bool(resumed - preempted)
 
 
 def _request_site(trace: Trace, step: int) -> Site:
+    """Return the `Site` of the request that a step delivers, with the source lines that sent it."""
     entry = trace.entries[step - 1]
     what = f"step {step}, {entry.name.peer}"
     return Site(what, _sending_frames(entry), _describe_statement(entry), is_write=True, step=step)
 
 
 def _sending_frames(entry: Entry) -> Sequence[SourceLine]:
-    return next((one.frames for one in locations_in(entry.extra) if one.kind == SENT), ())
+    """Return the stack frames that sent a step's message, if the trace has them."""
+    return next(
+        (location.frames for location in locations_in(entry.extra) if location.kind == SENT), ()
+    )
 
 
-def _blind_retry(entries: Sequence[Entry], violation: Violation) -> tuple[int, ...]:
-    """Return the indices at which a guilty node gets the same request twice, its response being lost."""
+def _find_blind_retry(entries: Sequence[Entry], violation: Violation) -> tuple[int, ...]:
+    """Find a request that a violating node receives twice because its response was lost.
+
+    Return the indices of the steps.
+    """
     read = (field.rpartition(".")[0] for field in violation.detail.read)
     guilty = {*violation.detail.nodes, *read}
     position = {entry.id: index for index, entry in enumerate(entries)}
@@ -297,7 +316,7 @@ def describe_frame(frame: SourceLine) -> str:
 
 
 def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
-    """Return the project's lines that take part in a violation, the most telling first.
+    """Return the project's source lines that take part in a violation, the most relevant first.
 
     Each comes with an escaped sentence. Of racing statements, the last write is the most telling.
     """
@@ -314,6 +333,7 @@ def project_lines(trace: Trace) -> list[tuple[SourceLine, str]]:
 
 
 def _is_in_project(file: str) -> bool:
+    """Tell whether a recorded file name is a relative path that stays inside the project."""
     path = PurePosixPath(file)
     return not path.is_absolute() and ".." not in path.parts
 
@@ -321,7 +341,7 @@ def _is_in_project(file: str) -> bool:
 def describe_locations(entry: Entry) -> list[str]:
     """Return a short phrase for each thread that a step stops or resumes. They are not yet escaped."""
     return [
-        _phrase(location)
+        _describe_location(location)
         for location in locations_in(entry.extra)
         if location.kind not in (SENT, *_ACCESSES)
     ]
@@ -329,10 +349,15 @@ def describe_locations(entry: Entry) -> list[str]:
 
 def describe_sender(entry: Entry) -> list[str]:
     """Return the phrase for the line that has sent a step's message, if that is known."""
-    return [_phrase(location) for location in locations_in(entry.extra) if location.kind == SENT]
+    return [
+        _describe_location(location)
+        for location in locations_in(entry.extra)
+        if location.kind == SENT
+    ]
 
 
-def _phrase(location: Location) -> str:
+def _describe_location(location: Location) -> str:
+    """Return a short phrase for what a thread does at a location, with the file, line and source text."""
     frame, verb = location.frames[0], _VERBS.get(location.kind, location.kind)
     place = f"{verb.removeprefix('is ')} at {frame.file.rpartition('/')[2]}:{frame.line}"
     return f"{place}: {frame.text}" if frame.text else place
@@ -426,5 +451,6 @@ def _code(frame: SourceLine, files: SourceFiles) -> str:
 
 
 def _frame_lines(words: str, frame: SourceLine, files: SourceFiles) -> list[tuple[str, str]]:
+    """Return styled lines for a stack frame: `words` with the location, then its source text."""
     code = [(f"    {_code(frame, files)}", "head")] if frame.text else []
     return [(f"{words} {describe_frame(frame)}", ""), *code]

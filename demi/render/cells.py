@@ -119,7 +119,7 @@ class Layout:
     wide: bool
 
 
-def plan(
+def plan_layout(
     cells: int, names: Sequence[str], labels: Iterable[tuple[int, Sequence[str]]], last_step: int
 ) -> Layout:
     """Return the layout of one lane for each name within a width of `cells`.
@@ -147,13 +147,13 @@ def _wanted_widths(
     names: Sequence[str], labels: Iterable[tuple[int, Sequence[str]]]
 ) -> tuple[int, int]:
     """Return the gap between lanes, and the width after the last, that every label would fit in."""
-    column = {name: at for at, name in enumerate(names)}
+    column = {name: index for index, name in enumerate(names)}
     gap = tail = 0
     for cells, ends in labels:
-        at = [column.get(end, 0) for end in ends]
-        if len(at) == 2:
-            gap = max(gap, -(-(cells + ARROW_CELLS) // max(1, abs(at[0] - at[1]))))
-        elif at == [len(names) - 1]:
+        positions = [column.get(end, 0) for end in ends]
+        if len(positions) == 2:
+            gap = max(gap, -(-(cells + ARROW_CELLS) // max(1, abs(positions[0] - positions[1]))))
+        elif positions == [len(names) - 1]:
             tail = max(tail, cells + MARK_CELLS)
         else:
             gap = max(gap, cells + MARK_CELLS)
@@ -163,9 +163,12 @@ def _wanted_widths(
 def _layout(
     cells: int, gutter: int, gap: int, tail: int, between: int, wide: bool = True
 ) -> Layout:
-    lanes = tuple(gutter + 1 + at * gap for at in range(between + 1))
+    """Build the `Layout` for lanes that lie `gap` cells apart, with `tail` cells after the last."""
+    lanes = tuple(gutter + 1 + index * gap for index in range(between + 1))
     side = lanes[-1] + tail
-    return Layout(cells, gutter, lanes, (*[at - 1 for at in lanes[1:]], side - 1), side, wide)
+    return Layout(
+        cells, gutter, lanes, (*[column - 1 for column in lanes[1:]], side - 1), side, wide
+    )
 
 
 PREFIX_MAX = 4  # cells in which the beginning of a name says more without a sign that it is cut
@@ -188,6 +191,7 @@ def short_names(names: Sequence[str], rooms: Sequence[int], more: str) -> list[s
 
 
 def _fits(name: str, room: int) -> bool:
+    """Tell whether a name fits into `room` terminal cells."""
     return width(name) <= room
 
 
@@ -196,7 +200,7 @@ DEPTH_MAX = 4  # levels of a nested value that are shown
 
 
 @dataclass(frozen=True, slots=True)
-class Abbreviated:
+class AbbreviatedValue:
     """The short form of a long value. `count` is the length of a list, and 0 for other values."""
 
     text: str
@@ -220,7 +224,7 @@ def _clusters(text: str) -> tuple[tuple[str, int], ...]:
             found[-1] += character
         else:
             found.append(character)
-    return tuple((one, cell_len(one)) for one in found)
+    return tuple((cluster, cell_len(cluster)) for cluster in found)
 
 
 def width(text: str) -> int:
@@ -235,11 +239,11 @@ def clip(text: str, cells: int, more: str) -> str:
     if cells < 1:
         return ""
     kept, used = [], 0
-    for one, wide in _clusters(text):
+    for cluster, wide in _clusters(text):
         used += wide
         if used > cells - len(more):
             break
-        kept.append(one)
+        kept.append(cluster)
     return "".join(kept) + more
 
 
@@ -274,6 +278,7 @@ def _brief(
     """Append the text of a value to `parts`. `left` holds the remaining budget, which all levels share."""
 
     def put(text: str) -> None:
+        """Append text to the output, and subtract its length from the remaining budget."""
         parts.append(text)
         left[0] -= len(text)
 
@@ -281,23 +286,24 @@ def _brief(
         put(safe(sentence(value), ascii_only))
         return
     if not isinstance(value, (Mapping, list, tuple)):
-        put(clip(_scalar(value, ascii_only), max(8, left[0]), more))
+        put(clip(_format_scalar(value, ascii_only), max(8, left[0]), more))
         return
     named = isinstance(value, Mapping)
     put("{" if named else "[")
     items: Iterable[Any] = value.items() if isinstance(value, Mapping) else value
-    for at, item in enumerate(items):
+    for index, item in enumerate(items):
         if left[0] <= 0 or depth >= DEPTH_MAX:
             put(more)
             break
-        put(", " if at else "")
+        put(", " if index else "")
         if named:
             put(clip(safe(str(item[0]), ascii_only), 24, more) + ": ")
         _brief(item[1] if named else item, parts, left, depth + 1, more, ascii_only)
     put("}" if named else "]")
 
 
-def _scalar(value: Any, ascii_only: bool) -> str:
+def _format_scalar(value: Any, ascii_only: bool) -> str:
+    """Format a JSON scalar for display, with very large integers in hexadecimal."""
     if value is None:
         return "none"
     if isinstance(value, bool):
@@ -341,7 +347,7 @@ class Row:
     step: int = 0
 
 
-def styled(text: str, style: str = "") -> Row:
+def styled_row(text: str, style: str = "") -> Row:
     """Return a row that has one style throughout."""
     return Row(text, (StyledSpan(0, len(text), style),) if style and text else ())
 
@@ -355,32 +361,32 @@ class Strip:
         self._cells = [" "] * cells
         self._styles = [""] * cells
 
-    def put(self, at: int, text: str, style: str = "", end: int | None = None) -> int:
-        """Paint a text from column `at` on, but not beyond `end`. Return the column after it."""
+    def put(self, column: int, text: str, style: str = "", end: int | None = None) -> int:
+        """Paint a text from column `column` on, but not beyond `end`. Return the column after it."""
         limit = len(self._cells) if end is None else min(end, len(self._cells))
         cells = self._cells
         for character, wide in zip(text, repeat(1)) if text.isascii() else _clusters(text):
-            if at < 0 or at + wide > limit:
+            if column < 0 or column + wide > limit:
                 break
-            for over in range(at, at + wide):
+            for over in range(column, column + wide):
                 self._erase(over)
                 cells[over] = ""
                 self._styles[over] = style
-            cells[at] = character
-            at += wide
-        return at
+            cells[column] = character
+            column += wide
+        return column
 
     def is_free(self, first: int, end: int) -> bool:
         """Return whether the cells from `first` up to `end` are still blank."""
         return self._cells[first:end] == [" "] * (end - first)
 
-    def _erase(self, at: int) -> None:
+    def _erase(self, column: int) -> None:
         """Prepare a cell for painting, by blanking the other half of a wide character in it."""
         cells = self._cells
-        if cells[at] == "" and at > 0:
-            cells[at - 1] = " "
-        if at + 1 < len(cells) and cells[at + 1] == "" and cells[at] != "":
-            cells[at + 1] = " "
+        if cells[column] == "" and column > 0:
+            cells[column - 1] = " "
+        if column + 1 < len(cells) and cells[column + 1] == "" and cells[column] != "":
+            cells[column + 1] = " "
 
     def row(self, step: int = 0) -> Row:
         """Return what has been painted, without trailing spaces."""
@@ -402,13 +408,13 @@ class Strip:
 
 def ansi(row: Row) -> str:
     """Return a row with the escape codes of its colours."""
-    parts, at = [], 0
+    parts, offset = [], 0
     for span in row.spans:
         style = Style.parse(STYLES.get(span.style, "none"))
         inside = style.render(row.text[span.start : span.end], color_system=ColorSystem.STANDARD)
-        parts += [row.text[at : span.start], inside]
-        at = span.end
-    return "".join(parts) + row.text[at:]
+        parts += [row.text[offset : span.start], inside]
+        offset = span.end
+    return "".join(parts) + row.text[offset:]
 
 
 def as_text(row: Row) -> Text:

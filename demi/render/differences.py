@@ -13,15 +13,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from demi.core.events import EventName
-from demi.render.cells import Abbreviated, Glyphs, brief, safe
+from demi.render.cells import AbbreviatedValue, Glyphs, brief, safe
 from demi.render.timeline import UNKNOWN, VALUE_MAX, Change
 from demi.trace.model import Entry, Trace
 
 
-def phrases(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]:
+def describe_changes(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]:
     """Return changes as phrases such as `role follower→leader`, those of scalars first."""
 
-    def said(value: Any) -> str:
+    def format_value(value: Any) -> str:
+        """Format a state value briefly."""
         return brief(value, VALUE_MAX, glyphs.more, plain)
 
     texts = []
@@ -30,12 +31,12 @@ def phrases(changes: Iterable[Change], glyphs: Glyphs, plain: bool) -> list[str]
             continue
         name = safe(change.field[:VALUE_MAX], plain)
         if change.grown:
-            texts.append(f"{name} +{said(change.new)}")
-        elif more := _appended(change.old, change.new):
-            texts.append(f"{name} +{said(more)}")
+            texts.append(f"{name} +{format_value(change.new)}")
+        elif more := _appended_items(change.old, change.new):
+            texts.append(f"{name} +{format_value(more)}")
         else:
-            was = "" if change.old is UNKNOWN else f"{said(change.old)}{glyphs.to}"
-            texts.append(f"{name} {was}{said(change.new)}")
+            was = "" if change.old is UNKNOWN else f"{format_value(change.old)}{glyphs.to}"
+            texts.append(f"{name} {was}{format_value(change.new)}")
     return sorted(texts, key=lambda text: "[" in text or "{" in text)
 
 
@@ -43,7 +44,7 @@ def _is_client_bookkeeping(change: Change) -> bool:
     """Return whether a change is demi's HTTP client noting a request, which the messages show anyway."""
     if change.field != "history":
         return False
-    if isinstance(change.new, Abbreviated):
+    if isinstance(change.new, AbbreviatedValue):
         return "ask(" in change.new.text
     return (
         isinstance(change.new, list)
@@ -52,7 +53,7 @@ def _is_client_bookkeeping(change: Change) -> bool:
     )
 
 
-def _appended(old: Any, new: Any) -> list[Any]:
+def _appended_items(old: Any, new: Any) -> list[Any]:
     """Return the items that were appended to a list. Abbreviated, the old and the new list would look
     alike.
     """
@@ -88,56 +89,57 @@ def align(left: Trace, right: Trace) -> list[Pair]:
 
 def align_ids(left: Sequence[str], right: Sequence[str]) -> list[Pair]:
     """Align two lists of event ids, neither of which has duplicates."""
-    theirs = {event: at for at, event in enumerate(right)}
-    ours = {event: at for at, event in enumerate(left)}
-    shared = [(at, theirs[event]) for at, event in enumerate(left) if event in theirs]
-    kept = [shared[at] for at in increasing([there for _, there in shared])]
+    theirs = {event: index for index, event in enumerate(right)}
+    ours = {event: index for index, event in enumerate(left)}
+    shared = [(index, theirs[event]) for index, event in enumerate(left) if event in theirs]
+    kept = [shared[index] for index in longest_increasing_indices([there for _, there in shared])]
     pairs: list[Pair] = []
     here = there = 0
     for a, b in [*kept, (len(left), len(right))]:
-        for at in range(here, a):
-            event = left[at]
-            pairs.append(Pair(event, at, None, theirs.get(event)))
-        for at in range(there, b):
-            event = right[at]
-            pairs.append(Pair(event, None, at, ours.get(event)))
+        for unshared in range(here, a):
+            event = left[unshared]
+            pairs.append(Pair(event, unshared, None, theirs.get(event)))
+        for unshared in range(there, b):
+            event = right[unshared]
+            pairs.append(Pair(event, None, unshared, ours.get(event)))
         if a < len(left):
             pairs.append(Pair(left[a], a, b))
         here, there = a + 1, b + 1
     return pairs
 
 
-def increasing(values: Sequence[int]) -> list[int]:
+def longest_increasing_indices(values: Sequence[int]) -> list[int]:
     """Return the indices of a longest strictly increasing subsequence of distinct values."""
     tails: list[int] = []  # the smallest last value of a subsequence of each length
     ends: list[int] = []  # its position
     before: list[int] = []  # for each position, the one before it in the best subsequence there
-    for at, value in enumerate(values):
+    for index, value in enumerate(values):
         length = bisect_left(tails, value)
         before.append(ends[length - 1] if length else -1)
         if length == len(tails):
             tails.append(value)
-            ends.append(at)
+            ends.append(index)
         else:
-            tails[length], ends[length] = value, at
+            tails[length], ends[length] = value, index
     found = []
-    at = ends[-1] if ends else -1
-    while at >= 0:
-        found.append(at)
-        at = before[at]
+    index = ends[-1] if ends else -1
+    while index >= 0:
+        found.append(index)
+        index = before[index]
     return found[::-1]
 
 
 def differences(left: Entry, right: Entry) -> list[str]:
     """Return how two records of one event differ, as in `delta {term: 1} -> {term: 2}`."""
     return [
-        f"{part} {_said(getattr(left, part))} -> {_said(getattr(right, part))}"
+        f"{part} {_format_value(getattr(left, part))} -> {_format_value(getattr(right, part))}"
         for part in COMPARED
         if getattr(left, part) != getattr(right, part)
     ]
 
 
-def _said(value: object) -> str:
+def _format_value(value: object) -> str:
+    """Format a value briefly for one side of a difference."""
     return safe(value) if isinstance(value, str) else brief(value, SIDE_MAX)
 
 
@@ -152,7 +154,7 @@ class Race:
 
 def races(left: Sequence[tuple[str, EventName]], right: Sequence[str]) -> list[Race]:
     """Return the adjacent shared events of each node that the right trace has in the opposite order."""
-    place = {event: at for at, event in enumerate(right)}
+    place = {event: index for index, event in enumerate(right)}
     last: dict[str, str] = {}
     found = []
     for event, name in left:

@@ -19,15 +19,22 @@ from demi.render.cells import (
     brief,
     clip,
     clip_label,
-    plan,
+    plan_layout,
     safe,
     short_names,
     width,
 )
-from demi.render.differences import phrases
+from demi.render.differences import describe_changes
 from demi.render.outline import Outline, outline
 from demi.render.payloads import summarize
-from demi.render.summary import WORD, WORDS_SCANNED, ending, guilty, heading, stories
+from demi.render.summary import (
+    WORD,
+    WORDS_SCANNED,
+    describe_node_histories,
+    ending,
+    heading,
+    mentioned_values,
+)
 from demi.render.timeline import Change, Fold, StepDiff, is_crash, losses, story_of, why_lost
 from demi.trace.model import Entry, RunHeader, Trace
 
@@ -84,38 +91,44 @@ def rows(
     window = trace.entries[first - 1 : max(last, first - 1)]
     if shown.steps:
         window = tuple(trace.entries[step - 1] for step in sorted(shown.steps))
-    apart = idle(trace.header.nodes, trace.entries, [trace.violation])
+    apart = idle_nodes(trace.header.nodes, trace.entries, [trace.violation])
     painter = Painter(trace.header, steps, trace.violation, cells, glyphs, ascii, window, apart)
     return [
         *heading(trace, cells, glyphs, ascii, (first, last), shown.description),
         painter.titles(),
         *_lanes(painter, trace, first, last, shown),
-        *ending(trace, cells, glyphs, ascii, stories(trace, ascii) if last == steps else ()),
+        *ending(
+            trace,
+            cells,
+            glyphs,
+            ascii,
+            describe_node_histories(trace, ascii) if last == steps else (),
+        ),
     ]
 
 
 def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline) -> Iterator[Row]:
     """Yield the rows from step `first` to `last`, with a counted fold for each run of hidden steps."""
     if first > 1 and len(trace):
-        yield painter.left_out(min(first - 1, len(trace)), "earlier")
+        yield painter.fold_row(min(first - 1, len(trace)), "earlier")
     story, hidden = story_of(trace), 0
     for step in range(first, last + 1):
         if shown.steps and step not in shown.steps:
             hidden += not shown.repeated
             continue
         if hidden >= COUNTED_MIN:
-            yield replace(painter.left_out(hidden, "ordinary"), step=step - hidden)
+            yield replace(painter.fold_row(hidden, "ordinary"), step=step - hidden)
         hidden = 0
-        yield painter.step(step, *story.look(step), repeated=shown.repeated.get(step, ""))
+        yield painter.step(step, *story.read_step(step), repeated=shown.repeated.get(step, ""))
         if step == painter.bad_step:
-            yield painter.violated(story.after(step))
+            yield painter.violation_row(story.state_after(step))
     if hidden:
-        yield replace(painter.left_out(hidden, "ordinary"), step=last - hidden + 1)
+        yield replace(painter.fold_row(hidden, "ordinary"), step=last - hidden + 1)
     if last < len(trace):
-        yield painter.left_out(len(trace) - max(last, first - 1), "later")
+        yield painter.fold_row(len(trace) - max(last, first - 1), "later")
 
 
-def idle(
+def idle_nodes(
     nodes: Iterable[str], entries: Iterable[Entry], violations: Iterable[Violation | None]
 ) -> frozenset[str]:
     """Return the nodes that take part in no event and in no violation."""
@@ -156,12 +169,12 @@ class Painter:
         self.glyphs = glyphs
         self.plain = plain
         names, self._left_out = header.nodes, ""
-        labels = [(width(self.label(e, name := e.name)), _ends(name)) for e in window]
-        self.layout: Layout = plan(cells, names, labels, steps)
+        labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
+        self.layout: Layout = plan_layout(cells, names, labels, steps)
         if idle and len(idle) < len(names) and self._titles(names) != list(names):
             self._left_out = ", ".join(safe(name, plain) for name in names if name in idle)
             names = tuple(name for name in names if name not in idle)
-            self.layout = plan(cells, names, labels, steps)
+            self.layout = plan_layout(cells, names, labels, steps)
         self.lanes = dict(zip(names, self.layout.lanes, strict=False))
         self.bad_step = violation.step + 1 if violation and steps else 0
         self._loop = range(self.bad_step - violation.detail.loop + 1, steps) if violation else ()
@@ -172,8 +185,8 @@ class Painter:
         """Return the row with the names of the nodes above their lanes."""
         layout, strip = self.layout, Strip(self.layout.cells)
         strip.put(layout.gutter - 4, "step", "dim")
-        for at, name in zip(layout.lanes, self._titles(list(self.lanes)), strict=True):
-            strip.put(at, name, "head")
+        for column, name in zip(layout.lanes, self._titles(list(self.lanes)), strict=True):
+            strip.put(column, name, "head")
         if self._left_out:
             told = clip(f"idle: {self._left_out}", layout.cells - layout.side, self.glyphs.more)
             strip.put(layout.side, told, "dim")
@@ -181,10 +194,12 @@ class Painter:
 
     def _titles(self, names: Sequence[str]) -> list[str]:
         """Return the names, shortened to the width of their lanes; none if there are no lanes."""
-        rooms = [end - at for at, end in zip(self.layout.lanes, self.layout.ends, strict=True)]
+        rooms = [
+            end - column for column, end in zip(self.layout.lanes, self.layout.ends, strict=True)
+        ]
         return short_names(names, rooms, self.glyphs.more) if rooms else []
 
-    def left_out(self, count: int, word: str) -> Row:
+    def fold_row(self, count: int, word: str) -> Row:
         """Return the row that stands for some hidden steps."""
         dots = self.glyphs.dot * 3
         text = f"{dots} {count} {word} {'step' if count == 1 else 'steps'} {dots}"
@@ -217,10 +232,10 @@ class Painter:
         caption = [] if said else [self._caption(entry, name)]
         if repeated:
             caption = [(safe(repeated, self.plain), "timer")]
-        self._beside(strip, caption + self.parts(entry, name, diff))
+        self._paint_side_texts(strip, caption + self.parts(entry, name, diff))
         return strip.row(step)
 
-    def violated(self, fold: Fold) -> Row:
+    def violation_row(self, fold: Fold) -> Row:
         """Return the row below the violating step, which marks the nodes involved.
 
         Beside each mark are the values that the violation mentions, taken from the state `fold` after the
@@ -233,22 +248,23 @@ class Painter:
         self._paint_lanes(strip, fold)
         for node in found.detail.nodes:
             if node in self.lanes:
-                words = "  ".join(guilty(found, fold.node(node), self.plain))
+                words = "  ".join(mentioned_values(found, fold.node(node), self.plain))
                 self._mark(strip, node, self.glyphs.involved, words, "bad")
-        self._beside(strip, [(f"VIOLATED {safe(found.fingerprint, self.plain)}", "bad")])
+        self._paint_side_texts(strip, [(f"VIOLATED {safe(found.fingerprint, self.plain)}", "bad")])
         return strip.row(self.bad_step)
 
     # ---- lanes
 
     def _paint_lanes(self, strip: Strip, now: StepDiff | Fold) -> None:
+        """Paint each node's vertical line for one row, showing whether it is up, paused or down."""
         glyphs = self.glyphs
-        for node, at in self.lanes.items():
+        for node, column in self.lanes.items():
             alive = glyphs.paused if node in now.paused else glyphs.lane
-            strip.put(at, glyphs.down if node in now.down else alive, "lane")
+            strip.put(column, glyphs.down if node in now.down else alive, "lane")
 
     def _draw(self, strip: Strip, entry: Entry, name: EventName) -> str:
         """Draw an event on the lanes, and return the part of its label that has fitted there."""
-        ends = _ends(name)
+        ends = _event_nodes(name)
         if not ends or any(end not in self.lanes for end in ends):
             return ""
         label = self.label(entry, name)
@@ -256,14 +272,17 @@ class Painter:
         if len(ends) == 1:
             return self._mark(strip, ends[0], self._glyph(entry, name), label, style)
         start, end = self.lanes[ends[0]], self.lanes[ends[1]]
-        return self._arrow(strip, start, end, self._line(entry, name, start < end), label, style)
+        return self._arrow(
+            strip, start, end, self._arrow_glyphs(entry, name, start < end), label, style
+        )
 
     def _mark(self, strip: Strip, node: str, glyph: str, label: str, style: str) -> str:
-        at = self.lanes[node]
-        strip.put(at, glyph, style)
-        room = self.layout.ends[self.layout.lanes.index(at)] - at - 2
+        """Paint a symbol on a node's lane, and return the part of its label that fits beside it."""
+        column = self.lanes[node]
+        strip.put(column, glyph, style)
+        room = self.layout.ends[self.layout.lanes.index(column)] - column - 2
         text = clip_label(label, room, self.glyphs.more) if self.layout.wide else ""
-        strip.put(at + 2, text, style)
+        strip.put(column + 2, text, style)
         return text
 
     def _arrow(
@@ -273,16 +292,17 @@ class Painter:
         low, high = min(start, end), max(start, end)
         dash, head = line
         strip.put(low + 1, dash * (high - low - 1), style)
-        for at in self.lanes.values():
-            if low < at < high:
-                strip.put(at, self.glyphs.cross, style)
+        for column in self.lanes.values():
+            if low < column < high:
+                strip.put(column, self.glyphs.cross, style)
         strip.put(start, self.glyphs.tail_right if start < end else self.glyphs.tail_left, style)
         strip.put(end, head, style)
         text = clip_label(label, high - low - 3, self.glyphs.more) if self.layout.wide else ""
         strip.put(low + 1 + (high - low - 1 - width(text)) // 2, text, style)
         return text
 
-    def _line(self, entry: Entry, name: EventName, right: bool) -> tuple[str, str]:
+    def _arrow_glyphs(self, entry: Entry, name: EventName, right: bool) -> tuple[str, str]:
+        """Return the symbols for the shaft and the head of an event's arrow."""
         glyphs = self.glyphs
         head = glyphs.head_right if right else glyphs.head_left
         if entry.fell or name.kind == Kind.DROP:
@@ -294,6 +314,7 @@ class Painter:
         return glyphs.dash, head
 
     def _glyph(self, entry: Entry, name: EventName) -> str:
+        """Return the symbol for an event that is drawn on a single lane."""
         glyphs = self.glyphs
         if entry.fell:
             return glyphs.lost
@@ -326,6 +347,7 @@ class Painter:
         return text, self._style(entry, name)
 
     def _style(self, entry: Entry, name: EventName) -> str:
+        """Return the name of the style in which an event is drawn."""
         return "lost" if entry.fell else _STYLE.get(name.kind, "fault")
 
     def parts(self, entry: Entry, name: EventName, diff: StepDiff) -> Parts:
@@ -351,8 +373,8 @@ class Painter:
             if line.startswith(THREAD_STOPPED_PREFIX)
         ]
         parts += [(safe(line, self.plain), "timer") for line in stops]
-        changed = sorted(diff.changes, key=lambda one: self._rank(name.node, one))
-        changes = phrases(changed, self.glyphs, self.plain)
+        changed = sorted(diff.changes, key=lambda change: self._rank(name.node, change))
+        changes = describe_changes(changed, self.glyphs, self.plain)
         parts += [(change, "change") for change in changes]
         if name.kind != Kind.DROP and (lost := losses(entry)):
             named = " ".join(safe(gone, self.plain) for gone in lost[:LOST_MAX])
@@ -373,19 +395,19 @@ class Painter:
             return 0
         return 1 if f"{node}.{change.field}" in self._read else 2
 
-    def _beside(self, strip: Strip, parts: Parts) -> None:
+    def _paint_side_texts(self, strip: Strip, parts: Parts) -> None:
         """Paint the texts beside the lanes. They start in the last lane if that is free and lets them all
         fit.
         """
-        at, cells = self.layout.side, self.layout.cells
-        first = self.layout.lanes[-1] + 2 if self.layout.wide else at
+        column, cells = self.layout.side, self.layout.cells
+        first = self.layout.lanes[-1] + 2 if self.layout.wide else column
         needed = sum(width(text) + 2 for text, _ in parts) - 2
-        if first <= cells - needed < at and strip.is_free(first, at):
-            at = first
+        if first <= cells - needed < column and strip.is_free(first, column):
+            column = first
         for text, style in parts:
-            if cells - at < 2:
+            if cells - column < 2:
                 break
-            at = strip.put(at, clip(text, cells - at, self.glyphs.more), style) + 2
+            column = strip.put(column, clip(text, cells - column, self.glyphs.more), style) + 2
 
 
 def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
@@ -395,7 +417,7 @@ def _describe_interrupt(entry: Entry, name: EventName, plain: bool) -> str:
     return ""
 
 
-def _ends(name: EventName) -> tuple[str, ...]:
+def _event_nodes(name: EventName) -> tuple[str, ...]:
     """Return the nodes on which an event is drawn: one for a symbol, two for an arrow."""
     ends = (name.peer, name.node) if name.kind == Kind.DELIVER else name.nodes[:2]
     return ends[:1] if ends[:1] == ends[1:] else ends

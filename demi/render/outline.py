@@ -89,7 +89,11 @@ class Outline(NamedTuple):
 
 def outline(trace: Trace) -> Outline:
     """Return the steps that a view shows at first."""
-    shown = _repeated(trace) if trace.chosen is None else _explaining(trace, trace.chosen)
+    shown = (
+        _fold_repeated_steps(trace)
+        if trace.chosen is None
+        else _outline_explanation(trace, trace.chosen)
+    )
     steps = shown.steps or frozenset(range(1, len(trace) + 1))
     racing = [site.statement for site in racing_statements(trace)]
     unrelated = unrelated_statements(trace, racing) & (steps - {len(trace)})
@@ -101,24 +105,28 @@ def count_shown(trace: Trace) -> int:
     return len(outline(trace).steps) or len(trace)
 
 
-def _repeated(trace: Trace) -> Outline:
+def _fold_repeated_steps(trace: Trace) -> Outline:
     """Return the outline that only folds repeated steps."""
     entries, found = trace.entries, trace.violation
     arrives = {entry.id for entry in entries}
     last = found.step if found is not None else -1
-    steps, repeated, at = set(range(1, len(entries) + 1)), {}, 0
-    keys = ["" if i == last else _routine_template(one, arrives) for i, one in enumerate(entries)]
+    steps, repeated, position = set(range(1, len(entries) + 1)), {}, 0
+    keys = [
+        "" if i == last else _routine_template(entry, arrives) for i, entry in enumerate(entries)
+    ]
     for done in _group_routine(keys):
         count = done.total()
         if count >= REPEATED_MIN and "" not in done and min(done.values()) > (len(done) > 1):
-            steps.difference_update(range(at + 2, at + count + 1))
+            steps.difference_update(range(position + 2, position + count + 1))
             phrases = [
                 key.format(count=number, times="once" if number == 1 else f"{number} times")
                 for key, number in [*done.items()][:NAMED_MAX]
             ]
             more = [f"{len(done) - NAMED_MAX} others"] if len(done) > NAMED_MAX else []
-            repeated[at + 1] = f"{safe(', '.join(phrases + more))}, to step {at + count}"
-        at += count
+            repeated[position + 1] = (
+                f"{safe(', '.join(phrases + more))}, to step {position + count}"
+            )
+        position += count
     return Outline(frozenset(steps), repeated) if repeated else Outline()
 
 
@@ -148,47 +156,45 @@ def _routine_template(entry: Entry, arrives: set[str]) -> str:
     )
 
 
-def _explaining(trace: Trace, chosen: Sequence[str]) -> Outline:
+def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
     """Return the outline that explains how the chosen events have led to the violation."""
     entries, found = trace.entries, trace.violation
     steps = {entry.id: step for step, entry in enumerate(entries, 1)}
     last = [min(found.step + 1, len(entries))] if found is not None else []
-    needed = [*last, *(steps[one] for one in chosen if one in steps)]
+    needed = [*last, *(steps[chosen_id] for chosen_id in chosen if chosen_id in steps)]
     quiet = _connection_steps(entries).difference(needed)
     if len(entries) <= SHOWN_MAX:
-        whole = _repeated(trace)
+        whole = _fold_repeated_steps(trace)
         shown = frozenset(whole.steps or steps.values()) - quiet
         return Outline(shown, whole.repeated, connections=True) if quiet else whole
     arrives = set(steps)
-    quiet |= {step for step, one in enumerate(entries, 1) if _routine_template(one, arrives)} - {
-        *needed
-    }
+    quiet |= {
+        step for step, entry in enumerate(entries, 1) if _routine_template(entry, arrives)
+    } - {*needed}
     rest = frozenset(steps.values()) - quiet
-    if len(rest) > SHOWN_MAX and (around := _around_conflicts(trace, steps, needed, quiet)):
+    if len(rest) > SHOWN_MAX and (around := _conflict_steps(trace, steps, needed, quiet)):
         return Outline(around, by_conflict=True)
     if len(rest) <= WHOLE_MAX:
         return Outline(rest) if quiet else Outline()
     work = [
         _effects_of_input(entries, step) - quiet for step in needed if entries[step - 1].is_external
     ]
-    races = _interleave([*_around_preemptions(entries, steps, set().union(*work))])[
-        : SHOWN_MAX // 2
-    ]
+    races = _interleave([*_preemption_steps(entries, steps, set().union(*work))])[: SHOWN_MAX // 2]
     interrupted = [step for step, entry in enumerate(entries, 1) if _is_interrupted(entry)]
     order = [
         *needed,
         *interrupted[-INTERRUPTIONS_MAX:],
         *races,
-        *_leading_to_violation(trace, steps, last),
+        *_steps_leading_to_violation(trace, steps, last),
     ]
     shown = frozenset([*dict.fromkeys(step for step in order if step not in quiet)][:SHOWN_MAX])
-    for one in sorted(work, key=len):
-        if len(one) <= SHOWN_MAX and len(shown | one) <= WHOLE_MAX:
-            shown |= one
+    for event_id in sorted(work, key=len):
+        if len(event_id) <= SHOWN_MAX and len(shown | event_id) <= WHOLE_MAX:
+            shown |= event_id
     return Outline(shown)
 
 
-def _around_conflicts(
+def _conflict_steps(
     trace: Trace, steps: Mapping[str, int], needed: Sequence[int], quiet: Set[int]
 ) -> frozenset[int]:
     """Return the accesses to shared data that conflict, with what leads to them; none if there are none.
@@ -197,7 +203,9 @@ def _around_conflicts(
     """
     entries, conversations = trace.entries, Conversations(trace.entries)
     late = [step for step in needed[1:] if entries[step - 1].name.kind == Kind.DELIVER]
-    neighbours = [one for step in late[:SHOWN_MAX] for one in conversations.neighbours(step)]
+    neighbours = [
+        neighbour for step in late[:SHOWN_MAX] for neighbour in conversations.neighbours(step)
+    ]
     accesses = conversations.conflicting()
     if not accesses or not needed:
         return frozenset()
@@ -213,7 +221,7 @@ def _around_conflicts(
     order = [
         *needed,
         *RaceFinder(entries, conversations).racing_steps(late),
-        *_interleave([*_around_preemptions(entries, steps, set())])[: SHOWN_MAX // 4],
+        *_interleave([*_preemption_steps(entries, steps, set())])[: SHOWN_MAX // 4],
         *accesses,
         *neighbours,
         *judged[-INTERRUPTIONS_MAX:],
@@ -252,7 +260,9 @@ def _connection_steps(entries: Sequence[Entry]) -> set[int]:
     return found
 
 
-def _leading_to_violation(trace: Trace, steps: Mapping[str, int], last: Sequence[int]) -> list[int]:
+def _steps_leading_to_violation(
+    trace: Trace, steps: Mapping[str, int], last: Sequence[int]
+) -> list[int]:
     """Return the changes of the violation's nodes, then the messages that led to them, then other changes."""
     entries, found = trace.entries, trace.violation
     guilty = found.detail.nodes if found else ()
@@ -263,7 +273,7 @@ def _leading_to_violation(trace: Trace, steps: Mapping[str, int], last: Sequence
     return [*ends, *_interleave(chains), *reversed(changed)]
 
 
-def _around_preemptions(
+def _preemption_steps(
     entries: Sequence[Entry], steps: Mapping[str, int], asked: Set[int]
 ) -> Iterator[list[int]]:
     """Yield for each preemption its step, its resumption, the `asked` steps in between, and the responses."""
@@ -272,14 +282,19 @@ def _around_preemptions(
             continue
         stop = steps[entry.cause]
         between = [
-            at
-            for at in range(stop + 1, step)
-            if at in asked and entries[at - 1].name.node == entry.name.node
+            between_step
+            for between_step in range(stop + 1, step)
+            if between_step in asked and entries[between_step - 1].name.node == entry.name.node
         ]
         race = [stop, step, *between[:1], *between[-1:]]
-        sent = [steps[one] for at in race for one in entries[at - 1].out if one in steps]
-        calls = {_call(entries[at - 1]) for at in race} - {""}
-        answers = [at for at, one in enumerate(entries, 1) if _call(one) in calls]
+        sent = [
+            steps[event_id]
+            for racing_step in race
+            for event_id in entries[racing_step - 1].out
+            if event_id in steps
+        ]
+        calls = {_call(entries[racing_step - 1]) for racing_step in race} - {""}
+        answers = [number for number, entry in enumerate(entries, 1) if _call(entry) in calls]
         yield [*dict.fromkeys([*race, *answers, *sent, *between])]
 
 
@@ -296,11 +311,11 @@ def _call(entry: Entry) -> str:
 def _effects_of_input(entries: Sequence[Entry], step: int) -> set[int]:
     """Return an input and its effects. Timers count only on its own node, or if they resume a thread."""
     node, found = entries[step - 1].name.node, {entries[step - 1].id: step}
-    for at, entry in enumerate(entries[step:], step + 1):
+    for number, entry in enumerate(entries[step:], step + 1):
         if entry.cause in found and (
             not entry.is_timer or entry.name.node == node or _is_resumption(entry)
         ):
-            found[entry.id] = at
+            found[entry.id] = number
     return {*found.values()}
 
 
@@ -317,4 +332,4 @@ def _chain(entries: Sequence[Entry], steps: Mapping[str, int], step: int) -> lis
 def _interleave(chains: Sequence[Sequence[int]]) -> list[int]:
     """Interleave some chains: the first step of each, then the second of each, and so on."""
     longest = max(map(len, chains), default=0)
-    return [chain[at] for at in range(longest) for chain in chains if at < len(chain)]
+    return [chain[depth] for depth in range(longest) for chain in chains if depth < len(chain)]

@@ -50,29 +50,34 @@ class RaceFinder:
         windows = [
             window
             for reader, writer in permutations([*activities][-ACTIVITIES_MAX:], 2)
-            for window in self._windows(reader, writer)
+            for window in self._find_windows(reader, writer)
         ]
         if not windows:  # Writes alone conflict, as in a deadlock.
             statements = [step for step in conflicting if sql_of(self._entries[step - 1].msg)]
             return statements[-2 * STATEMENTS_PER_PART :]
 
         def rank(window: _Window) -> tuple[bool, bool, int]:
+            """Rank a race window: prefer a reader that acts on stale data, then a delay, then the latest."""
             holds_delay = any(window.start < step <= window.end for step in delayed)
             later = [step for step in self._accesses[window.reader] if step >= window.end]
-            acts = bool(self._calls(window) or self._written(later))
+            acts = bool(self._calls(window) or self._written_data(later))
             return acts, holds_delay, window.start
 
         return self._steps_of(max(windows, key=rank))
 
-    def _written(self, steps: Iterable[int]) -> set[tuple[str, str]]:
+    def _written_data(self, steps: Iterable[int]) -> set[tuple[str, str]]:
+        """Return the tables and keys that the given steps write."""
         return {data for step in steps for data in self._writes[step]}
 
-    def _windows(self, reader: int, writer: int) -> Iterator[_Window]:
+    def _find_windows(self, reader: int, writer: int) -> Iterator[_Window]:
+        """Yield the gaps between the reader's accesses in which the writer changes data that it has read."""
         read: set[tuple[str, str]] = set()
         own = self._accesses[reader]
         for start, end in zip(own, [*own[1:], len(self._entries) + 1], strict=True):
             read |= self._reads[start]
-            if read & self._written(step for step in self._accesses[writer] if start < step < end):
+            if read & self._written_data(
+                step for step in self._accesses[writer] if start < step < end
+            ):
                 yield _Window(start, end, reader, writer)
 
     def _calls(self, window: _Window) -> list[int]:
@@ -85,17 +90,24 @@ class RaceFinder:
         ]
 
     def _steps_of(self, window: _Window) -> list[int]:
+        """Return the steps that show one race.
+
+        These are the stale reads, the other activity's accesses in between, the reader's HTTP requests,
+        and its later writes.
+        """
         own, others = self._accesses[window.reader], self._accesses[window.writer]
         before = [step for step in own if step <= window.start and self._reads[step]]
         after = [step for step in own if step >= window.end]
         meanwhile = [step for step in others if window.start < step < window.end]
-        stale = {data for step in before for data in self._reads[step]} & self._written(meanwhile)
+        stale = {data for step in before for data in self._reads[step]} & self._written_data(
+            meanwhile
+        )
         reads = self._last_for_each(before, self._reads, stale)
         # A WATCH of the wrong key conflicts with nothing, and is the fault all the same.
         reads += [step for step in before if self._entries[step - 1].name.label == "WATCH"][-1:]
         earlier = [step for step in others if step < window.end]
         overtaking = self._last_for_each(meanwhile, self._writes, stale)
-        overtaking += self._last_for_each(earlier, self._reads, self._written(after) or stale)
+        overtaking += self._last_for_each(earlier, self._reads, self._written_data(after) or stale)
         shared = {data for step in earlier for data in self._reads[step] | self._writes[step]}
         late = [step for step in after if self._writes[step] & shared]
         late = late or [step for step in after if self._writes[step]][:1]

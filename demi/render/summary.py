@@ -14,8 +14,8 @@ from typing import Any
 from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
 from demi.render.cause import cause_lines, find_cause, outcome_lines
-from demi.render.cells import Glyphs, Row, brief, clip, safe, styled, width
-from demi.render.timeline import Observed, StepDiff, story_of
+from demi.render.cells import Glyphs, Row, brief, clip, safe, styled_row, width
+from demi.render.timeline import ObservedState, StepDiff, story_of
 from demi.trace.model import RECORDING, Entry, Trace, original_text
 
 DRAWING = "drawing"  # in the footer
@@ -36,7 +36,7 @@ def drawing_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool, indent: 
     for line in drawing(trace):
         shown = safe(line.translate(_PLAIN), plain) if plain else line
         whole = clip(indent + shown, cells, glyphs.more).rstrip()
-        rows.append(styled(whole, "dim"))
+        rows.append(styled_row(whole, "dim"))
     return rows if len(rows) > 1 else []
 
 
@@ -59,7 +59,10 @@ def heading(
     """
     header, steps = trace.header, len(trace)
     dot = f" {glyphs.dot} "
-    facts = [f"{header.target} {header.target_version}".strip(), _count(len(header.nodes), "node")]
+    facts = [
+        f"{header.target} {header.target_version}".strip(),
+        _pluralize(len(header.nodes), "node"),
+    ]
     if RECORDING in header.extra:
         facts.append(f"recorded by another tool ({header.extra[RECORDING]})")
     else:
@@ -69,9 +72,9 @@ def heading(
             f"strategy {header.strategy or 'unknown'}, seed {header.seed}",
         ]
     size = [
-        _count(steps, "event"),
-        f"{_count(trace.deliveries, 'delivery', 'deliveries')}",
-        _count(trace.externals, "external"),
+        _pluralize(steps, "event"),
+        f"{_pluralize(trace.deliveries, 'delivery', 'deliveries')}",
+        _pluralize(trace.externals, "external"),
         *([f"minimized from {header.parent}"] if header.parent else []),
         *([f"{outlined} (demi view --from 1: all)"] if outlined else []),
         *([] if shown == (1, steps) or not steps else [f"showing {shown[0]} to {shown[1]}"]),
@@ -81,19 +84,19 @@ def heading(
         for key, value in header.settings.items()
         if value not in (False, None, "")
     ]
-    lines = _folded([safe(fact, plain) for fact in facts], dot, cells, glyphs, "head")
+    lines = _wrap_parts([safe(fact, plain) for fact in facts], dot, cells, glyphs, "head")
     if settings:
         shown_settings = [
             "with " + safe(settings[0], plain),
             *(safe(s, plain) for s in settings[1:]),
         ]
-        lines += _folded(shown_settings, "  ", cells, glyphs, "dim")
+        lines += _wrap_parts(shown_settings, "  ", cells, glyphs, "dim")
     if header.weights:
-        weights = [f"{safe(name, plain)} {one:.2g}" for name, one in header.weights.items()]
-        lines += _folded(["weights " + weights[0], *weights[1:]], "  ", cells, glyphs, "dim")
-    lines += _folded([safe(fact, plain) for fact in size], dot, cells, glyphs, "dim")
+        weights = [f"{safe(name, plain)} {weight:.2g}" for name, weight in header.weights.items()]
+        lines += _wrap_parts(["weights " + weights[0], *weights[1:]], "  ", cells, glyphs, "dim")
+    lines += _wrap_parts([safe(fact, plain) for fact in size], dot, cells, glyphs, "dim")
     if trace.violation is not None:
-        lines += _folded([_verdict(trace, plain)], "", cells, glyphs, "bad")
+        lines += _wrap_parts([_verdict(trace, plain)], "", cells, glyphs, "bad")
         lines += _cause_rows(trace, cells, glyphs, plain)
     return [*lines, Row("")]
 
@@ -104,17 +107,17 @@ def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[R
     if not cause or trace.violation is None:
         return []
     if not any(site.statement for site in find_cause(trace).sites):
-        cause = [*((line, "") for line in stories(trace, plain)), *cause]
+        cause = [*((line, "") for line in describe_node_histories(trace, plain)), *cause]
     words = safe(trace.violation.detail.text, plain).split(" ")
-    rows = _folded(words, " ", cells, glyphs, "", INDENT)
+    rows = _wrap_parts(words, " ", cells, glyphs, "", INDENT)
     outcome = outcome_lines(trace.violation, cells - len(INDENT))
-    rows += [styled(INDENT + safe(line, plain), "") for line in outcome]
+    rows += [styled_row(INDENT + safe(line, plain), "") for line in outcome]
     for text, style in cause:
         indent = INDENT + " " * (len(text) - len(text.lstrip(" ")))
-        first, *rest = _folded(text.lstrip(" ").split(" "), " ", cells, glyphs, style, indent)
+        first, *rest = _wrap_parts(text.lstrip(" ").split(" "), " ", cells, glyphs, style, indent)
         more = " ".join(row.text.lstrip() for row in rest)
         continued = clip(f"{indent}{INDENT}{more}", cells, glyphs.more).rstrip()
-        rows += [first, styled(continued, style)] if more else [first]
+        rows += [first, styled_row(continued, style)] if more else [first]
     return rows
 
 
@@ -124,29 +127,29 @@ def ending(
     """Return the rows with the verdict. For a violation they have its full text and the given `stories`."""
     footer, violation = trace.footer, trace.violation
     if footer is None:
-        said = f"no verdict: the run was interrupted after {_count(len(trace), 'event')}"
-        return [Row(""), *_folded(said.split(), " ", cells, glyphs, "bad")]
+        said = f"no verdict: the run was interrupted after {_pluralize(len(trace), 'event')}"
+        return [Row(""), *_wrap_parts(said.split(), " ", cells, glyphs, "bad")]
     if violation is None:
         reason = f" ({safe(footer.reason, plain)})" if footer.reason else ""
         said = f"{footer.verdict.of_run}{reason}"
         if RECORDING in trace.header.extra:
             said = "no verdict: nothing was judged when this was recorded"
-        return [Row(""), *_folded(said.split(), " ", cells, glyphs, "head")]
+        return [Row(""), *_wrap_parts(said.split(), " ", cells, glyphs, "head")]
     words = safe(violation.detail.text, plain, VERDICT_MAX).split(" ")
     before = safe(original_text(trace.header, violation), plain, VERDICT_MAX)
     rows = () if cause_lines(trace, plain) else violation.detail.rows  # else the heading has them
     other = f"before minimizing: {before}".split(" ") if before else []
     return [
         Row(""),
-        *_folded([_verdict(trace, plain)], "", cells, glyphs, "bad"),
-        *_folded(words, " ", cells, glyphs, "", INDENT),
-        *_folded(other, " ", cells, glyphs, "dim", INDENT),
-        *[styled(INDENT + safe(row, plain), "") for row in as_columns(rows, cells - 2)],
+        *_wrap_parts([_verdict(trace, plain)], "", cells, glyphs, "bad"),
+        *_wrap_parts(words, " ", cells, glyphs, "", INDENT),
+        *_wrap_parts(other, " ", cells, glyphs, "dim", INDENT),
+        *[styled_row(INDENT + safe(row, plain), "") for row in as_columns(rows, cells - 2)],
         *drawing_rows(trace, cells, glyphs, plain, INDENT),
         *[
             row
             for line in stories
-            for row in _folded(line.split(" "), " ", cells, glyphs, "dim", INDENT)
+            for row in _wrap_parts(line.split(" "), " ", cells, glyphs, "dim", INDENT)
         ],
     ]
 
@@ -159,11 +162,12 @@ def _verdict(trace: Trace, plain: bool) -> str:
     return f"VIOLATED {safe(violation.fingerprint, plain)} {where}"
 
 
-def _count(count: int, one: str, many: str = "") -> str:
-    return f"{count} {one if count == 1 else many or one + 's'}"
+def _pluralize(count: int, singular: str, many: str = "") -> str:
+    """Return a count with its noun in the singular or the plural."""
+    return f"{count} {singular if count == 1 else many or singular + 's'}"
 
 
-def _folded(
+def _wrap_parts(
     parts: Iterable[str], between: str, cells: int, glyphs: Glyphs, style: str, indent: str = ""
 ) -> list[Row]:
     """Join parts with `between` and wrap them into rows. A single part that is too long is clipped."""
@@ -174,7 +178,7 @@ def _folded(
             lines[-1] = longer
         else:
             lines.append(clip(indent + part, cells, glyphs.more))
-    return [styled(line.rstrip(), style) for line in lines]
+    return [styled_row(line.rstrip(), style) for line in lines]
 
 
 WORD = re.compile(r"[\w.\-]+")
@@ -186,12 +190,14 @@ Look = Callable[[int], tuple[Entry, EventName, StepDiff]]
 """Returns the entry, the parsed name and the changes of a step, counted from 1."""
 
 
-def guilty(found: Violation, seen: Observed, plain: bool = False) -> list[str]:
+def mentioned_values(found: Violation, seen: ObservedState, plain: bool = False) -> list[str]:
     """Return the values of a node that the violation's text mentions, such as `leader` and `term 2`."""
-    return [_value(field, seen.fields[field], plain) for field in named(found, seen)]
+    return [
+        _format_field(field, seen.fields[field], plain) for field in mentioned_fields(found, seen)
+    ]
 
 
-def named(found: Violation, seen: Observed) -> list[str]:
+def mentioned_fields(found: Violation, seen: ObservedState) -> list[str]:
     """Return the fields of a node that the violation's text mentions by name or by value.
 
     A name of several words, such as `port 3`, must appear whole, since its value `down` says too little.
@@ -210,29 +216,30 @@ def named(found: Violation, seen: Observed) -> list[str]:
     return sorted(fields, key=lambda field: not isinstance(seen.fields[field], str))[:FIELDS_MAX]
 
 
-def _value(field: str, value: Any, plain: bool) -> str:
+def _format_field(field: str, value: Any, plain: bool) -> str:
+    """Format a state field briefly. A string value usually stands without the field's name."""
     said = brief(value, 16, "~" if plain else "…", plain)
     alone = isinstance(value, str) and " " not in field
     return said if alone else f"{safe(field[:16], plain)} {said}"
 
 
-def story(
-    found: Violation, node: str, seen: Observed, look: Look, plain: bool = False
+def describe_node_history(
+    found: Violation, node: str, seen: ObservedState, look: Look, plain: bool = False
 ) -> list[str]:
     """Return lines with a node's mentioned values, the step that set the last, and whether that was a
     duplicate.
 
     `seen` is the node's state after the violating step.
     """
-    fields = named(found, seen)
+    fields = mentioned_fields(found, seen)
     since = max((seen.since.get(field, 0) for field in fields), default=0)
-    values = ", ".join(guilty(found, seen, plain))
+    values = ", ".join(mentioned_values(found, seen, plain))
     if not since:
         return [f"{node}: {values}"] if values else []
     entry, name, diff = look(since)
     if all(" " in field for field in fields):  # of a part that an input may have changed unseen
         return [f"{node}: {values}, seen at step {since}, {safe(entry.id, plain)}"]
-    lines = [f"{node}: {values} since step {since}, {_event(entry, name, plain)}"]
+    lines = [f"{node}: {values} since step {since}, {_describe_trigger(entry, name, plain)}"]
     if diff.repeats:
         first = look(diff.repeats)[0].id
         lines.append(
@@ -242,8 +249,8 @@ def story(
     return lines
 
 
-def stories(trace: Trace, plain: bool = False) -> list[str]:
-    """Return those lines for all nodes that a violation involves, unless the trace is very long."""
+def describe_node_histories(trace: Trace, plain: bool = False) -> list[str]:
+    """Return `describe_node_history` for each node in a violation, unless the trace is very long."""
     found = trace.violation
     if found is None or len(trace) > STORY_STEPS_MAX:
         return []
@@ -252,11 +259,14 @@ def stories(trace: Trace, plain: bool = False) -> list[str]:
     return [
         line
         for node in nodes
-        for line in story(found, node, known.seen(node, len(trace)), known.look, plain)
+        for line in describe_node_history(
+            found, node, known.node_state_after(node, len(trace)), known.read_step, plain
+        )
     ]
 
 
-def _event(entry: Entry, name: EventName, plain: bool) -> str:
+def _describe_trigger(entry: Entry, name: EventName, plain: bool) -> str:
+    """Name the event that set a value, as in `by Vote#2 from n1`."""
     if name.kind == Kind.DELIVER:
         return f"by {safe(name.label, plain)}#{name.nth} from {name.peer}"
     return f"by {safe(entry.id, plain)}"

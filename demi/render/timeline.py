@@ -77,7 +77,7 @@ class StepDiff:
 
 
 @dataclass(slots=True)
-class Observed:
+class ObservedState:
     """The observed state of one node.
 
     Attributes:
@@ -90,8 +90,9 @@ class Observed:
     since: dict[str, int] = field(default_factory=dict)
     heard: dict[tuple[str, str], tuple[int, int]] = field(default_factory=dict)
 
-    def copy(self) -> Observed:
-        return Observed(dict(self.fields), dict(self.since), dict(self.heard))
+    def copy(self) -> ObservedState:
+        """Return a copy whose dictionaries can be changed independently."""
+        return ObservedState(dict(self.fields), dict(self.since), dict(self.heard))
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +100,7 @@ class FoldMark:
     """An immutable checkpoint of a `Fold` after some steps."""
 
     steps: int
-    nodes: Mapping[str, Observed]
+    nodes: Mapping[str, ObservedState]
     down: frozenset[str]
     cut: frozenset[tuple[str, str]]
     paused: frozenset[str] = frozenset()
@@ -115,7 +116,7 @@ class Fold:
         self.down = mark.down
         self.cut = mark.cut
         self.paused = mark.paused
-        self._nodes: dict[str, Observed] = dict(mark.nodes)
+        self._nodes: dict[str, ObservedState] = dict(mark.nodes)
         self._owned: set[str] = set()
 
     def mark(self) -> FoldMark:
@@ -123,11 +124,12 @@ class Fold:
         self._owned.clear()
         return FoldMark(self.steps, dict(self._nodes), self.down, self.cut, self.paused)
 
-    def node(self, name: str) -> Observed:
+    def node(self, name: str) -> ObservedState:
         """Return the current state of a node, which the caller must not modify."""
-        return self._nodes.get(name) or Observed()
+        return self._nodes.get(name) or ObservedState()
 
-    def _own(self, name: str) -> Observed:
+    def _writable_node(self, name: str) -> ObservedState:
+        """Return a node's state for modification, copying it first if a checkpoint shares it."""
         if name not in self._owned:
             self._nodes[name] = self.node(name).copy()
             self._owned.add(name)
@@ -150,31 +152,32 @@ class Fold:
             first, second = name.nodes
             links = {(first, second)} if ">" in entry.id else {(first, second), (second, first)}
             self.cut = cut | links if name.kind == Kind.CUT else cut - links
-        changes = self._changes(name.node, entry.delta) if entry.delta else ()
+        changes = self._apply_delta(name.node, entry.delta) if entry.delta else ()
         if entry.log and LAST_LINE in entry.delta:  # the step's log already shows that line
             changes = tuple([change for change in changes if change.field != LAST_LINE])
         for node, delta in entry.also.items() if entry.extra else ():
             changes += tuple(
                 [
                     replace(change, field=f"{node} {change.field}")
-                    for change in self._changes(node, delta)
+                    for change in self._apply_delta(node, delta)
                 ]
             )
-        return StepDiff(changes, down, cut, self._repeats(entry, name), paused)
+        return StepDiff(changes, down, cut, self._find_duplicate(entry, name), paused)
 
-    def _changes(self, node: str, delta: dict[str, Any]) -> tuple[Change, ...]:
+    def _apply_delta(self, node: str, delta: dict[str, Any]) -> tuple[Change, ...]:
+        """Apply a step's state delta to a node, and return the fields that really changed."""
         if delta == {"up": False}:
             return ()  # the crash mark says it; what the node knew stays, to compare a restart with
-        seen = self._own(node)
+        seen = self._writable_node(node)
         changes: list[Change] = []
         for name, value in delta.items():
             old = seen.fields.get(name, UNKNOWN)
-            items = _grown(value)
+            items = _appended_items(value)
             if items is not None:
-                seen.fields[name] = _longer(old, items)
-                changes.append(Change(name, old, kept(items), grown=True))
+                seen.fields[name] = _extend_list(old, items)
+                changes.append(Change(name, old, abbreviate_if_large(items), grown=True))
             else:
-                now = kept(value)
+                now = abbreviate_if_large(value)
                 if old is not UNKNOWN and old == now:
                     continue
                 seen.fields[name] = now
@@ -182,19 +185,24 @@ class Fold:
             seen.since[name] = self.steps
         return tuple(changes)
 
-    def _repeats(self, entry: Entry, name: EventName) -> int:
+    def _find_duplicate(self, entry: Entry, name: EventName) -> int:
+        """Return the step that delivered the same message as this one just before, or 0.
+
+        Only the last message of each sender and type is remembered.
+        """
         if name.kind != Kind.DELIVER or entry.fell or entry.msg in (None, {}, []):
             return 0
-        seen = self._own(name.node)
+        seen = self._writable_node(name.node)
         key = name.peer, name.label
-        content = self._content(entry.msg)
+        content = self._hash_content(entry.msg)
         step, before = seen.heard.pop(key, (0, 0))
         if len(seen.heard) >= HEARD_MAX:
             del seen.heard[next(iter(seen.heard))]
         seen.heard[key] = self.steps, content
         return step if before == content else 0
 
-    def _content(self, message: Any) -> int:
+    def _hash_content(self, message: Any) -> int:
+        """Hash a message's content. One that cannot be encoded gets a value that matches no other."""
         try:
             return hash(msgspec.json.encode(message))
         except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
@@ -204,13 +212,13 @@ class Fold:
 def start(header: RunHeader, first: Iterable[Entry]) -> FoldMark:
     """Return the checkpoint before step 1. `first` must reach to where every node has started."""
     nodes = {
-        node: Observed({name: kept(value) for name, value in fields.items()})
+        node: ObservedState({name: abbreviate_if_large(value) for name, value in fields.items()})
         for node, fields in header.boot.get("state", {}).items()
     }
-    return FoldMark(0, nodes, _unborn(first), frozenset())
+    return FoldMark(0, nodes, _initially_down_nodes(first), frozenset())
 
 
-def kept(value: Any) -> Any:
+def abbreviate_if_large(value: Any) -> Any:
     """Return a value, or its short form if it is large, so that memory stays bounded."""
     if value is None or isinstance(value, (bool, int, float)):
         return value
@@ -220,12 +228,12 @@ def kept(value: Any) -> Any:
         if left[0] >= 0:
             return value
     from demi.render.cells import (
-        Abbreviated,
+        AbbreviatedValue,
         brief,
     )  # imported late, because rich is slow to import
 
     count = len(value) if isinstance(value, (list, tuple)) else 0
-    return Abbreviated(brief(value, 4 * VALUE_MAX), count)
+    return AbbreviatedValue(brief(value, 4 * VALUE_MAX), count)
 
 
 def _weigh(value: Any, left: list[int]) -> None:
@@ -239,19 +247,19 @@ def _weigh(value: Any, left: list[int]) -> None:
             return
 
 
-def _longer(old: Any, items: list[Any]) -> Any:
+def _extend_list(old: Any, items: list[Any]) -> Any:
     """Return a list with items appended. Of an abbreviated list, only the end and the count remain."""
     from demi.render.cells import (
-        Abbreviated,
+        AbbreviatedValue,
         brief,
     )  # imported late, because rich is slow to import
 
-    if isinstance(old, Abbreviated):
-        return Abbreviated(f"[… {brief(items, 2 * VALUE_MAX)[1:]}", old.count + len(items))
-    return kept([*old, *items] if isinstance(old, (list, tuple)) else items)
+    if isinstance(old, AbbreviatedValue):
+        return AbbreviatedValue(f"[… {brief(items, 2 * VALUE_MAX)[1:]}", old.count + len(items))
+    return abbreviate_if_large([*old, *items] if isinstance(old, (list, tuple)) else items)
 
 
-def _grown(value: Any) -> list[Any] | None:
+def _appended_items(value: Any) -> list[Any] | None:
     """Return the items of a delta `{"+": [items]}`, or None for any other value."""
     if isinstance(value, dict) and len(value) == 1 and isinstance(value.get("+"), list):
         items: list[Any] = value["+"]
@@ -259,7 +267,7 @@ def _grown(value: Any) -> list[Any] | None:
     return None
 
 
-def _unborn(entries: Iterable[Entry]) -> frozenset[str]:
+def _initially_down_nodes(entries: Iterable[Entry]) -> frozenset[str]:
     """Return the nodes that are down at first, because their first event is a start or restart."""
     seen: set[str] = set()
     unborn: set[str] = set()
@@ -320,11 +328,11 @@ class RecordedSteps(Protocol):
 
     def __len__(self) -> int: ...
 
-    def entry(self, at: int) -> Entry:
+    def entry(self, index: int) -> Entry:
         """Return the event at an index, counted from 0."""
 
 
-class InMemory:
+class InMemorySteps:
     """Adapts a trace in memory to `RecordedSteps`."""
 
     def __init__(self, trace: Trace) -> None:
@@ -334,20 +342,23 @@ class InMemory:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def entry(self, at: int) -> Entry:
-        """The event at index `at` from 0."""
-        return self._entries[at]
+    def entry(self, index: int) -> Entry:
+        """Return the trace entry at an index, counted from 0."""
+        return self._entries[index]
 
 
 class Story(Generic[Source]):
-    """Answers questions about the steps of a run, which are counted from 1."""
+    """An index over a run's steps that answers queries about state, causes and effects.
+
+    Steps are counted from 1.
+    """
 
     def __init__(self, source: Source) -> None:
         self.source = source
-        self._whole = isinstance(source, InMemory)
+        self._whole = isinstance(source, InMemorySteps)
         names = source.header.nodes
-        self._column = {node: at for at, node in enumerate(names)}
-        first = (source.entry(at) for at in range(min(len(source), BIRTHS_SCANNED)))
+        self._column = {node: index for index, node in enumerate(names)}
+        first = (source.entry(index) for index in range(min(len(source), BIRTHS_SCANNED)))
         self._marks: list[FoldMark] = [start(source.header, first)]
         self._fold = Fold(self._marks[0])
         self._cursor = Fold(self._marks[0])
@@ -380,25 +391,26 @@ class Story(Generic[Source]):
     def advance(self, steps: int) -> bool:
         """Process some more steps, and return whether any are left."""
         end = min(len(self.source), self._fold.steps + steps)
-        for at in range(self._fold.steps, end):
-            entry = self.source.entry(at)
+        for index in range(self._fold.steps, end):
+            entry = self.source.entry(index)
             name = entry.name
-            self._link(at, entry, name)
+            self._link(index, entry, name)
             self._fold.take(entry, name)
             if self._fold.steps == len(self._marks) * MARK_EVERY:
                 self._marks.append(self._fold.mark())
         return not self.complete
 
-    def _link(self, at: int, entry: Entry, name: EventName) -> None:
-        step = at + 1
+    def _link(self, index: int, entry: Entry, name: EventName) -> None:
+        """Add a step to the causal index: its cause, its effects, and its neighbours on the same node."""
+        step = index + 1
         made = self._made
         source = made.pop(entry.id, 0)
         others = [made.pop(gone, 0) for gone in entry.lost]
         touched = [self._column[node] for node in entry.touched if node in self._column]
         home = touched[0] if touched else -1
-        causes = {self._last[one] for one in touched} | {source, *others}
+        causes = {self._last[node_column] for node_column in touched} | {source, *others}
         causes.discard(0)
-        self._clock(causes, home, touched)
+        self._append_vector_clock(causes, home, touched)
         self._home.append(home)
         self._place.append(self._count[home] if home >= 0 else 0)
         self._previous.append(self._last[home] if home >= 0 else 0)
@@ -410,14 +422,15 @@ class Story(Generic[Source]):
             self._effect[source - 1] = step
         if home >= 0 and self._last[home]:
             self._following[self._last[home] - 1] = step
-        for one in touched:
-            self._last[one] = step
+        for column in touched:
+            self._last[column] = step
         for produced in (*entry.out, *entry.armed):
             made[produced] = step
         while len(made) > PENDING_MAX:
             del made[next(iter(made))]
 
-    def _clock(self, causes: set[int], home: int, touched: list[int]) -> None:
+    def _append_vector_clock(self, causes: set[int], home: int, touched: list[int]) -> None:
+        """Store a step's vector clock, merged from those of its causes, if the memory limit allows."""
         width = len(self._column)
         if home >= 0:
             self._count[home] += 1
@@ -437,7 +450,7 @@ class Story(Generic[Source]):
         """Return the entry of a step."""
         return self.source.entry(step - 1)
 
-    def look(self, step: int) -> tuple[Entry, EventName, StepDiff]:
+    def read_step(self, step: int) -> tuple[Entry, EventName, StepDiff]:
         """Return the entry of a step with its parsed name and its changes."""
         entry = self.entry(step)
         return entry, entry.name, self.diff(step)
@@ -449,7 +462,7 @@ class Story(Generic[Source]):
             return found
         if step > self.known:
             return StepDiff()
-        fold = self.after(step - 1)
+        fold = self.state_after(step - 1)
         entry = self.entry(step)
         diff = fold.take(entry, entry.name)
         self._diffs[step] = diff
@@ -457,7 +470,7 @@ class Story(Generic[Source]):
             self._diffs.popitem(last=False)
         return diff
 
-    def after(self, steps: int) -> Fold:
+    def state_after(self, steps: int) -> Fold:
         """Return the state after some steps, or after all known ones. It is valid until the next query."""
         steps = min(steps, self.known)
         mark = self._marks[min(steps // MARK_EVERY, len(self._marks) - 1)]
@@ -470,25 +483,26 @@ class Story(Generic[Source]):
                 self._marks.append(self._cursor.mark())
         return self._cursor
 
-    def seen(self, node: str, steps: int) -> Observed:
+    def node_state_after(self, node: str, steps: int) -> ObservedState:
         """Return the observed state of a node after some steps."""
-        return self.after(steps).node(node)
+        return self.state_after(steps).node(node)
 
-    def relation(self, one: int, other: int) -> str:
-        """Return how `other` relates to `one`: "past", "future", "concurrent", "self", or "" if unknown."""
-        if one == other:
+    def relation(self, step: int, other: int) -> str:
+        """Return how `other` relates to `step`: "past", "future", "concurrent", "self", or "" if unknown."""
+        if step == other:
             return "self"
-        if max(one, other) * len(self._column) > len(self._clocks) or not one or not other:
+        if max(step, other) * len(self._column) > len(self._clocks) or not step or not other:
             return ""
-        if self._before(other, one):
+        if self._happens_before(other, step):
             return "past"
-        return "future" if self._before(one, other) else "concurrent"
+        return "future" if self._happens_before(step, other) else "concurrent"
 
-    def _before(self, one: int, other: int) -> bool:
-        home = self._home[one - 1]
+    def _happens_before(self, step: int, other: int) -> bool:
+        """Tell whether the first step happens before the second, according to their vector clocks."""
+        home = self._home[step - 1]
         if home < 0:
             return False
-        return self._clocks[(other - 1) * len(self._column) + home] >= self._place[one - 1]
+        return self._clocks[(other - 1) * len(self._column) + home] >= self._place[step - 1]
 
     def cause(self, step: int) -> int:
         """Return the step that sent this step's message or armed its timer, or 0 if none is known."""
@@ -505,21 +519,21 @@ class Story(Generic[Source]):
     def effects(self, step: int) -> list[int]:
         """Return the first steps that deliver a message or fire a timer that this step has created."""
         found: list[int] = []
-        at = self._effect[step - 1] if 0 < step <= self.known else 0
-        while at and len(found) < EFFECTS_MAX:
-            found.append(at)
-            at = self._sibling[at - 1]
+        effect = self._effect[step - 1] if 0 < step <= self.known else 0
+        while effect and len(found) < EFFECTS_MAX:
+            found.append(effect)
+            effect = self._sibling[effect - 1]
         return found[::-1][:EFFECTS_SHOWN]
 
     def __iter__(self) -> Iterator[tuple[Entry, EventName, StepDiff]]:
-        """Yield what `look` returns for each step in order."""
+        """Yield each step in order, with its parsed name and its changes."""
         fold = Fold(self._marks[0])
-        for at in range(self.known):
-            entry = self.source.entry(at)
+        for index in range(self.known):
+            entry = self.source.entry(index)
             name = entry.name
             yield entry, name, fold.take(entry, name)
 
 
-def story_of(trace: Trace) -> Story[InMemory]:
-    """Return the story of a trace in memory."""
-    return Story(InMemory(trace))
+def story_of(trace: Trace) -> Story[InMemorySteps]:
+    """Build the `Story`, an index of state and causality, for a trace in memory."""
+    return Story(InMemorySteps(trace))

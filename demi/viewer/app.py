@@ -33,9 +33,9 @@ from demi.viewer.widgets import (
     LanesWidget,
     Prompt,
     Sheet,
-    Themed,
-    gone,
-    guard,
+    ThemedApp,
+    exit_with_terminal,
+    is_terminal_gone,
     panel_rows,
     title_rows,
 )
@@ -55,7 +55,7 @@ ASKED = {
 }
 
 
-class Viewer(Themed[int]):
+class Viewer(ThemedApp[int]):
     """The Textual application that shows one trace, or two side by side.
 
     `path` is the trace's path, for the command that `y` copies.
@@ -83,6 +83,7 @@ class Viewer(Themed[int]):
     # ---- the pieces
 
     def compose(self) -> ComposeResult:
+        """Create the widgets: the title, the lanes, the side panels, the prompt and the key hints."""
         with Container(id="main"):
             with Container(id="left"):
                 yield Sheet(title_rows(lambda: self.model, self._picture), self.colours, "top")
@@ -100,29 +101,31 @@ class Viewer(Themed[int]):
         return self.query_one(LanesWidget).picture
 
     def on_mount(self) -> None:
+        """Set up the layout, the periodic tick and the signal handlers when the viewer starts."""
         self.query_one(Prompt).done()
         lanes = self.query_one(LanesWidget)
         if self.model.plain:
             self.add_class("-ascii")
             lanes.styles.scrollbar_size_vertical = 0
         lanes.focus()
-        self._place(self.size.width, self.size.height)
+        self._lay_out_panels(self.size.width, self.size.height)
         self.set_interval(TICK_SECONDS, self._tick)
         self._restore_on_signals()
         if not self.is_headless:
-            guard()
+            exit_with_terminal()
         gc.freeze()
 
     def on_unmount(self) -> None:
+        """Let the garbage collector see the objects again that `on_mount` froze."""
         gc.unfreeze()
 
     def _restore_on_signals(self) -> None:
         """Exit cleanly on SIGTERM and SIGHUP, so that the terminal is restored."""
         loop = self._loop
-        for one in (signal.SIGTERM, signal.SIGHUP):
+        for number in (signal.SIGTERM, signal.SIGHUP):
             try:
                 if loop is not None:
-                    loop.add_signal_handler(one, self.exit, 128 + one)
+                    loop.add_signal_handler(number, self.exit, 128 + number)
             except (
                 NotImplementedError,
                 ValueError,
@@ -131,14 +134,15 @@ class Viewer(Themed[int]):
                 return
 
     def on_resize(self, event: events.Resize) -> None:
-        self._place(event.size.width, event.size.height)
+        """Lay out the panels again for the terminal's new size."""
+        self._lay_out_panels(event.size.width, event.size.height)
 
     def _columns(self) -> int:
         """Return the number of panel columns for the current width."""
         width = self.size.width
         return 2 if TWO_COLUMNS <= width < WIDE else 1
 
-    def _place(self, width: int, height: int) -> None:
+    def _lay_out_panels(self, width: int, height: int) -> None:
         """Lay out the panels to the right if there is room, else below, else not at all."""
         side = self.query_one("#side", Sheet)
         wide = width >= WIDE
@@ -164,7 +168,7 @@ class Viewer(Themed[int]):
     def _tick(self) -> None:
         """Do periodic work: continue long tasks, check whether the file grew, and collect replay results."""
         model = self.model
-        busy = model.work is not None or model.reading
+        busy = model.work is not None or model.is_reading
         now = time.monotonic()
         if busy:
             self._pump()
@@ -172,11 +176,11 @@ class Viewer(Themed[int]):
         if now - self._looked >= FOLLOW_SECONDS:
             self._looked = now
             grew = model.refresh()
-            if not self.is_headless and gone():
+            if not self.is_headless and is_terminal_gone():
                 self.exit(GONE)
-        told = model.live.changed()
-        if told and self.desk.arrived():
-            self._place(self.size.width, self.size.height)
+        told = model.live.poll()
+        if told and self.desk.show_arrived_run():
+            self._lay_out_panels(self.size.width, self.size.height)
         elif busy or grew or told:
             self.show()
 
@@ -191,7 +195,7 @@ class Viewer(Themed[int]):
 
     # ---- actions; names as in the table of keys
 
-    def _do(self, what: Any, *words: Any) -> None:
+    def _run_action(self, what: Any, *words: Any) -> None:
         """Call a model action, do a slice of any work that it started, and redraw."""
         what(*words)
         self._pump()
@@ -210,9 +214,11 @@ class Viewer(Themed[int]):
     def action_act(self, name: str) -> None:
         """Perform the named action from the table of keys."""
         if name in ACTS:
-            self._do(ACTS[name], self.model)
+            self._run_action(ACTS[name], self.model)
         elif name in ("page_down", "page_up"):
-            self._do(self.model.move, self._page() if name == "page_down" else -self._page())
+            self._run_action(
+                self.model.move, self._page() if name == "page_down" else -self._page()
+            )
         else:
             getattr(self, f"action_{name}")()
 
@@ -229,12 +235,12 @@ class Viewer(Themed[int]):
     def action_panels(self) -> None:
         """Show or hide the panels."""
         self.shown_panels = not self.shown_panels
-        self._place(self.size.width, self.size.height)
+        self._lay_out_panels(self.size.width, self.size.height)
 
     def action_diff(self) -> None:
         """Start or stop comparing the trace with its original."""
         self.desk.diff()
-        self._place(self.size.width, self.size.height)
+        self._lay_out_panels(self.size.width, self.size.height)
 
     # ---- what if
 
@@ -245,26 +251,27 @@ class Viewer(Themed[int]):
             self.show()
             return
 
-        def taken(event: str | None) -> None:
+        def on_chosen(event: str | None) -> None:
             """Request the alternative run for the event chosen in the menu, if any."""
             if event:
-                self._do(self.desk.what_if, event, events[event])
+                self._run_action(self.desk.what_if, event, events[event])
 
         title = f"What if, in place of step {self.model.step}:"
-        self.push_screen(MenuChoice(title, list(events), self.colours, self.model.plain), taken)
+        self.push_screen(MenuChoice(title, list(events), self.colours, self.model.plain), on_chosen)
 
     def action_passing(self) -> None:
         """Request the nearest passing run, in which one race is reversed."""
-        self._do(self.desk.passing)
+        self._run_action(self.desk.request_passing_run)
 
     def action_save(self) -> None:
         """Ask for a file name under which to save the alternative run."""
-        name = self.desk.suggested()
+        name = self.desk.suggest_file_name()
         if name:
-            self._ask("save", name)
+            self._show_prompt("save", name)
         self.show()
 
     def action_leave(self) -> None:
+        """Quit the viewer with exit code 0."""
         self.exit(0)
 
     def action_copy(self) -> None:
@@ -298,27 +305,32 @@ class Viewer(Themed[int]):
         self.show()
 
     def action_help(self) -> None:
-        self._read(help_rows(self.model.plain))
+        """Open the help page."""
+        self._open_page(help_rows(self.model.plain))
 
     def action_details(self) -> None:
-        self._read(detail_rows(self.model))
+        """Open the page with the full details of the selected step."""
+        self._open_page(detail_rows(self.model))
 
-    def _read(self, rows: Rows) -> None:
+    def _open_page(self, rows: Rows) -> None:
         """Open a scrollable page with these rows."""
         self.push_screen(Page(rows, self.colours, self.model.plain))
 
     # ---- asking
 
     def action_search(self) -> None:
-        self._ask("search", self.model.needle)
+        """Prompt for a text to search for."""
+        self._show_prompt("search", self.model.needle)
 
     def action_filter(self) -> None:
-        self._ask("filter", self.model.filter)
+        """Prompt for a filter on the steps."""
+        self._show_prompt("filter", self.model.filter)
 
     def action_goto(self) -> None:
-        self._ask("goto", "")
+        """Prompt for a step number or event id to go to."""
+        self._show_prompt("goto", "")
 
-    def _ask(self, what: str, text: str) -> None:
+    def _show_prompt(self, what: str, text: str) -> None:
         """Show the input prompt for a search, filter, file name or step, prefilled with `text`."""
         self.query_one(Hints).display = False
         self.query_one(Prompt).ask(what, text, ASKED[what])
@@ -338,7 +350,7 @@ class Viewer(Themed[int]):
             "save": self.desk.keep,
         }[event.what]
         try:
-            self._do(answer, event.text)
+            self._run_action(answer, event.text)
         except DemiError as error:
             self.model.note = f"{error.what}; {error.remedy}" if error.remedy else error.what
             self.show()
@@ -349,14 +361,16 @@ class Viewer(Themed[int]):
 
     def on_lanes_widget_picked(self, event: LanesWidget.Picked) -> None:
         """Select the row that was clicked."""
-        self._do(self.model.select, event.row)
+        self._run_action(self.model.select, event.row)
 
     # ---- the palette
 
     def action_command_palette(self) -> None:
+        """Open the palette in which all actions can be searched by name."""
         self.push_screen(CommandPalette(placeholder="An action, or a part of its name"))
 
     def get_system_commands(self, screen: Screen[Any]) -> Iterable[SystemCommand]:
+        """Yield an entry of the command palette for each key binding, and one for the colour theme."""
         for key in KEYS:
             if key.action == "command_palette":
                 continue

@@ -1,4 +1,4 @@
-"""The screen of a campaign, in a process of its own: rates, coverage over time, violations so far.
+"""The full-screen progress display of a search, in its own process: rates, coverage and violations.
 
 The campaign does not know whether anybody looks; leaving ends this process and nothing
 more, and when the campaign ends (or dies) this process gives the terminal back and ends too.  What is drawn
@@ -27,8 +27,8 @@ from textual.binding import Binding, BindingType
 
 from demi.core.formatting import clock, count, pace
 from demi.engine.status import ProgressStats
-from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, clip, safe, styled
-from demi.viewer.widgets import Hints, Sheet, Themed, gone, guard
+from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, clip, safe, styled_row
+from demi.viewer.widgets import Hints, Sheet, ThemedApp, exit_with_terminal, is_terminal_gone
 
 RECENT_SECONDS = 10.0  # what counts as new
 KEPT_MAX = 4096  # figures that are remembered; then every second one goes
@@ -49,50 +49,50 @@ class Curves:
     title: str
     past: list[ProgressStats] = field(default_factory=list)
 
-    def take(self, figures: ProgressStats) -> None:
+    def add_sample(self, figures: ProgressStats) -> None:
         """Add the latest figures, thinning out the older ones if there are too many."""
         if len(self.past) >= KEPT_MAX:
             del self.past[1::2]
         self.past.append(figures)
 
-    def before(self, seconds: float) -> ProgressStats:
+    def sample_before(self, seconds: float) -> ProgressStats:
         """Return the figures of `seconds` ago, or else the oldest."""
         now = self.past[-1].seconds
-        older = [one for one in reversed(self.past[:-1]) if now - one.seconds >= seconds]
+        older = [sample for sample in reversed(self.past[:-1]) if now - sample.seconds >= seconds]
         return older[0] if older else self.past[0]
 
-    def at(self, name: str, seconds: float) -> int:
+    def value_at(self, name: str, seconds: float) -> int:
         """Return the value that a count had at a given time."""
-        at = bisect_right(self.past, seconds, key=lambda one: one.seconds)
-        return self.past[at - 1].counts.get(name, 0) if at else 0
+        index = bisect_right(self.past, seconds, key=lambda sample: sample.seconds)
+        return self.past[index - 1].counts.get(name, 0) if index else 0
 
 
 def rows(history: Curves, cells: int, height: int, plain: bool) -> list[Row]:
     """Render the whole progress screen in `height` rows of `cells` columns, dropping the least important."""
     glyphs = ASCII if plain else UNICODE
-    lines = [styled(f"demi  {safe(history.title, plain)}", "head")]
+    lines = [styled_row(f"demi  {safe(history.title, plain)}", "head")]
     if not history.past:
-        return _fitted([*lines, styled("no figures yet", "dim")], cells, height, glyphs)
+        return _fit_to_screen([*lines, styled_row("no figures yet", "dim")], cells, height, glyphs)
     now = history.past[-1]
-    lines += [styled(_time(now), "dim"), *_counts(history, glyphs)]
-    lines += [styled(safe(note, plain), "dim") for note in now.notes]
+    lines += [styled_row(_time(now), "dim"), *_counts(history, glyphs)]
+    lines += [styled_row(safe(note, plain), "dim") for note in now.notes]
     found = [
-        styled(f"violations so far: {len(now.violations)}", "bad" if now.violations else "head")
+        styled_row(f"violations so far: {len(now.violations)}", "bad" if now.violations else "head")
     ]
-    found += [styled(f"  {safe(one, plain)}", "bad") for one in now.violations]
+    found += [styled_row(f"  {safe(violation, plain)}", "bad") for violation in now.violations]
     curves: list[Row] = []
     for name in now.covers:
         if len(lines) + len(found) + len(curves) + CURVE_ROWS + 3 <= height:
-            curves += [styled(""), *_curve(history, name, cells, plain)]
-    return _fitted([*lines, *curves, styled(""), *found], cells, height, glyphs)
+            curves += [styled_row(""), *_curve(history, name, cells, plain)]
+    return _fit_to_screen([*lines, *curves, styled_row(""), *found], cells, height, glyphs)
 
 
-def _fitted(lines: Sequence[Row], cells: int, height: int, glyphs: Glyphs) -> list[Row]:
+def _fit_to_screen(lines: Sequence[Row], cells: int, height: int, glyphs: Glyphs) -> list[Row]:
     """Cut rows to the screen's width and height, with a last row that says how many were left out."""
     shown = list(lines)
     if len(shown) > height:
         more = len(shown) - height + 1
-        shown = [*shown[: max(0, height - 1)], styled(f"{glyphs.more} {more} more", "dim")]
+        shown = [*shown[: max(0, height - 1)], styled_row(f"{glyphs.more} {more} more", "dim")]
     fitted = []
     for row in shown[:height]:
         text = clip(row.text, cells, glyphs.more)
@@ -109,7 +109,7 @@ def _time(now: ProgressStats) -> str:
 
 def _counts(history: Curves, glyphs: Glyphs) -> list[Row]:
     """Return one row per count, with its value, its goal and its recent rate."""
-    now, recent = history.past[-1], history.before(RECENT_SECONDS)
+    now, recent = history.past[-1], history.sample_before(RECENT_SECONDS)
     span = now.seconds - recent.seconds
     rows = []
     for name, value in now.counts.items():
@@ -132,8 +132,8 @@ def _curve(history: Curves, name: str, cells: int, plain: bool) -> list[Row]:
     top = max(1, now.counts.get(name, 0))
     label = max(7, len(count(top)) + 1)
     wide = max(1, cells - label - 2)
-    values = [history.at(name, now.seconds * (x + 1) / wide) for x in range(wide)]
-    rows = [styled(f"{safe(name, plain)} over time", "head")]
+    values = [history.value_at(name, now.seconds * (x + 1) / wide) for x in range(wide)]
+    rows = [styled_row(f"{safe(name, plain)} over time", "head")]
     full = len(steps) - 1
     for row in range(CURVE_ROWS - 1, -1, -1):
         said = count(top) if row == CURVE_ROWS - 1 else "0" if row == 0 else ""
@@ -144,7 +144,7 @@ def _curve(history: Curves, name: str, cells: int, plain: bool) -> list[Row]:
         text = f"{said:>{label}} {glyphs.lane}" + "".join(parts)
         rows.append(Row(text.rstrip(), (StyledSpan(label + 2, len(text.rstrip()), "timer"),)))
     end = clock(now.seconds)
-    rows.append(styled(" " * (label + 2) + "0:00" + end.rjust(max(0, wide - 4))))
+    rows.append(styled_row(" " * (label + 2) + "0:00" + end.rjust(max(0, wide - 4))))
     return rows
 
 
@@ -153,7 +153,7 @@ PARENT_SECONDS = 1.0  # how often one looks whether the campaign lives
 CHUNK = 1 << 16
 
 
-class CampaignScreen(Themed[None]):
+class CampaignScreen(ThemedApp[None]):
     """The Textual application that shows the progress of a running search.
 
     `source` is the descriptor from which it reads figures, or -1 for none.
@@ -176,6 +176,7 @@ class CampaignScreen(Themed[None]):
         self._campaign = os.getppid()
 
     def compose(self) -> ComposeResult:
+        """Create the widgets: the search's figures and the key hints."""
         yield Sheet(self._rows, self.colours, "figures")
         yield Hints([(k, w, a) for k, w, a in KEYS], lambda: "", self.colours, self._plain)
 
@@ -184,8 +185,9 @@ class CampaignScreen(Themed[None]):
         return rows(self.history, cells, height, self._plain)
 
     def on_mount(self) -> None:
+        """Start reading figures from the pipe, and checking that the search process is still alive."""
         if not self.is_headless:
-            guard()
+            exit_with_terminal()
         if self._source >= 0:
             os.set_blocking(self._source, False)
             asyncio.get_running_loop().add_reader(self._source, self._read)
@@ -193,7 +195,7 @@ class CampaignScreen(Themed[None]):
 
     def _check(self) -> None:
         """Exit if the search process or the terminal has gone."""
-        lost = not self.is_headless and gone()
+        lost = not self.is_headless and is_terminal_gone()
         if lost or os.getppid() != self._campaign:
             self.exit()
 
@@ -212,7 +214,7 @@ class CampaignScreen(Themed[None]):
 
     def take(self, figures: ProgressStats) -> None:
         """Add the latest figures and redraw."""
-        self.history.take(figures)
+        self.history.add_sample(figures)
         for sheet in self.query(Sheet):  # none yet, if the figures were there before the screen
             sheet.refresh()
 
@@ -221,6 +223,7 @@ class CampaignScreen(Themed[None]):
         getattr(self, f"action_{name}")()
 
     def action_leave(self) -> None:
+        """Close the progress screen. The search itself continues."""
         self.exit()
 
     def action_stop(self) -> None:

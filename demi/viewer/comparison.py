@@ -23,7 +23,7 @@ from demi.trace.model import RunHeader, Trace
 from demi.trace.reader import TraceFile
 from demi.viewer.model import ViewerModel
 from demi.viewer.search import CHANGED, SAME, RowRef
-from demi.viewer.target_process import KnownBefore, Live, OtherRun
+from demi.viewer.target_process import KnownBefore, OtherRun, ReplaySource
 
 STEPS_MAX = 400_000  # of both traces together: a few seconds and 100 MB; beyond, minimize first
 REMOVED, ADDED, MOVED, REVERSED = "-", "+", "<>", "!"  # with SAME and CHANGED all marks
@@ -62,7 +62,7 @@ class Pairs:
     def __len__(self) -> int:
         return len(self._pairs)
 
-    def spot(self, row: int) -> RowRef:
+    def ref_at(self, row: int) -> RowRef:
         """Return the steps that a row shows, and how they differ."""
         pair = self._pairs[row]
         mark = self.mark(row)
@@ -77,7 +77,7 @@ class Pairs:
         rows = self._rows[side]
         return rows[max(0, min(step, len(rows)) - 1)] if rows else 0
 
-    def has(self, step: int, side: int = 0) -> bool:
+    def has_step(self, step: int, side: int = 0) -> bool:
         """Return whether the trace `side` has this step."""
         return 0 < step <= len(self._rows[side])
 
@@ -85,10 +85,10 @@ class Pairs:
         """Return the mark that says how the traces differ in a row."""
         found = self._marks.get(row)
         if found is None:
-            found = self._marks[row] = self._compared(self._pairs[row])
+            found = self._marks[row] = self._classify_pair(self._pairs[row])
         return found
 
-    def _compared(self, pair: Pair) -> str:
+    def _classify_pair(self, pair: Pair) -> str:
         """Classify an aligned pair as same, changed, moved, reversed, removed or added."""
         if pair.moved is not None:
             return REVERSED if pair.id in self._raced else MOVED
@@ -115,21 +115,21 @@ class Pairs:
 def _names(facts: Story[TraceFile]) -> list[tuple[str, EventName]]:
     """Return the id and parsed name of each event of a trace."""
     source = facts.source
-    return [((entry := source.entry(at)).id, entry.name) for at in range(len(source))]
+    return [((entry := source.entry(index)).id, entry.name) for index in range(len(source))]
 
 
 def check(left: Story[TraceFile], right: Story[TraceFile]) -> None:
     """Raise UsageError if two traces are too long to compare or have no node in common."""
-    one, other = left.source.header, right.source.header
+    first, other = left.source.header, right.source.header
     if len(left.source) + len(right.source) > STEPS_MAX:
         raise UsageError(
             f"the two traces have more than {STEPS_MAX} steps together",
             where=str(right.source.path),
             remedy="minimize one of them first, or print the differences with demi diff",
         )
-    if not set(one.nodes) & set(other.nodes):
+    if not set(first.nodes) & set(other.nodes):
         raise UsageError(
-            f"no node is in both: {', '.join(one.nodes[:5])} and {', '.join(other.nodes[:5])}",
+            f"no node is in both: {', '.join(first.nodes[:5])} and {', '.join(other.nodes[:5])}",
             where=str(right.source.path),
             remedy="compare traces of one target",
         )
@@ -143,7 +143,7 @@ def nodes_of(left: RunHeader, right: RunHeader) -> tuple[str, ...]:
 AT_ONCE = 20_000  # steps that are folded before the first screen: half a second at most
 
 
-def opened(path: Path) -> Story[TraceFile]:
+def open_trace(path: Path) -> Story[TraceFile]:
     """Open a trace file with its secrets masked, and analyse it at once if it is short; raises TraceError."""
     source = TraceFile(path)
     source.mask_secrets()
@@ -153,8 +153,8 @@ def opened(path: Path) -> Story[TraceFile]:
     return facts
 
 
-def compared(
-    left: Story[TraceFile], right: Story[TraceFile], plain: bool, live: Live | None = None
+def make_comparison_model(
+    left: Story[TraceFile], right: Story[TraceFile], plain: bool, live: ReplaySource | None = None
 ) -> ViewerModel:
     """Return a model that shows two traces side by side; raise UsageError if they cannot be compared."""
     check(left, right)
@@ -181,14 +181,14 @@ def choices(facts: Story[TraceFile], step: int, known: KnownBefore) -> dict[str,
     return found
 
 
-def deciding(facts: Story[TraceFile], event: str) -> Reversal | None:
+def find_deciding_race(facts: Story[TraceFile], event: str) -> Reversal | None:
     """Return a deciding race that involves `event`, else the nearest one, or None if none is recorded."""
     told = reversals(Trace(facts.source.header, (), facts.source.footer))
     mine = [race for race in told if event in (race.first, race.second)]
     return next(iter([*mine, *told]), None)
 
 
-def suggested(path: Path, step: int) -> Path:
+def suggest_branch_path(path: Path, step: int) -> Path:
     """Return an unused file name beside a trace, for a run that branches off at `step`."""
     names = [f"step-{step}", *(f"step-{step}-{number}" for number in range(2, 1000))]
     free = (made for name in names if not (made := beside(path, name)).exists())
@@ -235,12 +235,14 @@ class WhatIf:
         if beside is None:
             first.note = "there is no trace to compare with; use demi view TRACE OTHER"
             return
-        self.model = compared(opened(beside), first.sides[0], first.plain, first.live)
+        self.model = make_comparison_model(
+            open_trace(beside), first.sides[0], first.plain, first.live
+        )
 
     def choices(self) -> dict[str, object]:
         """Return the events that could replace the selected step; if there are none, set a note."""
         model = self.model
-        known = model.known() if model.step else None
+        known = model.known_before_step() if model.step else None
         if known is None or known.problem:
             model.note = (
                 known.problem if known else "the target is still working; try again in a moment"
@@ -257,18 +259,18 @@ class WhatIf:
         model.note = f"continuing with {event} ..."
         model.live.what_if(model.facts.source.path, model.step, event, args)
 
-    def passing(self) -> None:
+    def request_passing_run(self) -> None:
         """Request the run in which the selected event's deciding race, or the nearest one, is reversed."""
         first, model = self._first, self.model
-        here = model.look(model.step).id if model.step else ""
-        race = deciding(first.sides[0], here)
+        here = model.entry_at(model.step).id if model.step else ""
+        race = find_deciding_race(first.sides[0], here)
         if race is None:
             model.note = "the trace names no decisive race; demi minimize finds them"
             return
         model.note = f"running with {race.second} before {race.first} ..."
         first.live.reverse(self.path, race.first, race.second)
 
-    def arrived(self) -> bool:
+    def show_arrived_run(self) -> bool:
         """Show a comparison with the requested alternative run if it has arrived, and return
         whether it has.
         """
@@ -278,8 +280,8 @@ class WhatIf:
         if branch.problem:
             self.model.note = branch.problem
             return False
-        first, right = self._first, opened(Path(branch.path))
-        model = compared(first.sides[0], right, first.plain, first.live)
+        first, right = self._first, open_trace(Path(branch.path))
+        model = make_comparison_model(first.sides[0], right, first.plain, first.live)
         footer = right.source.footer
         found = footer.violation if footer else None
         ends = f"still violates {found.fingerprint}" if found else "no violation"
@@ -289,12 +291,12 @@ class WhatIf:
         self.branch, self.model = branch, model
         return True
 
-    def suggested(self) -> str:
+    def suggest_file_name(self) -> str:
         """Return a file name for the alternative run; if there is no such run, set a note and return ""."""
         if self.branch is None:
             self.model.note = "there is no other run to save; w or p makes one"
             return ""
-        return str(suggested(self.path, self.branch.step))
+        return str(suggest_branch_path(self.path, self.branch.step))
 
     def keep(self, text: str) -> None:
         """Save the alternative run under the path `text`; raises TraceError."""

@@ -117,23 +117,23 @@ def previous_on_node(model: ViewerModel) -> None:
 
 def _on_node(model: ViewerModel, word: str, find: Callable[[int], int]) -> None:
     """Jump to the step that `find` returns for the selected one, or say that there is none."""
-    if model.ready():
+    if model.check_ready():
         node = model.name(model.step).node
         model.jump(find(model.step), f"no {word} step on {node or 'no node'}")
 
 
 def cause(model: ViewerModel) -> None:
     """Go to the step that sent the selected message or armed the selected timer."""
-    if not model.ready():
+    if not model.check_ready():
         return
-    outside = model.look(model.step).is_external
+    outside = model.entry_at(model.step).is_external
     said = "this is an input, so no step caused it" if outside else "made at the start"
     model.jump(model.facts.cause(model.step), said)
 
 
 def effect(model: ViewerModel) -> None:
     """Go to the first step that the selected one caused."""
-    if not model.ready():
+    if not model.check_ready():
         return
     effects = model.facts.effects(model.step)
     model.jump(
@@ -146,21 +146,21 @@ def effect(model: ViewerModel) -> None:
 
 def sibling(model: ViewerModel) -> None:
     """Go to the next effect of the selected step's cause."""
-    if not model.ready():
+    if not model.check_ready():
         return
     source = model.facts.cause(model.step)
     effects = model.facts.effects(source) if source else []
     if len(effects) < 2:
         model.note = "its cause has no other effect"
         return
-    at = (effects.index(model.step) + 1) % len(effects) if model.step in effects else 0
-    model.jump(effects[at])
-    model.note = f"effect {at + 1} of {len(effects)} of step {source}"
+    index = (effects.index(model.step) + 1) % len(effects) if model.step in effects else 0
+    model.jump(effects[index])
+    model.note = f"effect {index + 1} of {len(effects)} of step {source}"
 
 
 def follow(model: ViewerModel) -> None:
     """Pin the selected message, and jump between its send and its delivery."""
-    if not model.ready():
+    if not model.check_ready():
         return
     step, facts = model.step, model.facts
     if model.pinned and step in model.pinned:
@@ -169,14 +169,18 @@ def follow(model: ViewerModel) -> None:
         model.pinned = facts.cause(step), step
         model.jump(model.pinned[0])
     else:
-        taken = [one for one in facts.effects(step) if model.name(one).kind == Kind.DELIVER]
+        taken = [
+            effect_step
+            for effect_step in facts.effects(step)
+            if model.name(effect_step).kind == Kind.DELIVER
+        ]
         if not taken:
             model.note = "no message of this step arrives"
             return
         model.pinned = step, taken[0]
         model.jump(taken[0])
     if model.pinned:
-        model.note = f"follows {model.look(model.pinned[1]).id}; m: other end, esc: clear"
+        model.note = f"follows {model.entry_at(model.pinned[1]).id}; m: other end, esc: clear"
 
 
 ACTS: Mapping[str, Callable[[ViewerModel], None]] = {
@@ -191,8 +195,8 @@ ACTS: Mapping[str, Callable[[ViewerModel], None]] = {
     "sibling": sibling,
     "follow": follow,
     "jump_back": lambda model: model.back(),
-    "next_match": lambda model: model.again(True),
-    "previous_match": lambda model: model.again(False),
+    "next_match": lambda model: model.go_to_next_match(True),
+    "previous_match": lambda model: model.go_to_next_match(False),
     "clear": lambda model: model.release(),
     "fold": lambda model: model.fold(),
     "calls": toggle_calls,

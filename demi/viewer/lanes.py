@@ -13,8 +13,8 @@ from functools import lru_cache
 from itertools import islice
 
 from demi.render.call_tree import CallPicture, call_of
-from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled, width
-from demi.render.lanes import Painter, idle
+from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled_row, width
+from demi.render.lanes import Painter, idle_nodes
 from demi.trace.model import Trace
 from demi.viewer.comparison import WORDS, nodes_of
 from demi.viewer.model import ViewerModel
@@ -38,21 +38,23 @@ class CallRows:
     def __init__(self, tree: CallPicture, step: int, before: tuple[Rows, str]) -> None:
         self.before = before
         self._tree = tree
-        self._steps = [tree.begins(call) for call in tree.calls]
-        self._here = tree.place(step)
+        self._steps = [tree.first_step(call) for call in tree.calls]
+        self._here = tree.index_for_step(step)
         self._steps[self._here] = step
         self._painted = lru_cache(maxsize=1)(tree.rows)
 
     def __len__(self) -> int:
         return len(self._steps)
 
-    def spot(self, row: int) -> RowRef:
+    def ref_at(self, row: int) -> RowRef:
+        """Return a reference to the step that stands for the request in a row."""
         return RowRef(0, self._steps[row])
 
     def row(self, step: int, side: int = 0) -> int:
-        return self._here if step == self._steps[self._here] else self._tree.place(step)
+        """Return the row of the request that a step belongs to."""
+        return self._here if step == self._steps[self._here] else self._tree.index_for_step(step)
 
-    def has(self, step: int, side: int = 0) -> bool:
+    def has_step(self, step: int, side: int = 0) -> bool:
         """Return False, so that a jump to a step switches back to the lanes."""
         return False
 
@@ -60,7 +62,7 @@ class CallRows:
         """Return the heading above the request rows."""
         return self._painted(cells, plain)[0]
 
-    def painted(self, row: int, cells: int, plain: bool) -> Row:
+    def render_row(self, row: int, cells: int, plain: bool) -> Row:
         """Render the row of one request, with its result and its client and server."""
         return self._painted(cells, plain)[row + 1]
 
@@ -68,7 +70,7 @@ class CallRows:
 def has_calls(model: ViewerModel) -> bool:
     """Return whether the model shows a single trace that contains requests between services."""
     source = model.sides[0].source
-    sample = (source.entry(at) for at in range(len(source)))
+    sample = (source.entry(index) for index in range(len(source)))
     return model.pairs is None and any(map(call_of, islice(sample, SAMPLED)))
 
 
@@ -87,7 +89,7 @@ def toggle_calls(model: ViewerModel) -> None:
             else "the request tree needs one trace that has calls between services"
         )
         return
-    entries = tuple(source.entry(at) for at in range(len(source)))
+    entries = tuple(source.entry(index) for index in range(len(source)))
     tree = CallPicture(Trace(source.header, entries, source.footer))
     before, model.filter = (model.rows, model.filter), CALLS
     model.show(CallRows(tree, model.step, before))
@@ -145,10 +147,12 @@ class Picture:
         self._number = 1 + max(4, len(str(last))) if model.pairs else 0
         self.margin = 1 + (3 + self._number if model.pairs else 0)
         nodes = nodes_of(sources[0].header, sources[-1].header)
-        sample = [source.entry(at) for source in sources for at in range(min(len(source), SAMPLED))]
+        sample = [
+            source.entry(index) for source in sources for index in range(min(len(source), SAMPLED))
+        ]
         found = [source.footer.violation for source in sources if source.footer]
         whole = last <= SAMPLED
-        apart = idle(nodes, sample, found) if whole else frozenset[str]()
+        apart = idle_nodes(nodes, sample, found) if whole else frozenset[str]()
         self.painters = [
             Painter(
                 replace(source.header, nodes=nodes),
@@ -167,35 +171,39 @@ class Picture:
         """Return the header row: the node names, or the column titles of the request tree."""
         rows = self.model.rows
         if isinstance(rows, CallRows):
-            return _shifted(rows.title(self.cells - 1, self.model.plain), " ")
+            return _prepend_margin(rows.title(self.cells - 1, self.model.plain), " ")
         if not self.model.pairs:
-            return _shifted(self.painters[0].titles(), " ")
-        titles = self._numbered(self.painters[0].titles(), "B")
-        return _shifted(titles, " " + "A".rjust(self._number + 2) + " ")
+            return _prepend_margin(self.painters[0].titles(), " ")
+        titles = self._add_second_step_number(self.painters[0].titles(), "B")
+        return _prepend_margin(titles, " " + "A".rjust(self._number + 2) + " ")
 
     def line(self, number: int, cursor: bool = True) -> Highlight:
         """Render one line, or an empty one past the end; `cursor` says whether to show the selection."""
         model = self.model
         if not 0 <= number < len(model.lines):
             return Highlight(Row(""))
-        at, comment = model.lines.at(number)
-        spot = model.rows.spot(at)
+        row_index, comment = model.lines.row_at(number)
+        spot = model.rows.ref_at(row_index)
         if comment:
             return Highlight(self._comment(spot))
         if isinstance(model.rows, CallRows):
-            relation = "self" if at == model.row else model.relation(spot)
-            row = underlined(model.rows.painted(at, self.cells - 1, model.plain), model.needle)
-            return Highlight(_shifted(row, self.marks.of(relation)), relation)
+            relation = "self" if row_index == model.row else model.relation(spot)
+            row = highlight_matches(
+                model.rows.render_row(row_index, self.cells - 1, model.plain), model.needle
+            )
+            return Highlight(_prepend_margin(row, self.marks.of(relation)), relation)
         if spot.folded:
-            return self._fold(spot, cursor and at == model.row)
-        return self._step(spot, at == model.row, cursor)
+            return self._fold(spot, cursor and row_index == model.row)
+        return self._step(spot, row_index == model.row, cursor)
 
     def _comment(self, spot: RowRef) -> Row:
         """Render the line that states the violation, below the violating step."""
-        first = spot.on(spot.side) == self.model.bad(spot.side)
+        first = spot.step_in(spot.side) == self.model.violating_step_of(spot.side)
         side = spot.side if first else 1 - spot.side
-        row = self.painters[side].violated(self.model.sides[side].after(spot.on(side)))
-        return _shifted(row, " " * self.margin)
+        row = self.painters[side].violation_row(
+            self.model.sides[side].state_after(spot.step_in(side))
+        )
+        return _prepend_margin(row, " " * self.margin)
 
     def _step(self, spot: RowRef, selected: bool, cursor: bool) -> Highlight:
         """Render the row of one step, with its causal mark and search matches."""
@@ -203,16 +211,18 @@ class Picture:
         relation = "self" if selected else model.relation(spot)
         if not cursor or (relation == "self" and not selected):
             relation = ""  # the latter: the same step, where the other trace has it
-        entry, name, told = model.sides[spot.side].look(spot.step)
-        flight = self._flight(spot.on(model.side)) if cursor else ""
-        repeated = model.repeated(spot.step)
+        entry, name, told = model.sides[spot.side].read_step(spot.step)
+        flight = self._in_flight_sender(spot.step_in(model.side)) if cursor else ""
+        repeated = model.describe_repetition(spot.step)
         row = self.painters[spot.side].step(spot.step, entry, name, told, flight, repeated)
         if model.pairs:
-            row = self._numbered(row, str(spot.on(1) or ""))
-        row = underlined(row, model.needle)
-        return Highlight(_shifted(row, self.marks.of(relation) + self._margin(spot)), relation)
+            row = self._add_second_step_number(row, str(spot.step_in(1) or ""))
+        row = highlight_matches(row, model.needle)
+        return Highlight(
+            _prepend_margin(row, self.marks.of(relation) + self._margin(spot)), relation
+        )
 
-    def _numbered(self, row: Row, number: str) -> Row:
+    def _add_second_step_number(self, row: Row, number: str) -> Row:
         """Put the step number of the second trace into a row's gutter."""
         room = self.painters[0].layout.gutter - 1
         return replace(row, text=row.text[:1] + number.rjust(room) + row.text[1 + room :])
@@ -222,7 +232,7 @@ class Picture:
         if not self.model.pairs:
             return ""
         mark = "" if spot.mark == SAME else spot.mark
-        return f"{mark:<2}{spot.on(0) or '':>{self._number}} "
+        return f"{mark:<2}{spot.step_in(0) or '':>{self._number}} "
 
     def _fold(self, spot: RowRef, selected: bool) -> Highlight:
         """Render the row that stands for a folded run of steps that only one trace has."""
@@ -236,15 +246,15 @@ class Picture:
         )
         return Highlight(Row(text, (StyledSpan(1, len(text), "dim"),)), relation)
 
-    def _flight(self, step: int) -> str:
+    def _in_flight_sender(self, step: int) -> str:
         """Return the sender of the followed message if it is in flight during `step`, else ""."""
-        way = self.model.following
+        way = self.model.followed_message
         if way is None or not way[0] < step < way[1]:
             return ""
-        return self.model.look(way[1]).name.peer
+        return self.model.entry_at(way[1]).name.peer
 
 
-def underlined(row: Row, needle: str) -> Row:
+def highlight_matches(row: Row, needle: str) -> Row:
     """Return the row with the search words highlighted; expressions such as `term>=2` are ignored."""
     words = [word for word in needle.split() if not re.search(r"[:=<>]|^-", word)]
     if not words:
@@ -264,7 +274,7 @@ def underlined(row: Row, needle: str) -> Row:
     return replace(row, spans=tuple(sorted(spans, key=lambda span: span.start)))
 
 
-def _shifted(row: Row, margin: str) -> Row:
+def _prepend_margin(row: Row, margin: str) -> Row:
     """Return the row with `margin` prepended and its styles shifted to match."""
     by = len(margin)
     spans = tuple(StyledSpan(span.start + by, span.end + by, span.style) for span in row.spans)
@@ -289,9 +299,9 @@ def title(model: ViewerModel, cells: int) -> Row:
         parts.append(f"{len(facts.source)} steps{small}")
     if model.filter:
         parts.append(f"filter {safe(model.filter, plain)}: {len(model.rows)}")
-    if model.reading:
+    if model.is_reading:
         known = sum(facts.known for facts in model.sides)
         parts.append(f"read {100 * known // max(1, sum(len(f.source) for f in model.sides))}%")
     where = f"{'AB'[model.side] + ' ' if model.pairs else ''}step {model.step}/{model.steps} "
     left = clip(dot.join(parts), max(0, cells - len(where) - 1), more)
-    return styled(left + where.rjust(max(0, cells - width(left))), "head")
+    return styled_row(left + where.rjust(max(0, cells - width(left))), "head")

@@ -22,15 +22,15 @@ from demi.viewer.search import (
     AllRows,
     ComparedRows,
     FilteredRows,
-    Folded,
+    FoldedRows,
     RowRef,
     Rows,
     ShownLines,
     Work,
-    filtered,
-    looked,
+    apply_filter,
+    search_rows,
 )
-from demi.viewer.target_process import KnownBefore, Live, NoTarget
+from demi.viewer.target_process import KnownBefore, NoTarget, ReplaySource
 
 TRAIL_MAX = 1000  # jumps that can be taken back
 
@@ -43,7 +43,7 @@ def _outline(source: TraceFile) -> Outline:
     """Return the outline of a trace's important steps; empty for an unfinished or very long trace."""
     if source.footer is None or (CHOSEN not in source.footer.extra and len(source) > READ_MAX):
         return Outline()
-    entries = tuple(source.entry(at) for at in range(len(source)))
+    entries = tuple(source.entry(index) for index in range(len(source)))
     return outline(Trace(source.header, entries, source.footer))
 
 
@@ -64,12 +64,12 @@ class ViewerModel:
         self,
         *sides: Story[TraceFile],
         plain: bool = False,
-        live: Live | None = None,
+        live: ReplaySource | None = None,
         pairs: ComparedRows | None = None,
     ) -> None:
         self.sides = sides
         self.plain = plain
-        self.live: Live = live or NoTarget()
+        self.live: ReplaySource = live or NoTarget()
         self.pairs = pairs
         self.note = ""
         self.filter = ""
@@ -88,11 +88,14 @@ class ViewerModel:
         self._shown = _outline(sides[0].source) if pairs is None else Outline()
         if pairs is not None or self._shown.steps:
             self.fold()
-        broken = [side for side in range(len(sides)) if self.bad(side)]
+        broken = [side for side in range(len(sides)) if self.violating_step_of(side)]
         if broken:  # where a violation is in sight, else the fold that hides one
-            side = max(broken, key=lambda side: (self._rows.has(self.bad(side), side), -side))
+            side = max(
+                broken,
+                key=lambda side: (self._rows.has_step(self.violating_step_of(side), side), -side),
+            )
             self._side = side
-            self.row = self._rows.row(self.bad(side), side)
+            self.row = self._rows.row(self.violating_step_of(side), side)
 
     # ---- what there is
 
@@ -108,8 +111,8 @@ class ViewerModel:
     @property
     def side(self) -> int:
         """The index of the trace in focus; on a row of both traces it stays unchanged."""
-        spot = self.spot
-        return self._side if spot is None or spot.shared else spot.side
+        spot = self.selected_ref
+        return self._side if spot is None or spot.is_shared else spot.side
 
     @property
     def facts(self) -> Story[TraceFile]:
@@ -122,11 +125,11 @@ class ViewerModel:
         return len(self.facts.source)
 
     @property
-    def bad_step(self) -> int:
+    def violating_step(self) -> int:
         """The violating step of the trace in focus, or 0."""
-        return self.bad(self.side)
+        return self.violating_step_of(self.side)
 
-    def bad(self, side: int) -> int:
+    def violating_step_of(self, side: int) -> int:
         """Return the violating step of the trace `side`, or 0."""
         source = self.sides[side].source
         found = source.footer.violation if source.footer else None
@@ -134,6 +137,7 @@ class ViewerModel:
 
     @property
     def rows(self) -> Rows:
+        """The rows that are currently shown, after filtering and folding."""
         return self._rows
 
     @property
@@ -141,28 +145,28 @@ class ViewerModel:
         """The shown rows together with the extra lines that state violations."""
         rows, state = self._rows, (len(self._rows), self.version)
         if self._lined is None or self._lined[0] is not rows or self._lined[1:] != state:
-            found = {row for side in range(len(self.sides)) for row in self._bad_rows(side)}
+            found = {row for side in range(len(self.sides)) for row in self._violating_rows(side)}
             self._lines, self._lined = ShownLines(len(rows), tuple(sorted(found))), (rows, *state)
         return self._lines
 
-    def _bad_rows(self, side: int) -> list[int]:
+    def _violating_rows(self, side: int) -> list[int]:
         """Return the row of a trace's violating step as a list, which is empty if it is not shown."""
-        bad = self.bad(side)
-        return [self._rows.row(bad, side)] if bad and self._rows.has(bad, side) else []
+        bad = self.violating_step_of(side)
+        return [self._rows.row(bad, side)] if bad and self._rows.has_step(bad, side) else []
 
     @property
-    def spot(self) -> RowRef | None:
+    def selected_ref(self) -> RowRef | None:
         """What the selected row refers to, or None if there are no rows."""
-        return self._rows.spot(self.row) if len(self._rows) else None
+        return self._rows.ref_at(self.row) if len(self._rows) else None
 
     @property
     def step(self) -> int:
         """The selected step, 0 when there is none."""
-        spot = self.spot
-        return spot.on(self.side) if spot else 0
+        spot = self.selected_ref
+        return spot.step_in(self.side) if spot else 0
 
     @property
-    def following(self) -> tuple[int, int] | None:
+    def followed_message(self) -> tuple[int, int] | None:
         """The (send, delivery) steps of the message to highlight: the pinned one, else the selected one."""
         if self.pinned is not None:
             return self.pinned
@@ -211,7 +215,7 @@ class ViewerModel:
     def go(self, step: int, side: int) -> None:
         """Select a step of the trace `side`, removing any filter that hides it; `back` returns."""
         self._leave()
-        if not self._rows.has(step, side):
+        if not self._rows.has_step(step, side):
             self._show_all()
         if side != self._side:
             self._side, self.pinned = side, None
@@ -219,7 +223,7 @@ class ViewerModel:
 
     def _leave(self) -> None:
         """Remember the selected row for `back`."""
-        spot = self.spot
+        spot = self.selected_ref
         if spot:
             self._trail.append(spot)
             del self._trail[:-TRAIL_MAX]
@@ -250,7 +254,7 @@ class ViewerModel:
         if word.isascii() and word.isdigit():
             self.jump(max(1, min(int(word[:12]), self.steps)) if self.steps else 0, "no step")
             return
-        self.work = looked(self, lambda entry, name: entry.id.startswith(word), -1, True, word)
+        self.work = search_rows(self, lambda entry, name: entry.id.startswith(word), -1, True, word)
 
     # ---- filter and search
 
@@ -260,7 +264,7 @@ class ViewerModel:
         if not text.strip():
             self._show_all()
             return
-        self.work = filtered(self, text.strip(), test)
+        self.work = apply_filter(self, text.strip(), test)
 
     def _show_all(self) -> None:
         """Remove the filter and show all rows."""
@@ -269,7 +273,7 @@ class ViewerModel:
 
     def show(self, rows: Rows) -> None:
         """Show these rows, keeping the selected step or the nearest one before it."""
-        here = self.spot
+        here = self.selected_ref
         self._rows = rows
         if here:
             self.select(rows.row(here.step, here.side))
@@ -282,11 +286,11 @@ class ViewerModel:
             self._fold_ordinary()
         elif self.pairs is None:
             self.note = "only a comparison of traces can be folded; press d to compare two"
-        elif isinstance(self._rows, Folded):
+        elif isinstance(self._rows, FoldedRows):
             self._show_all()
         else:
             self.filter = ""
-            self.show(Folded(self.base, self.pairs.kind))
+            self.show(FoldedRows(self.base, self.pairs.kind))
 
     def _fold_ordinary(self) -> None:
         """Switch between the outline of the run and all its steps."""
@@ -297,7 +301,7 @@ class ViewerModel:
         self.show(FilteredRows(self.base, [step - 1 for step in sorted(self._shown.steps)]))
         self.note = f"{self._shown.description}; z: all {self.steps}"
 
-    def repeated(self, step: int) -> str:
+    def describe_repetition(self, step: int) -> str:
         """Return the summary of the repeated steps that a step stands for in the outline, or ""."""
         return self._shown.repeated.get(step, "") if self.filter == OUTLINE else ""
 
@@ -305,9 +309,9 @@ class ViewerModel:
         """Go to the next step that contains the text or matches the expression."""
         self.needle = text.strip()
         if self.needle:
-            self.again(True)
+            self.go_to_next_match(True)
 
-    def again(self, forward: bool) -> None:
+    def go_to_next_match(self, forward: bool) -> None:
         """Go to the next or previous search match, wrapping around."""
         if not self.needle:
             self.note = "nothing was searched; /"
@@ -317,15 +321,15 @@ class ViewerModel:
         except UsageError as error:
             self.note = str(error)
             return
-        spot = self.spot
+        spot = self.selected_ref
         here = self.base.row(spot.step, spot.side) if spot else -1
-        self.work = looked(self, test, here, forward, self.needle)
+        self.work = search_rows(self, test, here, forward, self.needle)
 
     # ---- time
 
-    def known(self) -> KnownBefore | None:
+    def known_before_step(self) -> KnownBefore | None:
         """Return what a replay knows before the selected step, or None while that is being computed."""
-        return self.live.at(self.facts.source.path, self.step)
+        return self.live.known_before(self.facts.source.path, self.step)
 
     def pump(self, going: Callable[[], bool]) -> bool:
         """Do background work while `going()` is true, and return whether any is left."""
@@ -336,10 +340,10 @@ class ViewerModel:
         for facts in self.sides:
             while not facts.complete and going():
                 facts.advance(SLICE)
-        return self.work is not None or self.reading
+        return self.work is not None or self.is_reading
 
     @property
-    def reading(self) -> bool:
+    def is_reading(self) -> bool:
         """Whether some steps have not been analysed yet."""
         return any(not facts.complete for facts in self.sides)
 
@@ -359,7 +363,7 @@ class ViewerModel:
                 self.row = max(0, len(self._rows) - 1)
         return grew
 
-    def ready(self) -> bool:
+    def check_ready(self) -> bool:
         """Return whether the selected step has been analysed; if not, set a note."""
         if self.step and self.step <= self.facts.known:
             return True
@@ -371,17 +375,17 @@ class ViewerModel:
         """Return a row's causal relation to the selected one: cause, effect, past, future,
         concurrent or "".
         """
-        one, other, facts = self.step, spot.on(self.side), self.facts
-        if other and other == facts.cause(one):
+        selected, other, facts = self.step, spot.step_in(self.side), self.facts
+        if other and other == facts.cause(selected):
             return "cause"
-        if one and facts.cause(other) == one:
+        if selected and facts.cause(other) == selected:
             return "effect"
-        return facts.relation(one, other)
+        return facts.relation(selected, other)
 
     def event(self, spot: RowRef) -> Entry:
         """Return the trace entry that a row refers to."""
         return self.sides[spot.side].entry(spot.step)
 
-    def look(self, step: int) -> Entry:
+    def entry_at(self, step: int) -> Entry:
         """Return the trace entry of a step of the trace in focus."""
         return self.facts.entry(step)

@@ -14,7 +14,7 @@ from demi.core.quoting import spoken
 from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, Row, StyledSpan, brief, clip, safe, width
-from demi.render.summary import story
+from demi.render.summary import describe_node_history
 from demi.render.timeline import UNKNOWN, losses
 from demi.trace.model import Entry, Trace, original_text
 from demi.viewer.comparison import MOVED, REVERSED, WORDS
@@ -39,11 +39,11 @@ def arrange(
     """
     if not made or height < 1 or cells < 1:
         return []
-    at = turned % len(made)
-    order = [*made[at:], *made[:at]]
+    offset = turned % len(made)
+    order = [*made[offset:], *made[:offset]]
     glyphs = ASCII if plain else UNICODE
     room = (cells - 3 * (columns - 1)) // columns
-    stacks, left = _stacked(order, room, height, columns, glyphs)
+    stacks, left = _stack_in_columns(order, room, height, columns, glyphs)
     rows = []
     for number in range(height):
         text, spans = "", []
@@ -67,16 +67,16 @@ def arrange(
     return rows
 
 
-def _stacked(
+def _stack_in_columns(
     order: Sequence[Section], room: int, height: int, columns: int, glyphs: Glyphs
 ) -> tuple[list[list[tuple[str, str]]], int]:
     """Distribute sections over columns; return each column's rows and the number that did not fit."""
     stacks: list[list[tuple[str, str]]] = [[] for _ in range(columns)]
     column, left = 0, 0
     for section in order:
-        rows = [(_ruled(section.title, room, glyphs), "section")]
+        rows = [(_title_rule(section.title, room, glyphs), "section")]
         for text, style in section.lines:
-            rows += [(line, style) for line in folded(text, room, glyphs.more)]
+            rows += [(line, style) for line in wrap_text(text, room, glyphs.more)]
         if column < columns and stacks[column]:
             column += len(stacks[column]) + min(len(rows), 3) > height
         if column >= columns:
@@ -90,17 +90,19 @@ def _stacked(
     return stacks, left
 
 
-def _ruled(title: str, room: int, glyphs: Glyphs) -> str:
+def _title_rule(title: str, room: int, glyphs: Glyphs) -> str:
     """Return a section title inside a horizontal rule of `room` cells."""
     text = clip(f"{glyphs.rule}{glyphs.rule} {title} ", room, glyphs.more)
     return text + glyphs.rule * (room - width(text))
 
 
-def folded(text: str, room: int, more: str, indent: str = "  ") -> list[str]:
+def wrap_text(text: str, room: int, more: str, indent: str = "  ") -> list[str]:
     """Wrap text at spaces into rows of at most `room` cells, splitting words that are longer."""
     if text.startswith(" ") and room > 20:
         margin = " " * min(len(text) - len(text.lstrip(" ")), 8)
-        return [margin + row for row in folded(text.lstrip(" "), room - len(margin), more, indent)]
+        return [
+            margin + row for row in wrap_text(text.lstrip(" "), room - len(margin), more, indent)
+        ]
     rows: list[str] = []
     row = ""
     for word in text.split(" "):
@@ -138,20 +140,21 @@ def sections(model: ViewerModel) -> list[Section]:
         _state,
         _enabled,
         _invariants,
-        _why,
+        _removal_section,
         _log,
     ]
-    if step == model.bad_step:
+    if step == model.violating_step:
         makers.insert(0, _violation)
     else:
         makers.append(_violation)
     if model.pairs is not None:
         makers.insert(0, _difference)
-    entry = model.look(step)
+    entry = model.entry_at(step)
     return [made for make in makers if (made := make(model, entry)) is not None]
 
 
 def _glyphs(model: ViewerModel) -> Glyphs:
+    """Return the symbols to draw with: ASCII in plain mode, and otherwise Unicode."""
     return ASCII if model.plain else UNICODE
 
 
@@ -168,19 +171,19 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
     before = original_text(source.header, found)
     if before:
         lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
-    if model.facts.known >= model.bad_step:
+    if model.facts.known >= model.violating_step:
         for node in found.detail.nodes:
             if node in source.header.nodes:
-                seen = model.facts.seen(node, model.bad_step).copy()
-                told = story(found, node, seen, model.facts.look, plain)
+                seen = model.facts.node_state_after(node, model.violating_step).copy()
+                told = describe_node_history(found, node, seen, model.facts.read_step, plain)
                 lines += [(line, "") for line in told]
-    where = f"step {model.bad_step}" if model.bad_step else "while starting"
+    where = f"step {model.violating_step}" if model.violating_step else "while starting"
     return Section(f"VIOLATED {safe(found.fingerprint, plain)} {where}", tuple(lines))
 
 
 def _difference(model: ViewerModel, entry: Entry) -> Section | None:
     """Return the section on how two compared traces differ at the selected row, if any."""
-    spot, pairs, plain = model.spot, model.pairs, model.plain
+    spot, pairs, plain = model.selected_ref, model.pairs, model.plain
     if spot is None or pairs is None:
         return None
     if spot.folded:
@@ -189,7 +192,7 @@ def _difference(model: ViewerModel, entry: Entry) -> Section | None:
         )
     lines: list[tuple[str, str]] = []
     if spot.mark == CHANGED:
-        lines += [(line, "") for line in pairs.differences(spot.on(0), spot.on(1))]
+        lines += [(line, "") for line in pairs.differences(spot.step_in(0), spot.step_in(1))]
     if spot.mark in (MOVED, REVERSED):
         lines.append((f"step {spot.other} in the {'first' if spot.side else 'second'}", ""))
     for race in pairs.races_of(entry.id):
@@ -228,7 +231,7 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
     for word, ids in (("sends", entry.out), ("arms", entry.armed)):
         for made in ids:
             later = effects.get(made)
-            unread = model.reading
+            unread = model.is_reading
             when = f" {to} step {later}" if later else "" if unread else f" {to} not in this trace"
             lines.append((f"{word} {safe(made, plain)}{when}", "" if later else "dim"))
     lines += [(f"loses {safe(gone, plain)}", "lost") for gone in losses(entry)]
@@ -244,20 +247,20 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
         return Section(f"state of {node}", ((f"read so far: {facts.known} steps", "dim"),))
     glyphs, plain = _glyphs(model), model.plain
     changes = {change.field: change for change in facts.diff(step).changes}
-    fold = facts.after(step)
+    fold = facts.state_after(step)
     down, seen = node in fold.down, fold.node(node)
 
-    def said(value: object) -> str:
+    def format_value(value: object) -> str:
         """Format a state value briefly."""
         return brief(value, VALUE_MAX, glyphs.more, plain)
 
     lines = [("down", "fault")] if down else []
     for field, value in sorted(seen.fields.items(), key=lambda item: item[0] not in changes):
-        text, style = f"{safe(field, plain)} {said(value)}", ""
+        text, style = f"{safe(field, plain)} {format_value(value)}", ""
         if field in changes:
             old = changes[field].old
-            was = "" if old is UNKNOWN else f"{said(old)}{glyphs.to}"
-            text = f"{glyphs.involved} {safe(field, plain)} {was}{said(value)}"
+            was = "" if old is UNKNOWN else f"{format_value(old)}{glyphs.to}"
+            text = f"{glyphs.involved} {safe(field, plain)} {was}{format_value(value)}"
             style = "changed"
         lines.append((text, style))
     title = f"{node} after step {step}" + ("" if changes else ", nothing changed")
@@ -266,7 +269,7 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
 
 def _enabled(model: ViewerModel, entry: Entry) -> Section:
     """Return the section that lists the events that were enabled before the step."""
-    known, plain = model.known(), model.plain
+    known, plain = model.known_before_step(), model.plain
     title = f"enabled before: {entry.en}" + (" (and inputs)" if entry.is_external else "")
     if known is None:
         return Section(title, (("asking the target...", "dim"),))
@@ -274,8 +277,10 @@ def _enabled(model: ViewerModel, entry: Entry) -> Section:
         return Section(title, ((safe(known.problem, plain, TEXT_MAX), "dim"),))
     mark = _glyphs(model).here
     lines = [
-        (f"{mark} {safe(one, plain)}", "head") if one == entry.id else (f"  {safe(one, plain)}", "")
-        for one in sorted(known.enabled, key=lambda one: one != entry.id)[:NAMED_MAX]
+        (f"{mark} {safe(event_id, plain)}", "head")
+        if event_id == entry.id
+        else (f"  {safe(event_id, plain)}", "")
+        for event_id in sorted(known.enabled, key=lambda other_id: other_id != entry.id)[:NAMED_MAX]
     ]
     if len(known.enabled) > NAMED_MAX:
         lines.append((f"  and {len(known.enabled) - NAMED_MAX} more", "dim"))
@@ -284,10 +289,10 @@ def _enabled(model: ViewerModel, entry: Entry) -> Section:
 
 def _invariants(model: ViewerModel, entry: Entry) -> Section:
     """Return the section that shows which invariants hold after the step."""
-    known, plain = model.known(), model.plain
+    known, plain = model.known_before_step(), model.plain
     footer = model.facts.source.footer
     found = footer.violation if footer else None
-    broken = found.invariant if found and model.step >= model.bad_step else ""
+    broken = found.invariant if found and model.step >= model.violating_step else ""
     names = list(known.invariants) if known else []
     if found and found.invariant not in [name for name, _ in names]:
         names.append((found.invariant, ""))
@@ -303,8 +308,8 @@ def _invariants(model: ViewerModel, entry: Entry) -> Section:
     return Section("invariants after the step", tuple(lines))
 
 
-def _why(model: ViewerModel, entry: Entry) -> Section | None:
-    """Return the section on what happens without this step, if the trace has a certificate."""
+def _removal_section(model: ViewerModel, entry: Entry) -> Section | None:
+    """Return the section on what happens if this step is removed, if the minimizer recorded that."""
     source = model.facts.source
     said = explanation(Trace(source.header, (entry,), source.footer), 0)
     if not said:
@@ -319,15 +324,15 @@ def _why(model: ViewerModel, entry: Entry) -> Section | None:
 
 def _log(model: ViewerModel, entry: Entry) -> Section | None:
     """Return the section with the node's latest log lines up to the step, if there are any."""
-    facts, at = model.facts, model.step
+    facts, step = model.facts, model.step
     lines: list[tuple[str, str]] = []
     for _ in range(LOG_STEPS_MAX):
-        if not at or len(lines) >= LOGGED_MAX:
+        if not step or len(lines) >= LOGGED_MAX:
             break
-        style = "" if at == model.step else "dim"
-        logged = reversed(facts.entry(at).log)
-        lines += [(f"{at:>5} {safe(text, model.plain)}", style) for text in logged]
-        at = facts.previous(at)
+        style = "" if step == model.step else "dim"
+        logged = reversed(facts.entry(step).log)
+        lines += [(f"{step:>5} {safe(text, model.plain)}", style) for text in logged]
+        step = facts.previous(step)
     if not lines:
         return None
     return Section(f"log of {entry.name.node}, newest first", tuple(lines[:LOGGED_MAX]))

@@ -15,12 +15,12 @@ from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
 from demi.core.quoting import spoken
-from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled, width
+from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled_row, width
 from demi.viewer.comparison import WORDS
 from demi.viewer.keys import GROUPS
 from demi.viewer.lanes import LEGEND, MARKS, MARKS_ASCII
 from demi.viewer.model import ViewerModel
-from demi.viewer.panels import folded, sections
+from demi.viewer.panels import sections, wrap_text
 from demi.viewer.search import HELP, SAME
 from demi.viewer.widgets import Palette, Sheet, plain_strip
 
@@ -56,14 +56,16 @@ class ReadingScreen(ScrollView, can_focus=True):
         self._rows: list[Row] = []
 
     def on_resize(self, event: Resize) -> None:
+        """Generate the rows again for the new width."""
         cells = self.scrollable_content_region.width
         self._rows = self._make(max(1, cells))
         self.virtual_size = Size(cells, len(self._rows))
         self.refresh()
 
     def render_line(self, y: int) -> Strip:
-        at = self.scroll_offset.y + y
-        row = self._rows[at] if at < len(self._rows) else Row("")
+        """Render the row that is visible at screen line `y`."""
+        index = self.scroll_offset.y + y
+        row = self._rows[index] if index < len(self._rows) else Row("")
         return plain_strip(row, self.size.width, self.rich_style, self.palette())
 
 
@@ -87,6 +89,7 @@ class Page(ModalScreen[None]):
         self._plain = plain
 
     def compose(self) -> ComposeResult:
+        """Create the widgets: the scrollable text and a line of key hints."""
         reading = ReadingScreen(self._rows, self._palette)
         if self._plain:
             reading.styles.scrollbar_size_vertical = 0
@@ -94,6 +97,7 @@ class Page(ModalScreen[None]):
         yield Sheet(lambda cells, height: [Row(KEYS_HERE[:cells])], self._palette, "hints")
 
     def action_dismiss_page(self) -> None:
+        """Close this page."""
         self.dismiss(None)
 
     def action_by(self, lines: int) -> None:
@@ -132,7 +136,7 @@ def help_rows(plain: bool) -> Rows:
         for mark, said in WORDS.items():
             rows += _entry(f"{'' if mark == SAME else mark:<2}", said, cells)
         rows += [Row(""), _head("filter and search", cells, plain)]
-        rows += [Row(text) for text in folded(HELP, cells, "")]
+        rows += [Row(text) for text in wrap_text(HELP, cells, "")]
         return rows
 
     return make
@@ -142,20 +146,20 @@ def _columns(items: Sequence[str], cells: int) -> list[Row]:
     """Arrange short items in as many columns as fit."""
     room = max(map(len, items)) + 2
     most = max(1, cells // room)
-    lines = [items[at : at + most] for at in range(0, len(items), most)]
+    lines = [items[start : start + most] for start in range(0, len(items), most)]
     return [Row("".join(item.ljust(room) for item in line).rstrip()[:cells]) for line in lines]
 
 
 def _head(text: str, cells: int, plain: bool) -> Row:
     """Return a heading inside a horizontal rule across the page."""
     dash = "-" if plain else "─"
-    return styled(f"{dash * 2} {text} ".ljust(cells, dash)[:cells], "head")
+    return styled_row(f"{dash * 2} {text} ".ljust(cells, dash)[:cells], "head")
 
 
 def _entry(head: str, said: str, cells: int) -> list[Row]:
     """Return the rows of a help entry: `head`, followed by its wrapped description."""
     room = max(8, cells - len(head) - 1)
-    lines = folded(said, room, "", "")
+    lines = wrap_text(said, room, "", "")
     return [
         Row(
             f"{head if not number else ' ' * len(head)} {line}", (StyledSpan(0, len(head), "head"),)
@@ -173,12 +177,14 @@ def detail_rows(model: ViewerModel) -> Rows:
         for section in sections(model):
             rows.append(_head(section.title, cells, model.plain))
             for text, style in section.lines:
-                rows += [styled(line, style) for line in folded(text, cells, "")]
+                rows += [styled_row(line, style) for line in wrap_text(text, cells, "")]
             rows.append(Row(""))
-        entry = model.look(model.step) if model.step else None
+        entry = model.entry_at(model.step) if model.step else None
         if entry is not None and entry.msg is not None:
             rows.append(_head("whole content", cells, model.plain))
-            rows += [styled(line, "") for line in _content(spoken(entry.msg), cells, model.plain)]
+            rows += [
+                styled_row(line, "") for line in _content(spoken(entry.msg), cells, model.plain)
+            ]
         return rows
 
     return make
@@ -195,7 +201,7 @@ def _content(value: object, cells: int, plain: bool) -> list[str]:
     for line in cut.split("\n"):
         shown = safe(line, plain, CONTENT_MAX)
         while width(shown) > cells > 0:
-            piece = _fitting(shown, cells)
+            piece = _fitting_prefix(shown, cells)
             lines.append(piece)
             shown = shown[len(piece) :]
         lines.append(shown)
@@ -204,7 +210,7 @@ def _content(value: object, cells: int, plain: bool) -> list[str]:
     return lines
 
 
-def _fitting(text: str, cells: int) -> str:
+def _fitting_prefix(text: str, cells: int) -> str:
     """Return the longest prefix of `text` that fits in `cells` columns."""
     piece = text[:cells]
     while len(piece) > 1 and width(piece) > cells:
@@ -233,6 +239,7 @@ class MenuChoice(ModalScreen[str]):
         self._at = 0
 
     def compose(self) -> ComposeResult:
+        """Create the single widget that draws the menu."""
         yield Sheet(self._rows, self._palette, "choice")
 
     def _rows(self, cells: int, height: int) -> list[Row]:
@@ -244,9 +251,9 @@ class MenuChoice(ModalScreen[str]):
         for number, event in enumerate(self._events[first : first + room], first):
             chosen = number == self._at
             text = f"{glyphs.here if chosen else ' '} {safe(event, self._plain)}"
-            rows.append(styled(clip(text, cells, glyphs.more), "flight" if chosen else ""))
+            rows.append(styled_row(clip(text, cells, glyphs.more), "flight" if chosen else ""))
         place = f"{self._at + 1} of {len(self._events)}; enter: see what follows, esc: none"
-        return [*rows, styled(clip(place, cells, glyphs.more), "dim")]
+        return [*rows, styled_row(clip(place, cells, glyphs.more), "dim")]
 
     def action_by(self, rows: int) -> None:
         """Move the highlight by a number of rows."""
@@ -258,4 +265,5 @@ class MenuChoice(ModalScreen[str]):
         self.dismiss(self._events[self._at])
 
     def action_leave(self) -> None:
+        """Close the menu without choosing an event."""
         self.dismiss("")

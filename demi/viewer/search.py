@@ -43,17 +43,17 @@ def _part(word: str) -> Test:
         return lambda entry, name: not inner(entry, name)
     key, colon, value = word.partition(":")
     if colon and key in KEYS:
-        return _keyed(key, value)
+        return _parse_key_value(key, value)
     compared = _COMPARED.fullmatch(word)
     if compared is not None and not colon:
         return _compare(*compared.groups())
     if colon and key.isalpha() and value:
         raise UsageError(f"no filter {key!r}", where=word, remedy=nearest(key, KEYS))
     wanted = word.lower()
-    return lambda entry, name: wanted in searched(entry)
+    return lambda entry, name: wanted in searchable_text(entry)
 
 
-def _keyed(key: str, value: str) -> Test:
+def _parse_key_value(key: str, value: str) -> Test:
     """Return the predicate for a `key:value` word, such as `kind:deliver` or `node:n1`."""
     wanted = value.lower()
     if key == "kind":
@@ -79,14 +79,18 @@ def _compare(field: str, sign: str, value: str) -> Test:
     def holds(entry: Entry, name: EventName) -> bool:
         """Return whether the field satisfies the comparison in the event's state changes or message."""
         for place in (entry.delta, entry.msg):
-            if isinstance(place, dict) and field in place and _ordered(place[field], sign, wanted):
+            if (
+                isinstance(place, dict)
+                and field in place
+                and _evaluate_comparison(place[field], sign, wanted)
+            ):
                 return True
         return False
 
     return holds
 
 
-def _ordered(value: Any, sign: str, wanted: Any) -> bool:
+def _evaluate_comparison(value: Any, sign: str, wanted: Any) -> bool:
     """Evaluate `value sign wanted`; an ordering holds only between numbers."""
     if sign == "=":
         return bool(value == wanted)
@@ -98,7 +102,7 @@ def _ordered(value: Any, sign: str, wanted: Any) -> bool:
     return results.get(sign, value < wanted)
 
 
-def searched(entry: Entry) -> str:
+def searchable_text(entry: Entry) -> str:
     """Return the lower-case text in which a search looks: the event's id, message, changes and log."""
     try:
         said = msgspec.json.encode([entry.msg, entry.delta]).decode()
@@ -112,7 +116,7 @@ SLICE = 256  # steps looked at before other work gets its turn
 Work = Iterator[None]
 
 
-class Shown(Protocol):
+class SearchableModel(Protocol):
     """The part of the viewer's model that filtering and searching need."""
 
     note: str
@@ -133,20 +137,20 @@ class Shown(Protocol):
     def go(self, step: int, side: int) -> None:
         """Select a step of the trace `side`."""
 
-    def bad(self, side: int) -> int:
+    def violating_step_of(self, side: int) -> int:
         """Return the violating step of the trace `side`, or 0."""
         ...
 
 
-def filtered(model: Shown, text: str, test: Test) -> Work:
+def apply_filter(model: SearchableModel, text: str, test: Test) -> Work:
     """Show only the matching rows and the violation, as background work; if none match, only say so."""
     kept, others = array("L"), 0
     count = len(model.base)
     for row in range(count):
-        spot = model.base.spot(row)
+        spot = model.base.ref_at(row)
         entry = model.event(spot)
         passes = test(entry, entry.name)
-        if passes or spot.step == model.bad(spot.side):
+        if passes or spot.step == model.violating_step_of(spot.side):
             kept.append(row)
             others += not passes
         if row % SLICE == SLICE - 1:
@@ -161,14 +165,14 @@ def filtered(model: Shown, text: str, test: Test) -> Work:
     model.note = f"{len(kept) - others} of {count} steps{besides}; esc: all"
 
 
-def looked(model: Shown, test: Test, start: int, forward: bool, what: str) -> Work:
+def search_rows(model: SearchableModel, test: Test, start: int, forward: bool, what: str) -> Work:
     """Go to the first match after row `start`, wrapping around, and count all matches, as background work."""
     count = len(model.base)
     ahead, behind = range(start + 1, count), range(max(0, start))
     order = chain(ahead, behind) if forward else chain(behind[::-1], ahead[::-1])
     first, hits, place, around = -1, 0, 0, ""
     for passed, row in enumerate(chain(order, [start] if start >= 0 else []), 1):
-        spot = model.base.spot(row)
+        spot = model.base.ref_at(row)
         entry = model.event(spot)
         if test(entry, entry.name):
             if not hits:
@@ -208,11 +212,11 @@ class RowRef:
     folded: int = 0
 
     @property
-    def shared(self) -> bool:
+    def is_shared(self) -> bool:
         """Whether the row shows an event that both traces have at this position."""
         return self.mark in (SAME, CHANGED)
 
-    def on(self, side: int) -> int:
+    def step_in(self, side: int) -> int:
         """Return the row's step in the trace `side`, or 0 if it has none there."""
         return self.step if side == self.side else self.other
 
@@ -222,14 +226,14 @@ class Rows(Protocol):
 
     def __len__(self) -> int: ...
 
-    def spot(self, row: int) -> RowRef:
+    def ref_at(self, row: int) -> RowRef:
         """Return what a row refers to."""
         ...
 
     def row(self, step: int, side: int = 0) -> int:
         """Return the row of a step, or the nearest row before it, or 0."""
 
-    def has(self, step: int, side: int = 0) -> bool:
+    def has_step(self, step: int, side: int = 0) -> bool:
         """Return whether a step of the trace `side` has a row of its own."""
         ...
 
@@ -256,13 +260,16 @@ class AllRows:
     def __len__(self) -> int:
         return len(self._source)
 
-    def spot(self, row: int) -> RowRef:
+    def ref_at(self, row: int) -> RowRef:
+        """Return a reference to the step in a row; row 0 shows step 1."""
         return RowRef(0, row + 1)
 
     def row(self, step: int, side: int = 0) -> int:
+        """Return the row of a step, clamped to the rows that exist."""
         return max(0, min(step, len(self)) - 1)
 
-    def has(self, step: int, side: int = 0) -> bool:
+    def has_step(self, step: int, side: int = 0) -> bool:
+        """Return whether the trace has this step so far."""
         return 0 < step <= len(self)
 
 
@@ -276,49 +283,55 @@ class FilteredRows:
     def __len__(self) -> int:
         return len(self._kept)
 
-    def spot(self, row: int) -> RowRef:
-        return self._base.spot(self._kept[row])
+    def ref_at(self, row: int) -> RowRef:
+        """Return a reference to the step that a row of the filtered view shows."""
+        return self._base.ref_at(self._kept[row])
 
     def row(self, step: int, side: int = 0) -> int:
+        """Return the row of a step, or the nearest earlier row if the filter hides it."""
         return max(0, bisect_right(self._kept, self._base.row(step, side)) - 1)
 
-    def has(self, step: int, side: int = 0) -> bool:
+    def has_step(self, step: int, side: int = 0) -> bool:
+        """Return whether a step exists and passes the filter."""
         wanted = self._base.row(step, side)
-        at = bisect_left(self._kept, wanted)
-        found = at < len(self._kept) and self._kept[at] == wanted
-        return found and self._base.has(step, side)
+        index = bisect_left(self._kept, wanted)
+        found = index < len(self._kept) and self._kept[index] == wanted
+        return found and self._base.has_step(step, side)
 
 
-class Folded:
+class FoldedRows:
     """The `base` rows with each long run of the same `kind(row)` folded into one; "" is never folded."""
 
     def __init__(self, base: Rows, kind: Callable[[int], str]) -> None:
         self._base = base
         self._starts: list[int] = []
         self._counts: list[int] = []
-        at = 0
+        row = 0
         for name, run in groupby(range(len(base)), kind):
             count = sum(1 for _ in run)
             if name and count >= FOLD_MIN:
-                self._starts.append(at)
+                self._starts.append(row)
                 self._counts.append(count)
             else:
-                self._starts += range(at, at + count)
+                self._starts += range(row, row + count)
                 self._counts += [1] * count
-            at += count
+            row += count
 
     def __len__(self) -> int:
         return len(self._starts)
 
-    def spot(self, row: int) -> RowRef:
-        spot, count = self._base.spot(self._starts[row]), self._counts[row]
+    def ref_at(self, row: int) -> RowRef:
+        """Return a reference to a row's first step, with the number of rows that are folded into it."""
+        spot, count = self._base.ref_at(self._starts[row]), self._counts[row]
         return spot if count == 1 else RowRef(spot.side, spot.step, spot.mark, spot.other, count)
 
     def row(self, step: int, side: int = 0) -> int:
+        """Return the row that shows a step, or the fold that contains it."""
         return max(0, bisect_right(self._starts, self._base.row(step, side)) - 1)
 
-    def has(self, step: int, side: int = 0) -> bool:
-        if not len(self) or not self._base.has(step, side):
+    def has_step(self, step: int, side: int = 0) -> bool:
+        """Return whether a step has a row of its own, outside any fold."""
+        if not len(self) or not self._base.has_step(step, side):
             return False
         return self._counts[self.row(step, side)] == 1
 
@@ -342,7 +355,7 @@ class ShownLines:
         """Return the screen line of a row."""
         return row + bisect_left(self.below, row)
 
-    def at(self, line: int) -> tuple[int, bool]:
+    def row_at(self, line: int) -> tuple[int, bool]:
         """Return (the row of a screen line, whether the line is the extra one below that row)."""
         for passed, row in enumerate(self.below):
             if line <= row + passed:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class KnownBefore:
-    """What a replay knows just before a step.
+    """The enabled events and the invariants that a replay found just before a step.
 
     Attributes:
         enabled: The ids of the enabled events.
@@ -48,7 +48,7 @@ class KnownBefore:
 
 @dataclass(frozen=True, slots=True)
 class OtherRun:
-    """An alternative run.
+    """The result of asking for an alternative run: its trace, or the reason why there is none.
 
     Attributes:
         path: Its temporary trace file.
@@ -68,7 +68,7 @@ STEPS_MAX = 200_000  # a replay of more takes longer than anybody looks at one s
 REVERSED_MAX = 20_000  # steps of a trace whose causality is computed for a reversal
 
 
-class Abandoned(Exception):
+class ReplayAbandoned(Exception):
     """A replay was abandoned because a newer question arrived."""
 
 
@@ -103,47 +103,52 @@ class ReplayServer:
         self._source.refresh()
         return self._subject, self._source
 
-    def before(self, path: Path, step: int, newer: Callable[[], bool]) -> tuple[Subject, Driver]:
+    def replay_until(
+        self, path: Path, step: int, newer: Callable[[], bool]
+    ) -> tuple[Subject, Driver]:
         """Replay a trace up to just before `step`; raises DivergenceError or Abandoned."""
         subject, source = self._open(path)
         driver = self._driver
         if driver is None or len(driver.entries) >= step:
             driver = Driver(subject, source.header.seed)
-            entries = (source.entry(at) for at in range(len(source)))
+            entries = (source.entry(index) for index in range(len(source)))
             machine = subject.world.capabilities.machine
             self._comparison = Comparison(source.header, entries, machine)
         comparison = self._comparison
         self._driver = None  # unless all goes well
         while len(driver.entries) < step - 1:
-            at = len(driver.entries)
-            want = source.entry(at)
+            position = len(driver.entries)
+            want = source.entry(position)
             got = driver.repeat(want, comparison.today(want.id))
             difference = (
                 ("the event", "enabled", "not") if got is None else comparison.entry(want, got)
             )
             if difference is not None:
-                brief = Divergence(at, want.id, *difference).brief()
+                brief = Divergence(position, want.id, *difference).brief()
                 raise DivergenceError(f"the replay differs at {brief}")
-            if at % ASK_EVERY == 0 and newer():
-                raise Abandoned
+            if position % ASK_EVERY == 0 and newer():
+                raise ReplayAbandoned
         self._driver = driver
         return subject, driver
 
-    def known(self, path: Path, step: int) -> KnownBefore:
+    def inspect_step(self, path: Path, step: int) -> KnownBefore:
         """Return the events enabled before a step, and the invariants that are checked."""
         if step > STEPS_MAX:
             return KnownBefore(problem=f"not asked after step {STEPS_MAX}")
-        subject, driver = self.before(path, step, self._newer)
-        return KnownBefore(driver.enabled, tuple((one.name, one.doc) for one in subject.invariants))
+        subject, driver = self.replay_until(path, step, self._newer)
+        return KnownBefore(
+            driver.enabled,
+            tuple((invariant.name, invariant.doc) for invariant in subject.invariants),
+        )
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> OtherRun:
         """Make the run in which `event` replaces a step, and follow the rest of the trace by id."""
-        _, driver = self.before(path, step, lambda: False)
+        _, driver = self.replay_until(path, step, lambda: False)
         self._driver = None
         driver.take(event, args)
-        assert self._source is not None  # opened by `before`
-        rest = (self._source.entry(at) for at in range(step - 1, len(self._source)))
-        return self._finish(driver, step, (one for one in rest if one.id != event))
+        assert self._source is not None  # opened by `replay_until`
+        rest = (self._source.entry(index) for index in range(step - 1, len(self._source)))
+        return self._finish(driver, step, (entry for entry in rest if entry.id != event))
 
     def reverse(self, path: Path, first: str, second: str) -> OtherRun:
         """Make the run in which `second` happens before `first`, and follow the rest of the trace by id."""
@@ -171,7 +176,7 @@ def reversed_order(trace: Trace, first: str, second: str) -> tuple[list[Entry], 
 
     Raises UsageError if `second` depends on `first`.
     """
-    places = {entry.id: at for at, entry in enumerate(trace.entries)}
+    places = {entry.id: index for index, entry in enumerate(trace.entries)}
     if first not in places or second not in places or places[first] >= places[second]:
         raise UsageError(f"{first} does not come before {second} in the trace")
     if len(trace) > REVERSED_MAX:
@@ -181,12 +186,12 @@ def reversed_order(trace: Trace, first: str, second: str) -> tuple[list[Entry], 
     a, b = places[first], places[second]
     causality = Causality(trace)
     between = range(a + 1, b)
-    after = [at for at in between if causality.happens_before(a, at)]
-    if trace.entries[b].cause in {trace.entries[at].id for at in (a, *after)}:
+    after = [index for index in between if causality.happens_before(a, index)]
+    if trace.entries[b].cause in {trace.entries[index].id for index in (a, *after)}:
         raise UsageError(f"{second} is caused by {first}, so it cannot come first")
-    before = [at for at in between if at not in set(after)]
+    before = [index for index in between if index not in set(after)]
     order = [*range(a), *before, b, a, *after, *range(b + 1, len(trace))]
-    return [trace.entries[at] for at in order], a + len(before) + 1
+    return [trace.entries[index] for index in order], a + len(before) + 1
 
 
 def serve(
@@ -215,10 +220,10 @@ def answer(stage: ReplayServer, question: tuple[Any, ...]) -> tuple[str, Any]:
     telling = "at" if kind == "at" else "branch"
     try:
         if kind == "at":
-            return telling, stage.known(Path(path), *words)
+            return telling, stage.inspect_step(Path(path), *words)
         asked = stage.what_if if kind == "what if" else stage.reverse
         return telling, asked(Path(path), *words)
-    except Abandoned:
+    except ReplayAbandoned:
         return telling, None
     except DemiError as error:
         problem = str(error)
@@ -231,10 +236,10 @@ ANSWERS_MAX = 4096  # kept; the oldest go first
 GONE = "the target's process has ended"
 
 
-class Live(Protocol):
+class ReplaySource(Protocol):
     """A source of information that requires replaying a trace's target."""
 
-    def at(self, path: Path, step: int) -> KnownBefore | None:
+    def known_before(self, path: Path, step: int) -> KnownBefore | None:
         """Return what is known before a step of a trace, or None while it is being computed."""
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> None:
@@ -243,7 +248,7 @@ class Live(Protocol):
     def reverse(self, path: Path, first: str, second: str) -> None:
         """Request the run in which `second` happens before `first`."""
 
-    def changed(self) -> bool:
+    def poll(self) -> bool:
         """Return whether an answer has arrived since the last call."""
 
     def branch(self) -> OtherRun | None:
@@ -251,31 +256,36 @@ class Live(Protocol):
 
 
 class NoTarget:
-    """A `Live` for when no target is available; every answer gives the reason `why`."""
+    """A `ReplaySource` for when no target is available; every answer gives the reason `why`."""
 
     def __init__(self, why: str = "the target was not asked") -> None:
         self._problem = why
         self._asked = False
 
-    def at(self, path: Path, step: int) -> KnownBefore | None:
+    def known_before(self, path: Path, step: int) -> KnownBefore | None:
+        """Return an empty result that explains why the target cannot be replayed."""
         return KnownBefore(problem=f"names unknown: {self._problem}")
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> None:
+        """Note the request for an alternative run, which `branch` will answer with an error."""
         self._asked = True
 
     def reverse(self, path: Path, first: str, second: str) -> None:
+        """Note the request for a reversed race, which `branch` will answer with an error."""
         self._asked = True
 
-    def changed(self) -> bool:
+    def poll(self) -> bool:
+        """Return whether an alternative run was requested, so that its error can be shown."""
         return self._asked
 
     def branch(self) -> OtherRun | None:
+        """Return the reason why no alternative run can be made, once for each request."""
         asked, self._asked = self._asked, False
         return OtherRun(problem=self._problem) if asked else None
 
 
 class TargetProcess:
-    """A `Live` that replays the target in a forked process.
+    """A `ReplaySource` that replays the target in a forked process.
 
     `make` builds the target there from a trace file. Raises OSError if the process or its temporary
     folder cannot be created.
@@ -298,7 +308,8 @@ class TargetProcess:
         self._branch: OtherRun | None = None
         self._ended = False
 
-    def at(self, path: Path, step: int) -> KnownBefore | None:
+    def known_before(self, path: Path, step: int) -> KnownBefore | None:
+        """Return the cached result for a step, or request it from the replay process and return None."""
         key = str(path), step
         found = self._known.get(key)
         if found is None and self._ended:
@@ -322,12 +333,15 @@ class TargetProcess:
             self._end()
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> None:
+        """Ask the replay process for the run in which `event` replaces a step."""
         self._send(("what if", str(path), step, event, args))
 
     def reverse(self, path: Path, first: str, second: str) -> None:
+        """Ask the replay process for the run in which `second` happens before `first`."""
         self._send(("reverse", str(path), first, second))
 
-    def changed(self) -> bool:
+    def poll(self) -> bool:
+        """Read pending responses without blocking, and return whether any came or the process ended."""
         changed = False
         try:
             while not self._ended and self._pipe.poll():
@@ -358,10 +372,12 @@ class TargetProcess:
             self._branch = OtherRun(problem=GONE)
 
     def branch(self) -> OtherRun | None:
+        """Return the requested alternative run once it has arrived, and only once; else None."""
         found, self._branch = self._branch, None
         return found
 
     def close(self) -> None:
+        """Stop the replay process, and delete its temporary traces."""
         self._ended = True
         self._pipe.close()
         self._process.terminate()

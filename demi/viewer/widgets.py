@@ -71,7 +71,7 @@ class Palette:
         for name in {*VARIABLES, *BOLD, *DIM}:
             underline = name == "hit" or None
             style = Style(bold=name in BOLD or None, dim=name in DIM or None, underline=underline)
-            self._styles[name] = style + _coloured(variables.get(VARIABLES.get(name, ""), ""))
+            self._styles[name] = style + _colour_style(variables.get(VARIABLES.get(name, ""), ""))
 
     def style(self, name: str) -> Style:
         """Return the Rich style for the name of a row style."""
@@ -81,19 +81,19 @@ class Palette:
         """Convert a highlighted row to a strip of exactly `cells` cells, on top of the style `base`."""
         base = base + TONES.get(lit.tone, Style.null())
         segments = []
-        at = 0
+        offset = 0
         text = lit.row.text
         for span in lit.row.spans:
-            if span.start > at:
-                segments.append(Segment(text[at : span.start], base))
+            if span.start > offset:
+                segments.append(Segment(text[offset : span.start], base))
             style = base + self.style(span.style)
             if lit.tone == "self":  # one bar, which colours would break; the marks say the same
                 style = base + Style(underline=span.style == "hit")
             if lit.tone == "concurrent":
                 style += Style(dim=True, bold=False)
             segments.append(Segment(text[span.start : span.end], style))
-            at = span.end
-        segments.append(Segment(text[at:], base))
+            offset = span.end
+        segments.append(Segment(text[offset:], base))
         return Strip(segments).adjust_cell_length(cells, base)
 
 
@@ -102,7 +102,7 @@ def plain_strip(row: Row, cells: int, base: Style, palette: Palette) -> Strip:
     return palette.strip(Highlight(row), cells, base)
 
 
-class Themed(App[Result]):
+class ThemedApp(App[Result]):
     """A Textual application that provides a `Palette` for its current theme."""
 
     _palette_of: tuple[str, Palette] | None = None
@@ -114,7 +114,7 @@ class Themed(App[Result]):
         return self._palette_of[1]
 
 
-def _coloured(value: str) -> Style:
+def _colour_style(value: str) -> Style:
     """Return a style with the given colour, or an empty style if it is not a valid colour."""
     try:
         return Style(color=Color.parse(value).rich_color) if value else Style.null()
@@ -127,19 +127,19 @@ GRACE_SECONDS = 3.0  # for the application to end by itself
 GONE = 128 + signal.SIGHUP  # the exit code, as if the signal had come
 
 
-def gone() -> bool:
-    """Return whether the terminal has gone."""
+def is_terminal_gone() -> bool:
+    """Return whether the terminal has been closed or disconnected."""
     return not os.isatty(sys.__stdin__.fileno()) if sys.__stdin__ else True
 
 
-def guard() -> None:
+def exit_with_terminal() -> None:
     """Start a thread that ends this process shortly after its terminal has gone."""
     threading.Thread(target=_watch, name="terminal", daemon=True).start()
 
 
 def _watch() -> None:
     """Wait until the terminal has gone, allow a grace period, and exit the process."""
-    while not gone():
+    while not is_terminal_gone():
         time.sleep(LOOK_SECONDS)
     time.sleep(GRACE_SECONDS)
     os._exit(GONE)
@@ -148,20 +148,21 @@ def _watch() -> None:
 def marked_scrollbar(model: Callable[[], ViewerModel]) -> type[ScrollBarRender]:
     """Return a scroll bar renderer that marks where the violation is."""
 
-    class Marked(ScrollBarRender):
+    class MarkedScrollBar(ScrollBarRender):
         """A scroll bar with a red mark at each violating step."""
 
         @classmethod
         def render_bar(cls, size: int = 25, *args: Any, **options: Any) -> Segments:
+            """Draw the scroll bar, with a red mark at the position of each violating step."""
             bar = super().render_bar(size, *args, **options)
             lines, cells = model().lines, list(bar.segments)
             for row in lines.below if cells else ():
-                at = lines.line(row) * len(cells) // len(lines)
-                style = (cells[at].style or Style.null()) + Style(color="red", reverse=False)
-                cells[at] = Segment("▐", style)
+                index = lines.line(row) * len(cells) // len(lines)
+                style = (cells[index].style or Style.null()) + Style(color="red", reverse=False)
+                cells[index] = Segment("▐", style)
             return Segments(cells, new_lines=bar.new_lines)
 
-    return Marked
+    return MarkedScrollBar
 
 
 ROWS_ABOVE = 2  # lines kept in sight before and behind the selected one
@@ -180,7 +181,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
     ]
 
     class Picked(Message):
-        """A row was clicked."""
+        """The Textual message that reports a click on a row."""
 
         def __init__(self, row: int) -> None:
             super().__init__()
@@ -194,6 +195,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         self._in_sight: tuple[object, int, Size] | None = None
 
     def on_mount(self) -> None:
+        """Install the scroll bar that marks the violation."""
         self.vertical_scrollbar.renderer = marked_scrollbar(self._model)  # type: ignore[misc]
 
     @property
@@ -213,7 +215,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         if len(lines) and sight != self._in_sight:  # else the wheel may have moved it away
             self._in_sight = sight
             line = lines.line(model.row)
-            last = line + 1 if line + 1 < len(lines) and lines.at(line + 1)[1] else line
+            last = line + 1 if line + 1 < len(lines) and lines.row_at(line + 1)[1] else line
             above = max(0, line - ROWS_ABOVE)
             below = min(len(lines) - 1, last + ROWS_ABOVE)
             region = Region(0, above, 1, below - above + 1)
@@ -221,20 +223,23 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         self.refresh()
 
     class Placed(Message):
-        """The lanes have been resized."""
+        """The Textual message that reports that the lanes were resized."""
 
     def on_resize(self, event: events.Resize) -> None:
+        """Redraw the lanes for the new size, and notify the application."""
         self.renew()
         self.post_message(self.Placed())
 
     def render_line(self, y: int) -> Strip:
+        """Render the line of the lanes that is visible at screen line `y`."""
         lit = self.picture.line(self.scroll_offset.y + y)
         return self.palette().strip(lit, self.size.width, self.rich_style)
 
     def on_click(self, event: events.Click) -> None:
+        """Tell the application which row was clicked."""
         line = self.scroll_offset.y + event.y
         if line < len(self.model.lines):
-            self.post_message(self.Picked(self.model.lines.at(line)[0]))
+            self.post_message(self.Picked(self.model.lines.row_at(line)[0]))
 
 
 class Sheet(Widget):
@@ -249,10 +254,12 @@ class Sheet(Widget):
         self._rows: list[Row] = []
 
     def render_lines(self, crop: Region) -> list[Strip]:
+        """Generate the rows for the widget's current size, then draw them."""
         self._rows = self._make(self.size.width, self.size.height)
         return super().render_lines(crop)
 
     def render_line(self, y: int) -> Strip:
+        """Render the row at screen line `y`, or an empty line past the last row."""
         row = self._rows[y] if y < len(self._rows) else Row("")
         return plain_strip(row, self.size.width, self.rich_style, self.palette())
 
@@ -274,6 +281,7 @@ class Hints(Widget):
         self._plain = plain
 
     def render_line(self, y: int) -> Strip:
+        """Render the current note if there is one, and otherwise as many key hints as fit."""
         base = self.rich_style
         note = safe(self._note(), self._plain)  # it may repeat what a target or a file says
         if note:
@@ -306,6 +314,7 @@ class Prompt(Container):
         self.what = ""
 
     def compose(self) -> ComposeResult:
+        """Create the prompt's label and its input field."""
         yield Static("", id="asked", markup=False)
         yield Input(id="typed", select_on_focus=False)
 
@@ -326,10 +335,12 @@ class Prompt(Container):
         self.display = False
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
+        """Send the entered text to the application."""
         event.stop()
         self.post_message(self.Typed(self.what, event.value))
 
     def on_key(self, event: events.Key) -> None:
+        """Cancel the prompt when escape is pressed."""
         if event.key == "escape":
             event.stop()
             self.post_message(self.Typed(self.what, None))
@@ -341,6 +352,7 @@ def title_rows(
     """Return the function that renders the two top lines: the title and the lane names."""
 
     def make(width: int, height: int) -> list[Row]:
+        """Render the title bar and the row of lane names."""
         return [title(model(), width), picture().titles()]
 
     return make
@@ -352,6 +364,7 @@ def panel_rows(
     """Return the function that renders the panels for a given width and height."""
 
     def make(width: int, height: int) -> list[Row]:
+        """Render the panels of the selected step for the given size."""
         made = sections(model())
         return arrange(made, width, height, columns(), model().plain, turned())
 

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.render.differences import align, increasing
+from demi.render.differences import align, longest_increasing_indices
 from demi.trace.codec import load
 from demi.trace.model import Entry, RunHeader, Trace
 
@@ -23,7 +23,7 @@ SMALL = ROOT / "traces/raft/raft-45.min.jsonl"
 
 @given(st.permutations(range(8)))
 def test_the_subsequence_increases_and_none_is_longer(values: list[int]) -> None:
-    found = [values[at] for at in increasing(values)]
+    found = [values[at] for at in longest_increasing_indices(values)]
     assert found == sorted(found)
     longest = max(
         length

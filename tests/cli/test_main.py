@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from demi import __version__
-from demi.cli.app import general_first
+from demi.cli.app import move_global_options_first
 from demi.cli.commands.demo import _missing_requirement
 from demi.cli.main import next_commands
 from demi.console.session import plain_session
@@ -52,7 +52,7 @@ def test_everything_fits_80_columns(demi: Demi) -> None:
 def test_general_options_may_stand_anywhere() -> None:
     words = ["fuzz", "raft", "--json", "-n", "3", "--color", "never", "-v", "--", "-q"]
     moved = ["--json", "--color", "never", "-v", "fuzz", "raft", "-n", "3", "--", "-q"]
-    assert general_first(words) == moved
+    assert move_global_options_first(words) == moved
 
 
 def test_colour_is_asked_for_and_never_the_only_sign(demi: Demi) -> None:

@@ -12,7 +12,7 @@ import pytest
 from demi.core.secrets import Masker, mask_arguments, set_masking
 from demi.export.registry import FORMATS
 from demi.testing import HuntRequest, PytestOptions, hunt_for
-from demi.viewer.comparison import opened
+from demi.viewer.comparison import open_trace
 
 from .front_ends import run_json, run_text
 
@@ -90,7 +90,7 @@ def test_the_viewer_and_a_failing_test_show_no_secret(project_folder: Path) -> N
     failed = hunt_for(HuntRequest("secret.py", set=SETTINGS), PytestOptions(project_folder))
     assert not leaked(failed.message + failed.picture)
     (trace,) = Path("traces").glob("*.min.jsonl")
-    source = opened(trace).source
+    source = open_trace(trace).source
     shown = [source.header, source.footer, *map(source.entry, range(len(source)))]
     assert not leaked(repr(shown)) and leaked(repr(source.unmasked_entry(1)))
     source.close()

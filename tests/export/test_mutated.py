@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from demi.cli.commands.view import picture
+from demi.cli.commands.view import render_trace_messages
 from demi.core.errors import TraceError
 from demi.export.registry import FORMATS
 from demi.export.report import report
@@ -87,7 +87,7 @@ def shown(count: int, seed: int) -> int:
         elif writer == len(WRITERS):
             report([Source(trace, "a.jsonl")])
         else:
-            picture(trace, 100)
+            render_trace_messages(trace, 100)
     return read
 
 

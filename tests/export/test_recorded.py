@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.cli.commands.view import picture
+from demi.cli.commands.view import render_trace_messages
 from demi.export.registry import FORMATS
 from demi.export.report import report
 from demi.export.steps import Source
@@ -31,7 +31,7 @@ def written(path: Path) -> None:
     for form in FORMATS.values():
         assert form.write(Source(trace, path.name))
     assert report([Source(trace, str(path))])
-    assert len(picture(trace, 100)) > len(trace)
+    assert len(render_trace_messages(trace, 100)) > len(trace)
 
 
 @pytest.mark.parametrize("path", SAMPLES, ids=lambda path: path.name)

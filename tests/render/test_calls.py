@@ -60,7 +60,7 @@ def test_an_answer_without_its_request_is_a_call() -> None:
     tree = CallPicture(trace((entry("shop>web:503 POST /buy#1", "web/1"),)))
     (one,) = tree.calls
     assert (one.caller, one.server, one.label) == ("web", "shop", "POST /buy")
-    assert (tree.asked(one), tree.data(one)["answers"]) == ([], [[1, "503"]])
+    assert (tree.request_steps(one), tree.data(one)["answers"]) == ([], [[1, "503"]])
 
 
 @pytest.mark.parametrize(

@@ -69,9 +69,9 @@ def test_a_step_that_matters_has_a_line_of_its_own() -> None:
 def test_the_viewer_the_page_and_the_report_say_the_same(tmp_path: Path) -> None:
     save(TRACE, tmp_path / "run.jsonl")
     model = ViewerModel(Story(TraceFile(tmp_path / "run.jsonl")))
-    assert len(model.rows) == 5 and model.repeated(4) == BEAT
+    assert len(model.rows) == 5 and model.describe_repetition(4) == BEAT
     model.fold()
-    assert len(model.rows) == len(TRACE) and model.repeated(4) == ""
+    assert len(model.rows) == len(TRACE) and model.describe_repetition(4) == ""
     page = one_run(TRACE, steps(TRACE))
     assert page["essential"] == [0, 3, 17, 18, 19] and page["repeated"][3] == BEAT
     assert f"| 4 | `n1!heartbeat#1` |  | `{BEAT}` |\n| 18 |" in report([Exported(TRACE)])

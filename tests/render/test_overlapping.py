@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from demi.cli.commands.view import picture
+from demi.cli.commands.view import render_trace_messages
 from demi.core.invariant import Detail, Verdict, Violation
 from demi.export.report import report
 from demi.export.steps import Source, steps
@@ -92,7 +92,7 @@ def test_a_short_run_is_the_race_alone() -> None:
     assert run.shown() == RACE
     assert "without steps that only open or end a connection" in "\n".join(render(run.trace(), 100))
     assert "connect#1" in "\n".join(render(run.trace(), 100, first=1))
-    assert "connect#1" in str(picture(run.trace(), 100, filter_="label:connect"))
+    assert "connect#1" in str(render_trace_messages(run.trace(), 100, filter_="label:connect"))
     assert "end a connection are left out." in report([Source(run.trace())])
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from demi.core.invariant import Detail, Violation
-from demi.render.summary import guilty
-from demi.render.timeline import Observed
+from demi.render.summary import mentioned_values
+from demi.render.timeline import ObservedState
 
 PORTS = {"port 1": "down", "port 3": "down", "role": "leader", "term": 2}
 CHANGED = {"port 1": 5, "port 3": 7, "role": 1, "term": 1}
@@ -12,7 +12,7 @@ CHANGED = {"port 1": 5, "port 3": 7, "role": 1, "term": 1}
 
 def told(text: str, since: dict[str, int] | None = None) -> list[str]:
     found = Violation("X", Detail(("s2",), text), 9)
-    return guilty(found, Observed(PORTS, CHANGED if since is None else since))
+    return mentioned_values(found, ObservedState(PORTS, CHANGED if since is None else since))
 
 
 def test_a_part_is_told_by_its_whole_name_and_value() -> None:

@@ -32,7 +32,7 @@ def history(count: int = 60, violations: tuple[str, ...] = ()) -> Curves:
             "classes": 39 * second,
             "states": states,
         }
-        told.take(
+        told.add_sample(
             ProgressStats(
                 float(second),
                 counts,
@@ -70,8 +70,8 @@ def test_a_long_campaign_is_remembered_thinly() -> None:
     assert len(told.past) <= KEPT_MAX
     seconds = [one.seconds for one in told.past]
     assert seconds == sorted(seconds)
-    assert told.at("runs", 100.0) == pytest.approx(4000, abs=200)
-    assert told.at("runs", -1.0) == 0
+    assert told.value_at("runs", 100.0) == pytest.approx(4000, abs=200)
+    assert told.value_at("runs", -1.0) == 0
 
 
 def test_rates_are_those_of_the_last_seconds() -> None:

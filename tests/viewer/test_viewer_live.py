@@ -21,9 +21,9 @@ from demi.trace.reader import TraceFile
 from demi.viewer.target_process import (
     GONE,
     KnownBefore,
-    Live,
     OtherRun,
     ReplayServer,
+    ReplaySource,
     TargetProcess,
     answer,
     reversed_order,
@@ -34,7 +34,7 @@ SECONDS = 60.0
 
 
 def subject(path: Path) -> Subject:
-    return plain_session().recorded(Trace(TraceFile(path).header, ()), "")[1]
+    return plain_session().load_recorded_target(Trace(TraceFile(path).header, ()), "")[1]
 
 
 @contextmanager
@@ -46,14 +46,14 @@ def elsewhere(make: Callable[[Path], Subject] = subject) -> Iterator[TargetProce
         live.close()
 
 
-def wait_for(live: Live, path: Path, step: int) -> KnownBefore:
+def wait_for(live: ReplaySource, path: Path, step: int) -> KnownBefore:
     """The answer, when it comes."""
     end = time.monotonic() + SECONDS
     while time.monotonic() < end:
-        found = live.at(path, step)
+        found = live.known_before(path, step)
         if found is not None:
             return found
-        live.changed()
+        live.poll()
     raise AssertionError("no answer")
 
 
@@ -84,8 +84,8 @@ def test_a_target_that_ends_its_process_is_said() -> None:
     with elsewhere(deadly) as live:
         assert wait_for(live, MCS, 3).problem == GONE
         live.what_if(MCS, 3, "n1!election#1", None)
-        live.changed()
-        assert live.at(MCS, 4) == KnownBefore(problem=GONE)
+        live.poll()
+        assert live.known_before(MCS, 4) == KnownBefore(problem=GONE)
 
 
 def test_a_target_that_raises_is_said() -> None:
@@ -102,7 +102,9 @@ def test_another_target_differs_and_is_told_where(tmp_path: Path) -> None:
         config = {**header.config, "variant": "fixed"}
         from dataclasses import replace
 
-        return plain_session().recorded(Trace(replace(header, config=config), ()), "")[1]
+        return plain_session().load_recorded_target(Trace(replace(header, config=config), ()), "")[
+            1
+        ]
 
     stage = ReplayServer(fixed, str(tmp_path), lambda: False)
     kind, told = answer(stage, ("at", str(MCS), 22))
@@ -111,7 +113,7 @@ def test_another_target_differs_and_is_told_where(tmp_path: Path) -> None:
 
 def test_what_if_gives_a_trace_that_replays(tmp_path: Path) -> None:
     stage = ReplayServer(subject, str(tmp_path), lambda: False)
-    enabled = stage.known(MCS, 12).enabled
+    enabled = stage.inspect_step(MCS, 12).enabled
     recorded = load(MCS).entries[11].id
     for event in enabled:
         if event == recorded:
@@ -157,7 +159,7 @@ def test_choosing_another_event_compares_and_can_be_saved(tmp_path: Path) -> Non
 
     async def play(session: Session) -> None:
         await session.press("k")
-        await until(session, lambda: session.model.known() is not None)
+        await until(session, lambda: session.model.known_before_step() is not None)
         await session.press("w")
         assert "What if, in place of step 21:" in session.text()
         await session.press("escape")
@@ -173,7 +175,7 @@ def test_choosing_another_event_compares_and_can_be_saved(tmp_path: Path) -> Non
         assert "saved; demi replay" in session.text()
         await session.press("s", "enter")
         assert (tmp_path / "found.min.step-21-2.jsonl").exists(), "nothing is overwritten"
-        await until(session, lambda: session.model.known() is not None)
+        await until(session, lambda: session.model.known_before_step() is not None)
         await session.press("w")
         assert "What if" in session.text(), "a branch branches"
         await session.press("escape", "d")
@@ -201,7 +203,7 @@ def test_the_run_that_passes_is_shown_beside_the_one_that_fails() -> None:
     async def play(session: Session) -> None:
         await session.press("p")
         await until(session, lambda: session.model.pairs is not None)
-        await until(session, lambda: session.model.known() is not None)
+        await until(session, lambda: session.model.known_before_step() is not None)
         session.app.show()
         await session.pilot.pause()
         kept("passing-100x34", session.text())
@@ -212,7 +214,7 @@ def test_the_run_that_passes_is_shown_beside_the_one_that_fails() -> None:
 
 def test_the_panel_names_what_is_enabled() -> None:
     async def play(session: Session) -> None:
-        await until(session, lambda: session.model.known() is not None)
+        await until(session, lambda: session.model.known_before_step() is not None)
         text = session.text()
         assert "▌ n3>n2:VoteCandidate#2" in text
         assert "✗ ElectionSafety: at most one leader per term" in text
@@ -226,4 +228,4 @@ def test_the_branch_of_a_dead_target_is_a_problem() -> None:
 
     live = NoTarget("gone")
     live.what_if(MCS, 1, "x", None)
-    assert live.changed() and live.branch() == OtherRun(problem="gone") and not live.changed()
+    assert live.poll() and live.branch() == OtherRun(problem="gone") and not live.poll()

@@ -61,9 +61,9 @@ def test_a_screen_is_made_from_few_lines(long: Path, decoded: list[int]) -> None
 
 
 def test_opening_reads_few_lines(longer: Path, decoded: list[int]) -> None:
-    from demi.viewer.comparison import opened
+    from demi.viewer.comparison import open_trace
 
-    facts = opened(longer)
+    facts = open_trace(longer)
     assert len(facts.source) == LONGER
     assert len(decoded) < ENOUGH
 
@@ -82,7 +82,7 @@ def test_keys_work_while_it_is_still_read(long: Path) -> None:
         await session.press("G")
         assert session.model.step == LENGTH
         await session.press("c")
-        while session.model.reading:
+        while session.model.is_reading:
             await session.pilot.pause(0.01)
         await session.press("G", "c")
         assert session.model.step == LENGTH - 1
@@ -119,7 +119,7 @@ def test_a_million_events(million: Path, size: tuple[int, int]) -> None:
     async def play(session: Session) -> None:
         await every_key(session)
         if size == (120, 40):
-            while session.model.reading:
+            while session.model.is_reading:
                 await session.pilot.pause(0.05)
             await every_key(session)
         assert session.model.steps == 1_000_000

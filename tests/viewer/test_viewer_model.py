@@ -30,7 +30,7 @@ def opened(path: Path) -> ViewerModel:
 def test_lines_and_rows_lead_to_each_other() -> None:
     lines = ShownLines(5, (1, 4))
     assert len(lines) == 7
-    assert [lines.at(n) for n in range(7)] == [
+    assert [lines.row_at(n) for n in range(7)] == [
         (0, False),
         (1, False),
         (1, True),
@@ -39,13 +39,13 @@ def test_lines_and_rows_lead_to_each_other() -> None:
         (4, False),
         (4, True),
     ]
-    assert [lines.at(lines.line(row)) for row in range(5)] == [(row, False) for row in range(5)]
+    assert [lines.row_at(lines.line(row)) for row in range(5)] == [(row, False) for row in range(5)]
 
 
 def test_kept_rows_find_the_nearest_one() -> None:
     rows = FilteredRows(AllRows(range(12)), (2, 4, 8))
     assert [rows.row(step) for step in (1, 3, 4, 9, 100)] == [0, 0, 0, 2, 2]
-    assert [rows.has(step) for step in (3, 4, 9)] == [True, False, True]
+    assert [rows.has_step(step) for step in (3, 4, 9)] == [True, False, True]
 
 
 def test_every_step_is_reached_by_moving_one_down_and_one_up() -> None:
@@ -120,7 +120,7 @@ def test_a_filter_keeps_what_passes_and_a_jump_shows_the_rest_again() -> None:
     model = opened(MCS)
     model.set_filter("kind:timer -node:n1")
     settle(model)
-    assert [model.rows.spot(row).step for row in range(len(model.rows))] == [2, 3, 22]
+    assert [model.rows.ref_at(row).step for row in range(len(model.rows))] == [2, 3, 22]
     assert model.note == "2 of 22 steps and the violation; esc: all"
     model.goto("20")
     assert model.step == 20 and not model.filter and len(model.rows) == 22
@@ -150,7 +150,7 @@ def test_a_search_backwards_goes_around() -> None:
     assert model.step == 2 and model.note == "match 1 of 4, around the end"
     hits = []
     for _ in range(4):
-        model.again(False)
+        model.go_to_next_match(False)
         settle(model)
         hits.append(model.step)
     assert hits == [6, 5, 3, 2]
@@ -173,7 +173,7 @@ def test_a_trace_without_its_end_is_readable(tmp_path: Path) -> None:
     cut = tmp_path / "cut.jsonl"
     cut.write_bytes(data[: len(data) // 2])
     model = opened(cut)
-    assert 5 < model.steps < 30 and model.bad_step == 0
+    assert 5 < model.steps < 30 and model.violating_step == 0
     model.last()
     assert "Token" in Picture(model, 80).line(model.steps - 1).row.text
 
@@ -192,7 +192,7 @@ def test_an_empty_trace_and_a_trace_without_steps(tmp_path: Path) -> None:
     model.move(3)
     next_on_node(model)
     model.goto("3")
-    assert model.spot is None and model.step == 0
+    assert model.selected_ref is None and model.step == 0
     assert Picture(model, 80).line(0).row.text == ""
 
 

@@ -15,9 +15,17 @@ from demi.core.errors import UsageError
 from demi.export.steps import original_of
 from demi.trace.codec import load, save
 from demi.trace.model import Entry, RunHeader, Trace
-from demi.viewer.comparison import ADDED, MOVED, REMOVED, REVERSED, Pairs, compared, opened
+from demi.viewer.comparison import (
+    ADDED,
+    MOVED,
+    REMOVED,
+    REVERSED,
+    Pairs,
+    make_comparison_model,
+    open_trace,
+)
 from demi.viewer.lanes import Picture
-from demi.viewer.search import CHANGED, SAME, Folded
+from demi.viewer.search import CHANGED, SAME, FoldedRows
 
 ORIGINAL, MCS = RAFT / "raft-45.jsonl.gz", RAFT / "raft-45.min.jsonl"
 
@@ -32,11 +40,11 @@ def pairs(tmp_path: Path, left: str, right: str, changed: str = "") -> Pairs:
     names = {letter: f"n{1 + at % 3}!{letter}#1" for at, letter in enumerate("abcdefghijkl")}
     one = made(tmp_path / "a.jsonl", *(names[c] for c in left))
     other = made(tmp_path / "b.jsonl", *(names[c] for c in right), changed=names.get(changed, ""))
-    return Pairs(opened(one), opened(other))
+    return Pairs(open_trace(one), open_trace(other))
 
 
 def marks(rows: Pairs) -> str:
-    return " ".join(rows.spot(row).mark for row in range(len(rows)))
+    return " ".join(rows.ref_at(row).mark for row in range(len(rows)))
 
 
 def test_marks_say_where_an_event_is(tmp_path: Path) -> None:
@@ -66,33 +74,33 @@ def test_every_step_of_both_has_its_row(tmp_path: Path, left: str, right: str) -
     rows = pairs(tmp_path, left, right.replace("x", "l"))
     for side, steps in ((0, len(left)), (1, len(right))):
         for step in range(1, steps + 1):
-            assert rows.has(step, side)
-            spot = rows.spot(rows.row(step, side))
-            assert spot.on(side) == step
-        assert not rows.has(steps + 1, side)
+            assert rows.has_step(step, side)
+            spot = rows.ref_at(rows.row(step, side))
+            assert spot.step_in(side) == step
+        assert not rows.has_step(steps + 1, side)
 
 
 def test_runs_of_one_trace_are_folded_and_a_jump_unfolds() -> None:
-    model = compared(opened(ORIGINAL), opened(MCS), False)
-    assert isinstance(model.rows, Folded)
-    hidden = sum(model.rows.spot(row).folded for row in range(len(model.rows)))
+    model = make_comparison_model(open_trace(ORIGINAL), open_trace(MCS), False)
+    assert isinstance(model.rows, FoldedRows)
+    hidden = sum(model.rows.ref_at(row).folded for row in range(len(model.rows)))
     assert hidden > 1600 and len(model.rows) < 100
     assert model.side == 1 and model.step == 22, "the violation in sight, that of the MCS"
     model.jump(3)
     assert model.side == 1 and model.step == 3
     model.first()
-    assert model.side == 0 and model.spot is not None and model.spot.folded
+    assert model.side == 0 and model.selected_ref is not None and model.selected_ref.folded
     model.goto("1000")
-    assert model.step == 1000 and not isinstance(model.rows, Folded)
+    assert model.step == 1000 and not isinstance(model.rows, FoldedRows)
     model.fold()
-    assert isinstance(model.rows, Folded)
+    assert isinstance(model.rows, FoldedRows)
     model.search("n3>n2:VoteCandidate#14")
     settle(model)
     assert model.step == 1691, "a search looks into folds"
 
 
 def test_all_rows_of_both_are_drawn_within_the_width() -> None:
-    model = compared(opened(ORIGINAL), opened(MCS), False)
+    model = make_comparison_model(open_trace(ORIGINAL), open_trace(MCS), False)
     model.fold()
     picture = Picture(model, 100)
     texts = [picture.line(at).row.text for at in range(len(model.lines))]
@@ -102,8 +110,10 @@ def test_all_rows_of_both_are_drawn_within_the_width() -> None:
 
 def test_nodes_that_do_nothing_in_both_have_no_lane() -> None:
     shop = ROOT / "traces" / "shop"
-    model = compared(
-        opened(shop / "double-charge.jsonl.gz"), opened(shop / "double-charge.min.jsonl"), False
+    model = make_comparison_model(
+        open_trace(shop / "double-charge.jsonl.gz"),
+        open_trace(shop / "double-charge.min.jsonl"),
+        False,
     )
     title = Picture(model, 100).titles().text.split()
     assert title[title.index("idle:") :] == ["idle:", "clerk,", "catalog,", "carts,", "shipping"]
@@ -133,9 +143,9 @@ def test_d_compares_with_the_original_and_back() -> None:
         await session.press("d")
         assert "A: ElectionSafety" in session.text() and " A     B n1" in session.text()
         await session.press("z")
-        assert not isinstance(session.model.rows, Folded)
+        assert not isinstance(session.model.rows, FoldedRows)
         await session.press("z")
-        assert isinstance(session.model.rows, Folded)
+        assert isinstance(session.model.rows, FoldedRows)
         await session.press("d")
         assert " A     B n1" not in session.text() and session.model.step == 22
         session.app.model.sides[0].source.header = replace(load(MCS).header, parent="")
@@ -172,7 +182,7 @@ def test_traces_that_have_nothing_in_common_are_refused(tmp_path: Path) -> None:
         tmp_path / "o",
     )
     with pytest.raises(UsageError, match="no node is in both"):
-        compared(opened(MCS), opened(tmp_path / "o"), False)
+        make_comparison_model(open_trace(MCS), open_trace(tmp_path / "o"), False)
 
 
 def test_two_traces_are_printed_where_there_is_no_terminal() -> None:

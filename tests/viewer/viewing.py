@@ -22,7 +22,7 @@ from demi.trace.model import Entry, Footer, RunHeader, Trace
 from demi.trace.reader import TraceFile
 from demi.viewer.app import Viewer
 from demi.viewer.model import ViewerModel
-from demi.viewer.target_process import Live
+from demi.viewer.target_process import ReplaySource
 
 ROOT = Path(__file__).parent.parent.parent
 RAFT = ROOT / "traces" / "raft"
@@ -74,7 +74,7 @@ def drive(
     play: Callable[[Session], Awaitable[None]],
     size: tuple[int, int] = (80, 24),
     wish: ViewRequest | None = None,
-    live: Live | None = None,
+    live: ReplaySource | None = None,
 ) -> None:
     """Open a trace, play, leave."""
 

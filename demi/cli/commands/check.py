@@ -11,8 +11,8 @@ from typing import Annotated
 
 import typer
 
-from demi.cli.options import Bug, Sets, TargetName, own_options
-from demi.console.messages import command, diverged, summary
+from demi.cli.options import Bug, Sets, TargetName, parse_target_options
+from demi.console.messages import command, divergence_message, summary
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode
@@ -64,7 +64,7 @@ def check(
     """
     session: CommandSession = context.obj
     loaded = session.load(target)
-    sets = [*(set_ or []), *own_options(context, loaded.target)]
+    sets = [*(set_ or []), *parse_target_options(context, loaded.target)]
     session.config(loaded, bug, sets)  # reject unknown settings before any process starts
     variants = process_variants(hash_seeds, loaded.target.hash_seed)
     events = 0
@@ -125,7 +125,7 @@ def _report_mismatch(
     where = f" ({variant.text})" if variant else " (run twice in one process)"
     causes = causal_chain(mismatch.trace, mismatch.divergence.step)
     suspects = [] if mismatch.call else find_suspects(target)
-    session.writer.emit(diverged(mismatch.divergence, where, (), mismatch.cause))
+    session.writer.emit(divergence_message(mismatch.divergence, where, (), mismatch.cause))
     lines = (
         *_list_lines("led by", causes or ["no event: it is an input, or exists since the start"]),
         *_list_lines("suspects", suspects),

@@ -344,10 +344,12 @@ def _finding_message(finding: PartFinding, verbose: bool) -> Message:
     lines = [
         Line("VIOLATED" if bad else "unknown", f"{finding.text}{where}", "bad" if bad else "warn")
     ]
-    at = finding.last.ended_at if finding.last else 0
+    end_line = finding.last.ended_at if finding.last else 0
     if finding.last is not None:
         size = f"{count(len(finding.prefix))} of {plural(finding.operations, 'operation')}"
-        lines.append(Line("prefix", f"the smallest failing one ends at line {at}: {size}{where}"))
+        lines.append(
+            Line("prefix", f"the smallest failing one ends at line {end_line}: {size}{where}")
+        )
         shown = finding.prefix if verbose else finding.prefix[-SHOWN_MAX:]
         lines += [
             Line("", f"{_line_range(operation)}  {operation.text}", wrap=False)
@@ -358,7 +360,7 @@ def _finding_message(finding: PartFinding, verbose: bool) -> Message:
         "key": finding.key,
         "operations": finding.operations,
         "text": finding.text,
-        "line": at,
+        "line": end_line,
         "prefix": [operation.text for operation in finding.prefix],
     }
     return Message("finding", data, tuple(lines))

@@ -95,7 +95,7 @@ def debug(
     session: CommandSession = context.obj
     run = session.read(trace)
     visit = visit_of(run, at or racing_write(run), node)
-    loaded, subject = session.recorded(run, target, list(set_ or []))
+    loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
         session.warn_of_other_version(run, subject)
@@ -227,6 +227,7 @@ def _debug_python_process(
 
 
 def _print_now(text: str) -> None:
+    """Print text with its control characters escaped, and flush standard output."""
     print(visible_lines(text), end="", flush=True)
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from demi.cli.options import Bug, Minimize, Out, Sets, TargetName, own_options
+from demi.cli.options import Bug, Minimize, Out, Sets, TargetName, parse_target_options
 from demi.console.session import CommandSession
 from demi.console.violation import keep_and_show
 from demi.console.writer import Line, Message
@@ -58,7 +58,7 @@ def decide(
             where=target,
             remedy="demi explore runs every order within a bound",
         )
-    sets = [*(set_ or []), *own_options(context, base_target)]
+    sets = [*(set_ or []), *parse_target_options(context, base_target)]
     config = session.config(loaded, bug, sets)
     settings = session.settings(target, {"minimize": minimize, "out": out})
     subject = make_subject(base_target, config)

@@ -147,7 +147,7 @@ def _show_finding(
     following: str,
 ) -> int:
     """Print the finding, write its page, and suggest `following`, the next system of the tour."""
-    from demi.cli.commands.view import picture
+    from demi.cli.commands.view import render_trace_messages
     from demi.console.messages import command, notice, summary
     from demi.console.violation import raise_minimizer_error, write_finding
     from demi.export.registry import FORMATS
@@ -155,7 +155,7 @@ def _show_finding(
 
     write_finding(session.writer, job.subject, finding, ())
     raise_minimizer_error(session, job.loaded, finding)
-    for message in picture(finding.trace, WIDTH):
+    for message in render_trace_messages(finding.trace, WIDTH):
         session.writer.emit(message)
     path, original = finding.original_path, finding.original
     page = Path(job.settings.out) / f"{system}.html"

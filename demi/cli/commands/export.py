@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 
-def formats(incomplete: str) -> list[str]:
+def complete_export_format(incomplete: str) -> list[str]:
     """Return the export formats that start with a text, for the shell's completion."""
     from demi.export.registry import FORMATS
 
@@ -38,7 +38,7 @@ def export(
         typer.Option(
             "--to",
             help="shiviz, mermaid, html, svg, chrome, otlp, dot, text, junit or sarif.",
-            autocompletion=formats,
+            autocompletion=complete_export_format,
         ),
     ],
     trace: TraceFile = None,
@@ -83,7 +83,7 @@ def export(
         check_parent(run, first, original)
     text = form.write(Source(run, trace.name, first))
     if out == "-":
-        deliver(session, "export", to, text)
+        print_document(session, "export", to, text)
     else:
         write_file(Path(out), text, trace)
         line = Line("saved", out, wrap=False)
@@ -91,7 +91,7 @@ def export(
     return int(ExitCode.OK)
 
 
-def deliver(session: CommandSession, kind: str, form: str, text: str) -> None:
+def print_document(session: CommandSession, kind: str, form: str, text: str) -> None:
     """Print a document. With `--json` it is one message, which holds JSON formats as data."""
     import msgspec
 
@@ -155,7 +155,7 @@ def report(
     sources = [Source(session.read(path), str(path)) for path in files]
     text = summary(sources, target) if brief else written(sources, target)
     if out == "-":
-        deliver(session, "report", "md", text)
+        print_document(session, "report", "md", text)
     else:
         write_file(Path(out), text, *files)
         line = Line("saved", out, wrap=False)
@@ -297,15 +297,15 @@ def _row(pair: Pair, left: Trace, right: Trace) -> Message:
     data: dict[str, Any] = {
         "mark": mark,
         "event": pair.id,
-        "left": _step(pair.left),
-        "right": _step(pair.right),
-        "moved": _step(pair.moved),
+        "left": _to_step_number(pair.left),
+        "right": _to_step_number(pair.right),
+        "moved": _to_step_number(pair.moved),
         "changes": values,
     }
     return Message("row", data, tuple(lines))
 
 
-def _step(index: int | None) -> int | None:
+def _to_step_number(index: int | None) -> int | None:
     """Convert an index to a step number, counted from 1; None stays None."""
     return None if index is None else index + 1
 

@@ -79,7 +79,7 @@ def findings(
 
 
 def outcome_word(verdict: str) -> str:
-    """Return `still`, `gone` or `unclear` for a stored verdict, as the JSON output spells it."""
+    """Convert the stored result of rechecking a finding to its JSON word: `still`, `gone` or `unclear`."""
     return {table.GONE: "gone", table.STILL: "still"}.get(verdict, "unclear")
 
 
@@ -175,9 +175,11 @@ def _describe(finding: Finding) -> list[Line]:
     lines = [Line("finding", f"{finding.id}: {title}", "bad"), Line("", finding.text)]
     if (severity := finding.severity) is not Severity.FAILURE:
         lines.append(Line("severity", f"{severity.value}; it fails a search only with --strict"))
-    lines.append(Line("seen", f"{plural(finding.seen, 'time')}, first {_when(finding.first)}"))
+    lines.append(
+        Line("seen", f"{plural(finding.seen, 'time')}, first {_describe_sighting(finding.first)}")
+    )
     if finding.seen > 1:
-        lines.append(Line("", f"last {_when(finding.last)}"))
+        lines.append(Line("", f"last {_describe_sighting(finding.last)}"))
     if finding.known:
         lines.append(Line("known", finding.link or "without a link"))
     if finding.verdict:
@@ -189,7 +191,7 @@ def _describe(finding: Finding) -> list[Line]:
     return [*lines, Line("trace", path)]
 
 
-def _when(sighting: Sighting) -> str:
+def _describe_sighting(sighting: Sighting) -> str:
     """Format the date and commit at which a finding was seen."""
     day = time.strftime("%Y-%m-%d", time.gmtime(sighting.at))
     return f"{day} at commit {sighting.place}" if sighting.place else day

@@ -19,7 +19,7 @@ from demi.cli.options import (
     Strategy,
     Strict,
     TargetName,
-    own_options,
+    parse_target_options,
 )
 from demi.console.session import CommandSession
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
@@ -118,7 +118,7 @@ def fuzz(
     """
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize
-    from demi.console.progress import showing_slow_start
+    from demi.console.progress import report_slow_start
     from demi.engine.hunt import run_hunt, verdict_of
 
     session: CommandSession = context.obj
@@ -147,7 +147,7 @@ def fuzz(
         counts_coverage=ui or session.is_watched,
     )
     wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
-    with showing_slow_start(target, session.quiet or ui):
+    with report_slow_start(target, session.quiet or ui):
         prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)
         with prepared.subject:
             with HuntReporter(session, prepared, ui) as reporter:
@@ -169,7 +169,7 @@ def prepare_from_options(
     """Call `prepare_hunt` for the target and the options of a command line."""
     session: CommandSession = context.obj
     loaded = session.load(name)
-    sets = [*sets, *own_options(context, loaded.target)]
+    sets = [*sets, *parse_target_options(context, loaded.target)]
     settings = session.settings(loaded.spec, given)
     session.config(loaded, bug, sets)  # on a mistake, this suggests the list of settings
     chosen = parse_sets(loaded.target, sets)

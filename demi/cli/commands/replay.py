@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from demi.cli.options import Sets, Strict, TargetOption, TraceFile, own_options
-from demi.console.messages import notice, rated
+from demi.cli.options import Sets, Strict, TargetOption, TraceFile, parse_target_options
+from demi.console.messages import describe_rate, notice
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
@@ -119,8 +119,8 @@ def replay(
     sets = list(set_ or [])
     if context.args:
         named = session.project.load_recorded(run.header, session.stored_target(target))
-        sets += own_options(context, named.target)
-    loaded, subject = session.recorded(run, target, sets)
+        sets += parse_target_options(context, named.target)
+    loaded, subject = session.load_recorded_target(run, target, sets)
     subject.check_expected(expect)
     job = ReplayJob(session, loaded, subject, run, sets)
     is_strict = session.settings(loaded.spec, {"strict": strict}).strict
@@ -218,19 +218,19 @@ def report_divergence(
     job: ReplayJob, found: Divergence, times: str = "", again: str = "replay"
 ) -> None:
     """Report a divergence, and suggest the lenient form of the command `again`."""
-    from demi.console.messages import command, diverged
+    from demi.console.messages import command, divergence_message
 
     cause = known_cause(job)
     commands = [command(again, *job.arguments, "--lenient")]
     commands += [] if cause else [command("check", job.loaded.spec)]
-    job.session.writer.emit(diverged(found, times, commands, cause))
+    job.session.writer.emit(divergence_message(found, times, commands, cause))
 
 
 def _replay_strictly(
     job: ReplayJob, stop: int, times: int, watching: Watching | None
 ) -> tuple[ExitCode, Violation | None]:
     """Replay strictly, and return the exit code and the violation that appeared."""
-    from demi.console.messages import new_value
+    from demi.console.messages import value_change_message
     from demi.scheduler.replay import replay as replay_strictly
 
     seen: Violation | None = None
@@ -247,7 +247,7 @@ def _replay_strictly(
     if watching is not None:
         reject_side_effects(job, watching, result.divergence)
         for value in watching.values(result.entries):
-            job.session.writer.emit(new_value(value))
+            job.session.writer.emit(value_change_message(value))
     if result.divergence is not None:
         times_text = f" (replay {number} of {times})" if times > 1 else ""
         report_divergence(job, result.divergence, times_text)
@@ -268,7 +268,9 @@ def _report_rate(job: ReplayJob, hits: int, times: int) -> None:
     from demi.minimizer.oracles import Rate
 
     if times > 1 and job.trace.violation is not None:
-        job.session.writer.emit(rated(Rate(hits, times), "the recorded violation appears in"))
+        job.session.writer.emit(
+            describe_rate(Rate(hits, times), "the recorded violation appears in")
+        )
 
 
 def _replay_leniently(
@@ -364,7 +366,13 @@ def _conclude(
     job: ReplayJob, code: ExitCode, seen: Violation | None, expect: str, strict: bool
 ) -> ExitCode:
     """Print the verdict and return the exit code. With `--expect`, only that fingerprint counts."""
-    from demi.console.messages import command, command_lines, debug_command, summary, violated
+    from demi.console.messages import (
+        command,
+        command_lines,
+        debug_command,
+        summary,
+        violation_message,
+    )
 
     commands = [command("view", *job.session.trace_arguments(job.loaded, job.trace))]
     diverged = code is ExitCode.DIVERGED
@@ -393,5 +401,7 @@ def _conclude(
     )
     if seen is not None and not diverged:
         commands += debug_command(job.subject.world, *job.arguments)
-        job.session.writer.emit(violated(job.trace, seen, next_commands=commands, fails=fails))
+        job.session.writer.emit(
+            violation_message(job.trace, seen, next_commands=commands, fails=fails)
+        )
     return code

@@ -61,7 +61,7 @@ def run(
       demi run raft --seed 7 --steps 60
       demi run my_target.py --strategy fifo
     """
-    from demi.cli.commands.view import picture
+    from demi.cli.commands.view import render_trace_messages
     from demi.console.messages import command, notice, summary
     from demi.engine.findings import trace_path
     from demi.fuzzer.diagnostics import Inconclusive, unanswered_in
@@ -92,7 +92,7 @@ def run(
     job.subject.world.close()
     path = trace_path(job.settings, f"{job.loaded.target.name}-seed{job.plan.seed}")
     save(trace, path)
-    *shown, last = picture(trace, shutil.get_terminal_size((WIDTH, 24)).columns)
+    *shown, last = render_trace_messages(trace, shutil.get_terminal_size((WIDTH, 24)).columns)
     for message in shown:
         session.writer.emit(message)
     session.writer.emit(replace(last, type="end"))

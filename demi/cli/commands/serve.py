@@ -56,7 +56,7 @@ def serve(
             remedy="pip install 'demi-debugger[web]'",
         ) from None
 
-    def ready(address: str) -> None:
+    def on_ready(address: str) -> None:
         """Print the dashboard's address, and open it in a browser if requested."""
         line = Line("serving", address, "good", wrap=False)
         session.writer.emit(Message("serving", {"address": address}, (line,)))
@@ -64,7 +64,7 @@ def serve(
             open_browser(session, address)
 
     names = list(known_targets(session.configuration))
-    serve(Path.cwd(), store, Path(settings.out), names, listen(host, port), ready)
+    serve(Path.cwd(), store, Path(settings.out), names, listen(host, port), on_ready)
     return int(ExitCode.OK)
 
 

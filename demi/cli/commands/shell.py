@@ -69,7 +69,7 @@ def shell(
     session: CommandSession = context.obj
     run = session.read(trace)
     visit = visit_of(run, at or str(len(run)), node)
-    _, subject = session.recorded(run, target, list(set_ or []))
+    _, subject = session.load_recorded_target(run, target, list(set_ or []))
     with subject:
         session.warn_of_other_version(run, subject)
         stopped = StoppedSystem(subject, run, visit.step)
@@ -77,7 +77,7 @@ def shell(
         session.writer.note(
             Message("visit", about, (Line("after", title(run, visit.step), wrap=False),))
         )
-        is_answered = not ask or _ask(session, stopped, node, ask)
+        is_answered = not ask or _query_system(session, stopped, node, ask)
         if core is not None:
             _write_cores(session, stopped, visit, core)
         if do or not (ask or core):
@@ -85,8 +85,10 @@ def shell(
     return ExitCode.OK if is_answered else ExitCode.NOTHING
 
 
-def _ask(session: CommandSession, stopped: StoppedSystem, node: str, question: str) -> bool:
-    """Ask the stopped system, print its output, and return whether it has answered."""
+def _query_system(
+    session: CommandSession, stopped: StoppedSystem, node: str, question: str
+) -> bool:
+    """Run a command against the stopped system, print its output, and return whether it responded."""
     lines: list[str] = []
 
     def show(line: str) -> None:

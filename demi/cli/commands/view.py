@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from demi.scheduler.execute import Subject
     from demi.trace.model import Trace
     from demi.viewer.app import Viewer
-    from demi.viewer.target_process import Live
+    from demi.viewer.target_process import ReplaySource
 
 
 WIDTH_MIN, WIDTH_MAX = 20, 1000  # narrower is unreadable, and no terminal is wider
@@ -126,12 +126,12 @@ def view(
             )
         if not isinstance(session.writer, HumanWriter):
             return diff(context, trace, other)
-        for message in side_by_side(trace, other, columns, ascii_only):
+        for message in render_side_by_side(trace, other, columns, ascii_only):
             session.writer.emit(message)
         return int(ExitCode.OK)
     run = session.read(trace)
     shown = _step_range(run, trace, at, first, last)
-    for message in picture(run, columns, ascii_only, *shown, filter_):
+    for message in render_trace_messages(run, columns, ascii_only, *shown, filter_):
         session.writer.emit(message)
     return int(ExitCode.OK)
 
@@ -202,7 +202,7 @@ def _find_step(run: Trace, at: str) -> int:
     )
 
 
-def picture(
+def render_trace_messages(
     run: Trace,
     columns: int,
     ascii_only: bool = False,
@@ -210,7 +210,10 @@ def picture(
     last: int | None = None,
     filter_: str = "",
 ) -> list[Message]:
-    """Return the rows of a trace as messages, without its secrets. A filter selects among all steps."""
+    """Return the rendered rows of a trace as output messages, with its secrets masked.
+
+    A filter selects among all steps.
+    """
     from demi.render.lanes import rows
     from demi.trace.masking import mask_trace
 
@@ -256,15 +259,18 @@ def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]
     )
 
 
-def side_by_side(left: Path, right: Path, columns: int, ascii_only: bool) -> list[Message]:
+def render_side_by_side(left: Path, right: Path, columns: int, ascii_only: bool) -> list[Message]:
     """Align two traces by event id. Consecutive steps that only one of them has share a row."""
     from demi.console.messages import notice
-    from demi.viewer.comparison import compared, opened
+    from demi.viewer.comparison import make_comparison_model, open_trace
     from demi.viewer.lanes import Picture
 
-    model = compared(opened(left), opened(right), ascii_only)
+    model = make_comparison_model(open_trace(left), open_trace(right), ascii_only)
     picture = Picture(model, columns)
-    rows = [picture.titles(), *(picture.line(at, False).row for at in range(len(model.lines)))]
+    rows = [
+        picture.titles(),
+        *(picture.line(index, False).row for index in range(len(model.lines))),
+    ]
     said = (
         f"{left} (its steps are in the column A) with {right} (B); ~ another effect, <> another moment, "
         "! changed places with another event, - only in the first, + only in the second"
@@ -322,15 +328,15 @@ class ViewRequest:
     words: tuple[str, ...] = ()
 
 
-def make_viewer(path: Path, request: ViewRequest, live: Live | None = None) -> Viewer:
+def make_viewer(path: Path, request: ViewRequest, live: ReplaySource | None = None) -> Viewer:
     """Build the viewer. Mistakes are raised here, before it takes over the terminal."""
     from demi.viewer.app import Viewer  # after the fork: the other process needs no screen
-    from demi.viewer.comparison import compared, opened
+    from demi.viewer.comparison import make_comparison_model, open_trace
     from demi.viewer.model import ViewerModel
 
-    facts = opened(path)
+    facts = open_trace(path)
     if request.other is not None:
-        model = compared(facts, opened(request.other), request.plain, live)
+        model = make_comparison_model(facts, open_trace(request.other), request.plain, live)
     else:
         model = ViewerModel(facts, plain=request.plain, live=live)
     if request.filter:
@@ -372,7 +378,7 @@ def run_viewer(
         live.close()
 
 
-def _run_with(path: Path, request: ViewRequest, colour: bool, live: Live) -> int:
+def _run_with(path: Path, request: ViewRequest, colour: bool, live: ReplaySource) -> int:
     """Run the viewer with the given source of replay results, and return its exit code."""
     if not colour:
         os.environ["NO_COLOR"] = "1"  # how Textual is told

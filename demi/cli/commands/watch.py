@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from demi.cli.commands.replay import ReplayJob, python_nodes, reject_side_effects, report_divergence
-from demi.cli.options import Sets, TargetOption, TraceFile, names_trace
-from demi.console.messages import command, new_value
+from demi.cli.options import Sets, TargetOption, TraceFile, is_trace_argument
+from demi.console.messages import command, value_change_message
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
@@ -59,7 +59,7 @@ def watch(
     from demi.debugger.visits import visit_of
 
     session: CommandSession = context.obj
-    if trace is not None and not names_trace(trace):  # an expression about the latest finding
+    if trace is not None and not is_trace_argument(trace):  # an expression about the latest finding
         expressions, trace = [str(trace), *(expressions or ())], None
     run = session.read(trace)
     if not expressions and not line:
@@ -70,9 +70,9 @@ def watch(
     watching = None if line or node else Watching(run, expressions or ())
     if watching is not None and not watching.expressions:
         for value in watching.values(run.entries):
-            session.writer.emit(new_value(value))
+            session.writer.emit(value_change_message(value))
         return ExitCode.OK
-    loaded, subject = session.recorded(run, target, list(set_ or []))
+    loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     job = ReplayJob(session, loaded, subject, run, set_ or ())
     with subject:
         session.warn_of_other_version(run, subject)
@@ -91,7 +91,7 @@ def _watch_expressions(job: ReplayJob, watching: Watching) -> int:
         seen = watching.run(job.subject, python_nodes(job))
     reject_side_effects(job, watching, seen.divergence)
     for value in watching.values(seen.entries):
-        job.session.writer.emit(new_value(value))
+        job.session.writer.emit(value_change_message(value))
     return _exit_code(job, seen.divergence)
 
 
@@ -109,7 +109,7 @@ def _watch_writes(job: ReplayJob, node: str, variables: list[str]) -> int:
         for write in writes(job.subject, job.trace, node, variable):
             event = job.trace.entries[write.step - 1].id if write.step else "start"
             job.session.writer.emit(
-                new_value(
+                value_change_message(
                     NewValue(
                         write.step, variable, write.value, event, (node, variable), write.stack
                     )

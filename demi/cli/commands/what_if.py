@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from demi.cli.options import Sets, TargetOption, TraceFile, names_trace
+from demi.cli.options import Sets, TargetOption, TraceFile, is_trace_argument
 from demi.console.messages import command, summary
 from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
@@ -45,7 +45,9 @@ def what_if(
     from demi.viewer.target_process import ReplayServer
 
     session: CommandSession = context.obj
-    if trace is not None and not event and not names_trace(trace):  # an event of the latest finding
+    if (
+        trace is not None and not event and not is_trace_argument(trace)
+    ):  # an event of the latest finding
         event, trace = str(trace), None
     trace = session.resolve(trace)
     run = session.read(trace)
@@ -54,12 +56,12 @@ def what_if(
     if event.startswith("ext:") and "#" not in event:  # the next input of this name
         before = [name.id for name in run.entries[: step - 1] if name.id.startswith(f"{event}#")]
         event += f"#{len(before) + 1}"
-    _, subject = session.recorded(run, target, list(set_ or []))
+    _, subject = session.load_recorded_target(run, target, list(set_ or []))
     with subject, tempfile.TemporaryDirectory() as folder:
         session.warn_of_other_version(run, subject)
         server = ReplayServer(lambda _: subject, folder, lambda: False)
         if not event:
-            known = server.known(trace, step)
+            known = server.inspect_step(trace, step)
             if known.problem:
                 raise UsageError(
                     known.problem, where="--at", remedy="shorten the trace with demi minimize"

@@ -47,14 +47,14 @@ def why(
     if run.violation is None or not len(run):
         raise UsageError("the trace has no violation to explain", where=str(trace))
     limit = session.settings("", {"max_time": max_time}).max_time or SECONDS
-    loaded, subject = session.recorded(run, target, list(set_ or []))
+    loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     with subject, session.progress() as progress:
         found = explain(
             subject, run, limit, lambda now: progress.update(f"{count(now.runs)} random orders")
         )
     turns = deciding(run, found)
     write = session.writer.emit if turns else session.writer.detail
-    for message in _rates(run, found, {turn.step for turn in turns}):
+    for message in _failure_rate_rows(run, found, {turn.step for turn in turns}):
         write(message)
     if not found.complete:
         session.writer.emit(notice("limit", f"{limit:g} s were not enough; raise --max-time"))
@@ -81,7 +81,7 @@ def why(
     return ExitCode.OK
 
 
-def _rates(run: Trace, found: Futures, turns: set[int]) -> list[Message]:
+def _failure_rate_rows(run: Trace, found: Futures, turns: set[int]) -> list[Message]:
     """Return a row for each sampled step, with the share of its continuations that fail."""
     messages = []
     for step, rate in sorted(found.rates.items()):
