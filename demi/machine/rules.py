@@ -57,6 +57,15 @@ class Rules:
     default_server_paths: bool = False
     """Servers start without `Server.isolation_arguments` wherever private mounts make that safe."""
 
+    late_safepoints: bool = False
+    """A JVM that stops its threads for a garbage collection may stand still until its next timeout."""
+
+    # ---- the behaviour of version 2 alone
+
+    skips_overdue_naps: bool = False
+    """When a node's timeout fires late, as after a pause, the machine-code loop does not end the short
+    sleeps that have become due in the meantime."""
+
     # ---- the behaviour of version 1
 
     pairs: bool = False
@@ -87,6 +96,8 @@ class Rules:
 NEWEST = Rules()
 _VERSION_2 = Rules(
     machine=2,
+    late_safepoints=True,
+    skips_overdue_naps=True,
     default_server_paths=True,
     host_shows_through=True,
     hexadecimal_message_pack=True,
@@ -104,6 +115,7 @@ _VERSION_2 = Rules(
 _VERSION_1 = replace(
     _VERSION_2,
     machine=1,
+    skips_overdue_naps=False,
     pairs=True,
     timers="bounded(0.25)",
     endless=True,

@@ -20,6 +20,7 @@
          for each option its value, its level and its number in two bytes each, the descriptor, and 0
     88   two registers, while bytes are copied
    104   a descriptor of a file, whose number would stop the thread; 0: none
+   112   the id of the thread
 
    `rounds.c` says when those from 40 to 56 are set; then nothing is to be read.  */
 
@@ -65,12 +66,16 @@ unseen: syscall                         /* the filters for descriptors let it th
         je      option
         cmp     $61, %eax               /* wait4 */
         je      child
+        cmp     $186, %eax              /* gettid */
+        je      1f
         cmp     $39, %eax               /* getpid */
         jne     ask
-        movabs  $PAGE, %rcx
+1:      movabs  $PAGE, %rcx
         cmpq    $0, 8(%rcx)
         jle     ask
+        cmp     $39, %eax
         mov     24(%rcx), %eax
+        cmovne  112(%rcx), %eax
         jmp     answered
 
 file:   sub     $104, %rcx

@@ -102,6 +102,7 @@ static inline word answer(struct table *table, struct thread *thread) {
         if (thread->expired) return 0;
         if (!read_time(thread, number == 35 ? regs[RDI] : regs[RDX], &duration)) return LEFT;
         if (duration <= 0) return 0;
+        if (thread->idles != NOT_IDLE) return LEFT; /* Python decides whether it is a nap. */
         thread->kind = SLEEP;
         thread->deadline = now + duration;
         thread->naps = duration <= NAP;
@@ -194,7 +195,8 @@ static inline int turn(struct table *table, struct thread *thread) {
         page[4] = 0;
         page[5] = table->naps;
         page[6] = alone(table, thread, 0);
-        page[7] = alone(table, thread, 1);
+        page[7] = thread->idles == NOT_IDLE ? alone(table, thread, 1) : 0;
+        page[14] = thread->number;
         status = goes_on(thread);
         calls = TURN - page[1];
         table->traps += page[4];

@@ -115,7 +115,10 @@ def _sleep(thread: Thread, duration: int) -> int | None:
     if thread.expired or (duration <= 0 and thread.deadline is None):
         return 0
     node = node_of(thread)
-    node.sleep(thread, node.time.now + duration, nap=duration <= NAP)
+    # A nap may last until the node's next event. The JVM sleeps briefly while it stops all threads at a
+    # safepoint, and would stand still for all that time.
+    is_urgent = thread.is_jvm_service() and not node.network.rules.late_safepoints
+    node.sleep(thread, node.time.now + duration, nap=duration <= NAP and not is_urgent)
     thread.name = "sleep"
     return None
 

@@ -206,16 +206,6 @@ _ALL = 0xFFFFFFFF
 
 
 _GO_IDLES = 60 * 10**9  # so long the monitor of Go sleeps while no goroutine can run
-_JAVA_IDLES = {
-    b"VM Thread",
-    b"VM Periodic Tas",
-    b"Monitor Deflati",
-    b"C1 CompilerThre",
-    b"C2 CompilerThre",
-    b"Sweeper thread",
-    b"Common-Cleaner",
-}
-"""The names of the JVM's own background threads, as the kernel truncates them."""
 
 
 def _idles(thread: Thread, operation: int, duration: int) -> bool:
@@ -225,10 +215,7 @@ def _idles(thread: Thread, operation: int, duration: int) -> bool:
     """
     if operation & 127 == _WAIT:
         return duration == _GO_IDLES
-    if thread.idles is None:
-        with open(f"/proc/{thread.machine.tid}/comm", "rb") as file:
-            thread.idles = file.read().strip() in _JAVA_IDLES
-    return thread.idles
+    return thread.is_jvm_service()
 
 
 def futex(
