@@ -281,11 +281,11 @@ def run_deepening(
 
 def record_violations(job: ExplorationJob, result: Result) -> Iterator[Trace]:
     """Execute each violating schedule of a result again, and yield its trace."""
-    from demi.scheduler.execute import record
+    from demi.scheduler.replay import record_verified
 
     for violation, choices in result.violations:
         seed = result.seeds.get(violation.fingerprint, job.seed)
-        yield record(job.subject, choices, seed, strategy=f"explore {result.algorithm}")
+        yield record_verified(job.subject, choices, seed, strategy=f"explore {result.algorithm}")
 
 
 def check_default_run(job: ExplorationJob) -> tuple[list[str], str]:

@@ -15,7 +15,6 @@ from dataclasses import replace
 from itertools import count
 from multiprocessing.connection import Connection
 
-from demi.core.branching import starting_cold
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, Kind, Program, parse_id
 from demi.core.invariant import CRASH, Detail, Verdict, Violation
@@ -29,7 +28,7 @@ from demi.fuzzer.survey import shape_of
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Subject, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import replay, unrepeatable
+from demi.scheduler.replay import replay_cold, unrepeatable
 from demi.scheduler.strategies.mixed import weights_in
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
@@ -60,8 +59,7 @@ def record_run(
             header = trace.header
             extra = {**header.extra, WEIGHTS: weights}
             trace = replace(trace, header=replace(header, extra=extra))
-        with starting_cold(own.world):
-            divergence = replay(own, trace, exact=True).divergence
+        divergence = replay_cold(own, trace)
         if divergence is not None:
             raise unrepeatable(own, trace, divergence)
         if look is not None:

@@ -91,10 +91,11 @@ _builder = processes(
     prefix=[
         put("driver", "count", {"numbers": 10}),
         Wait(condition="first_job_is_over", seconds=300),
+        Wait(seconds=20),  # The first heartbeats load more classes.
     ],
     items=(1, 3),
     spacing=(0, 40),
-    steps=2000,  # About half of them are the warm-up.
+    steps=2000,
 )
 _builder.fault("crash_stop", "w1")
 _builder.fault("cut", "w1", "w2", weight=0.5)

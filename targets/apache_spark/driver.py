@@ -17,6 +17,10 @@ settings = {
     "spark.blockManager.port": "7079",
     "spark.executor.memory": "512m",
     "spark.ui.enabled": "false",
+    "spark.ui.showConsoleProgress": "false",
+    # The first job waits for both executors, so that both have loaded their classes after it.
+    "spark.cores.max": "2",
+    "spark.scheduler.minRegisteredResourcesRatio": "1",
 }
 context = pyspark.SparkContext(
     sys.argv[1], "count", conf=pyspark.SparkConf().setAll(settings.items())

@@ -33,6 +33,7 @@ _POSTGRES_SETTINGS = {
     "autovacuum": "off",
     "bgwriter_delay": "10s",
     "wal_writer_delay": "10s",
+    "recovery_init_sync_method": "syncfs",  # One call instead of several for each file.
     # These two keep the server's files inside its node's folder.
     "unix_socket_directories": "",
     "dynamic_shared_memory_type": "mmap",

@@ -16,6 +16,7 @@ from demi.cli.options import Sets, Strict, TargetOption, TraceFile, parse_target
 from demi.console.messages import describe_rate, notice
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
+from demi.core.branching import starting_cold
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import count, plural
 from demi.debugger.expressions import Watching
@@ -234,7 +235,8 @@ def _replay_strictly(
     from demi.scheduler.replay import replay as replay_strictly
 
     seen: Violation | None = None
-    with job.session.progress() as progress:
+    # A replay that continued from a checkpoint would not show that its beginning repeats.
+    with job.session.progress() as progress, starting_cold(job.subject.world):
         for number in range(1, times + 1):
             if watching is not None and watching.expressions:
                 result = watching.run(job.subject, python_nodes(job), stop)

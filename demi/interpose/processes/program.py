@@ -58,6 +58,9 @@ _ENVIRONMENT = {
     "PYTHONDONTWRITEBYTECODE": "1",
     "GOMAXPROCS": "1",
 }
+_ERLANG_COMMAND = re.compile(r"\b(erl|escript|elixir|iex|rabbitmq-server)\b")
+_ERLANG_ENVIRONMENT = {"ERL_AFLAGS": "+IOs false"}
+"""Erlang's schedulers then leave polling to its poll thread, which halves the system calls of a start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,11 +202,12 @@ def command_of(
     folder: Path,
     addresses: Mapping[str, str],
     environment: Mapping[str, str] = _NONE,
-    users_path: bool = True,
+    is_current: bool = True,
 ) -> Command:
     """Return a command that runs in `folder`. Raises TargetError if its program is not found.
 
-    With `users_path`, the program gets the PATH in which it was searched, and otherwise a fixed one.
+    Without `is_current`, the program gets the environment that traces of earlier releases were recorded
+    with, which has a fixed PATH.
     """
     if not words:
         raise TargetError("a command without a program", remedy='as in "etcdctl get x"')
@@ -217,11 +221,16 @@ def command_of(
     if found is None:
         how = INSTALLS.get(program, "install it, or name it by its path")
         raise TargetError(f"no program {program!r} is installed", remedy=how)
-    told = {name: with_addresses(value, addresses) for name, value in environment.items()}
+    variables = {**_ENVIRONMENT}
+    if is_current:
+        variables["PATH"] = _padded(search_path())
+        if any(map(_ERLANG_COMMAND.search, words)):
+            variables |= _ERLANG_ENVIRONMENT
+    variables |= {name: with_addresses(value, addresses) for name, value in environment.items()}
     return Command(
         (found, *[_filled(word, addresses) for word in words[1:]]),
         str(folder),
-        {**_ENVIRONMENT, **({"PATH": _padded(search_path())} if users_path else {}), **told},
+        variables,
     )
 
 

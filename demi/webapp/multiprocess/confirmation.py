@@ -18,7 +18,7 @@ from demi.core.target import Config, Target
 from demi.history.serial import PLAIN, Order, Scenario, SerialRun, ServiceRun
 from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import replay
+from demi.scheduler.replay import replay_cold
 from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import CHOSEN, Trace
 from demi.webapp.config import RULES
@@ -143,7 +143,7 @@ class Confirmer:
             return None
         outcome = Outcome(ExitReason.VIOLATION, fresh.session.steps, violation)
         trace = recording.trace(outcome, 0, switch.name)
-        if replay(subject, trace, exact=True).divergence is not None or trace.footer is None:
+        if replay_cold(subject, trace) is not None or trace.footer is None:
             return None
         extra = {**trace.footer.extra, CHOSEN: _relevant_event_ids(trace, len(scenario.first))}
         return replace(trace, footer=replace(trace.footer, extra=extra))

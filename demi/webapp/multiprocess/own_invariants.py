@@ -11,7 +11,7 @@ from demi.core.target import Config, Target
 from demi.history.serial import Scenario, ServiceRun
 from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.replay import replay
+from demi.scheduler.replay import replay_cold
 from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import Trace
 from demi.webapp.config import RULES
@@ -95,4 +95,4 @@ class InvariantSearch:
             trace = recording.trace(
                 Outcome(ExitReason.VIOLATION, fresh.session.steps, violation), 0, Switch.name
             )
-            return trace if replay(subject, trace, exact=True).divergence is None else None
+            return trace if replay_cold(subject, trace) is None else None
