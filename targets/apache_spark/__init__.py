@@ -25,7 +25,7 @@ from demi.servers.installed import require_program
 
 _MASTER_URL = "spark://{master}:7077"
 _JAVA_OPTIONS = (
-    "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"  # These only make the start faster.
+    "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:MetaspaceSize=256m"  # These only save time.
     " -XX:-UsePerfData -Djava.io.tmpdir=."  # These keep all files inside the node's folder.
 )
 
@@ -91,7 +91,9 @@ _builder = processes(
     prefix=[
         put("driver", "count", {"numbers": 10}),
         Wait(condition="first_job_is_over", seconds=300),
-        Wait(seconds=20),  # The first heartbeats load more classes.
+        # The JVMs compile much during a second job, and load more classes for the first heartbeats.
+        put("driver", "count", {"numbers": 1000}),
+        Wait(seconds=20),
     ],
     items=(1, 3),
     spacing=(0, 40),
