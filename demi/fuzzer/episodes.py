@@ -5,13 +5,11 @@ Inputs and faults that are drawn independently before the run rarely meet, and t
 before anybody leads. An episode is drawn while the run goes on:
 
 - It involves a pair of nodes, usually the busiest one and another.
-- It uses a random subset of the target's inputs and faults (swarm testing; Groce et al., ISSTA 2012).
-- Its gaps are log-uniform in virtual time. Its faults last from milliseconds to seconds, and usually only
-  one or two are in force at once, so that the rest of the cluster moves on.
+- Usually only one or two faults are in force at once, so that the rest of the cluster moves on.
 - A rare kind of log line marks a change of state, and may be a reason to act at once.
 
-Afterwards all faults are repaired, and the next episode waits until the target's obligations are met.
-Messages and timers always follow the default schedule.
+`episode_draws` chooses what happens. Afterwards all faults are repaired, and the next episode waits until
+the target's obligations are met. Messages and timers always follow the default schedule.
 """
 
 from __future__ import annotations
@@ -19,13 +17,11 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Generator, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Item, Kind, Program, number
-from demi.core.target import EPISODES, Choice, Profile, Target, offer
+from demi.core.target import EPISODES, Profile, Target
 from demi.core.world import (
-    FUNCTION,
-    SECONDS,
     STALL,
     Step,
     SupportsFunctions,
@@ -33,20 +29,15 @@ from demi.core.world import (
     now_of,
     supports,
 )
+from demi.fuzzer.episode_draws import Action, Episode, EpisodeDraws
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, is_hang_check
-from demi.fuzzer.plan import pick_choice
 from demi.scheduler.run_log import is_repair
 from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.deviate import OrdinaryOrder
-from demi.scheduler.strategies.roles import RECENT_SENDS, RecentSenders, string_arguments
+from demi.scheduler.strategies.roles import RECENT_SENDS, RecentSenders
 
-EPISODE_SECONDS = 1.0, 10.0
-LONGEST_GAP_SECONDS = 0.2, 3.0
-FAULT_SECONDS = 0.02, 10.0
-MAX_FAULTS = 1, 1, 2, 4
-STALL_SECONDS = 0.5, 8.0
 OVERTIME_SECONDS = 5.0
 """How long a fault may outlast its episode."""
 CALM_SECONDS = 1.0, 5.0
@@ -57,25 +48,8 @@ RARE_LINE_STEPS = 200
 """A kind of log line is rare if it has appeared less than once in so many steps."""
 LAST_EPISODE_AT = 0.75
 """No episode begins after this share of the step limit."""
-AIMING_DRAWS = 8
-"""How often an input or fault is drawn to find one that concerns the episode's nodes."""
 
 _NUMBERS = re.compile(r"\w*\d\w*")
-
-
-@dataclass(frozen=True, slots=True)
-class _Episode:
-    """The randomly drawn parameters of one episode: its focus nodes, actions, duration and intensity."""
-
-    focus: str
-    partner: str
-    choices: Sequence[Choice]
-    end: float
-    longest_gap: float
-    max_faults: int
-    """How many faults may await their repairs at the same time."""
-    eagerness: float
-    """The probability of acting at once after a rare log line."""
 
 
 class Episodes:
@@ -103,7 +77,8 @@ class Episodes:
         self._order, self._senders = OrdinaryOrder(world, boot), RecentSenders()
         self._line_counts, self._stem_counts = Counter[str](), Counter[str]()
         self._saw_rare_line = False
-        self._actions = 0
+        self._episodes = EpisodeDraws(world, self._profile.choices, self._draws)
+        self._group_count = 0
         self._events = self._run()
         return True
 
@@ -133,8 +108,8 @@ class Episodes:
         yield from self._follow(fixed[self._warm_up_items : len(profile.prefix)])
         yield from self._recover()
         while profile.choices:
-            steps_before = self._session.steps
-            yield from self._act(self._draw_episode())
+            steps_before, busiest = self._session.steps, self._senders.busiest(self._world.names)
+            yield from self._act(self._episodes.draw_episode(busiest))
             yield from self._recover()
             if not steps_before < self._session.steps < LAST_EPISODE_AT * profile.steps:
                 break
@@ -174,16 +149,21 @@ class Episodes:
                 return
             yield event
 
-    def _act(self, episode: _Episode) -> Iterator[Event]:
+    def _act(self, episode: Episode) -> Iterator[Event]:
         """Carry out one episode, up to the repair of its last fault."""
+        end = self._now() + episode.seconds
         repairs: list[tuple[float, External]] = []
-        previous: Sequence[External] = ()
-        due, skipped = 0.0, 0.0
+        for fault in episode.frame:
+            repairs += [(end, repair) for repair in (yield from self._begin_action(fault))]
+        frame_groups = {repair.group for _, repair in repairs}
+        previous: Action = ()
+        due = self._now() + (self._episodes.draw_gap(episode) / 2 if episode.frame else 0.0)
+        skipped = 0.0
         while True:
             now = self._now() + skipped
             # Before the step limit everything is repaired, because a hang is only judged without faults.
             is_last_chance = self._session.steps + 2 * len(repairs) + 8 >= self._profile.steps
-            is_over = now >= episode.end or is_last_chance
+            is_over = now >= end or is_last_chance
             for entry in [entry for entry in repairs if entry[0] <= now or is_last_chance]:
                 repairs.remove(entry)
                 yield from self._take(entry[1])
@@ -191,12 +171,13 @@ class Episodes:
                 return
             is_eager = self._saw_rare_line and self._draws.unit() < episode.eagerness
             if not is_over and (now >= due or is_eager):
-                due = now + self._draw_seconds(episode.longest_gap / 30, episode.longest_gap)
+                due = now + self._episodes.draw_gap(episode)
                 repeats = len(previous) == 1 and not self._draws.below(4)
-                previous = previous if repeats else self._draw_action(episode)
-                in_force = len({repair.group for _, repair in repairs})
+                previous = previous if repeats else self._episodes.draw_action(episode)
+                in_force = len({repair.group for _, repair in repairs} - frame_groups)
                 if len(previous) == 1 or in_force < episode.max_faults:
-                    until = min(now + self._draw_duration(), episode.end + OVERTIME_SECONDS)
+                    duration = self._episodes.draw_duration(episode, end - now)
+                    until = min(now + duration, end + OVERTIME_SECONDS)
                     later = yield from self._begin_action(previous)
                     repairs += [(until, repair) for repair in later]
             elif (following := self._next_in_order()) is not None:
@@ -205,8 +186,11 @@ class Episodes:
                 moments = [moment for moment, _ in repairs] + [due] * (not is_over)
                 skipped += min(moments) - now + STEP_SECONDS
 
-    def _begin_action(self, action: Sequence[External]) -> Generator[Event, None, list[External]]:
+    def _begin_action(self, action: Action) -> Generator[Event, None, list[External]]:
         """Take an action's events, and return its repairs. One that is in force already keeps its own."""
+        if len(action) > 1:
+            self._group_count += 1
+            action = [replace(event, group=f"fault#{self._group_count}") for event in action]
         has_begun, repairs = False, []
         for external in action:
             if is_repair(external) and not is_repair(action[0]):
@@ -216,67 +200,6 @@ class Episodes:
                 has_begun = True
                 yield event
         return repairs if has_begun else []
-
-    # ---- drawing
-
-    def _draw_episode(self) -> _Episode:
-        """Draw the parameters of the next episode, usually focused on the busiest node."""
-        draws, names = self._draws, self._world.names
-        busiest = self._senders.busiest(names)
-        focus = busiest if busiest and draws.below(5) else draws.choice(names)
-        choices = [choice for choice in self._profile.choices if draws.below(2)]
-        return _Episode(
-            focus,
-            draws.choice([name for name in names if name != focus] or names),
-            choices or self._profile.choices,
-            self._now() + self._draw_seconds(*EPISODE_SECONDS),
-            self._draw_seconds(*LONGEST_GAP_SECONDS),
-            draws.choice(MAX_FAULTS),
-            draws.choice((0.0, 0.2, 0.6)),
-        )
-
-    def _draw_action(self, episode: _Episode) -> list[External]:
-        """Draw an input, or a fault with its repair, that concerns the episode's nodes if it can."""
-        draws, names = self._draws, self._world.names
-        choice = pick_choice(episode.choices, draws)
-        subject = episode.focus if draws.below(4) else episode.partner
-        others = set(names) - {episode.focus, episode.partner}
-
-        def misses(action: Sequence[External]) -> tuple[bool, bool]:
-            """Return whether an action misses the node that it should hit, and whether it names
-            unrelated nodes.
-            """
-            named = (name for one in action for name in (*one.nodes, *string_arguments(one)))
-            return any(subject not in one.nodes for one in action), not others.isdisjoint(named)
-
-        candidates = [offer(choice, draws.below, names, self._actions) for _ in range(AIMING_DRAWS)]
-        self._actions += 1
-        action = min(candidates, key=misses)
-        group = f"{choice.name}#{self._actions}" * (len(action) > 1)
-        return [self._aim_stall(replace(one, group=group or one.group, among=())) for one in action]
-
-    def _aim_stall(self, external: External) -> External:
-        """Give a stall at any function one of those that its node has entered lately."""
-        world = self._world
-        is_open = isinstance(external.args, dict) and external.args.get(FUNCTION) == ""
-        if not is_open or not supports(world, SupportsFunctions):
-            return external
-        functions = world.recent_functions(self._world.names.index(external.nodes[0]))
-        args = {
-            FUNCTION: self._draws.choice(functions) if functions else "",
-            SECONDS: self._draw_seconds(*STALL_SECONDS),
-        }
-        return replace(external, args=args, drawn=None)
-
-    def _draw_duration(self) -> float:
-        """Draw how long a fault lasts. Half are uniform, since most timeouts take a second or more."""
-        if self._draws.below(2):
-            return self._draw_seconds(*FAULT_SECONDS)
-        return self._draws.unit() * FAULT_SECONDS[1]
-
-    def _draw_seconds(self, least: float, most: float) -> float:
-        """Draw a log-uniform duration."""
-        return round(float(least * (most / least) ** self._draws.unit()), 3)
 
     # ---- single events
 

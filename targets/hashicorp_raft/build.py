@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from functools import cache
 from hashlib import sha256
@@ -39,6 +40,7 @@ def compile_node() -> Path:
     program = cache_folder / "demi" / f"hashicorp_raft-{sha256(sources).hexdigest()[:12]}" / "node"
     if program.exists():
         return program
+    print("demi: compiling the Go node of hashicorp_raft, which is done once", file=sys.stderr)
     program.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=program.parent) as folder:
         settings = {"GO111MODULE": "off", "GOPATH": str(DEBIAN_GOPATH), "CGO_ENABLED": "0"}

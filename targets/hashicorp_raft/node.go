@@ -115,8 +115,11 @@ func main() {
 	must(err)
 	member.RegisterObserver(raft.NewObserver(nil, false, func(seen *raft.Observation) bool {
 		if seen.Data == raft.Leader {
+			// The term may have moved on since the election. It counts only if the member still leads.
 			term, _ := store.GetUint64([]byte("CurrentTerm"))
-			fmt.Printf("leads %d\n", term)
+			if member.State() == raft.Leader {
+				fmt.Printf("leads %d\n", term)
+			}
 		}
 		return false
 	}))

@@ -1,0 +1,190 @@
+"""Draw the episodes of a run: which nodes they concern, what happens in them, and for how long.
+
+There are two shapes of episode, and neither knows a protocol:
+
+- A *storm* draws each action anew from a random subset of the target's inputs and faults (swarm testing;
+  Groce et al., ISSTA 2012), with gaps from milliseconds to seconds.
+- A *framed* episode holds one fault in force from its start to its end, and meanwhile repeats one or two
+  actions. Code that handles a fault is mostly tested with nothing else going on, and once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from demi.core.events import External
+from demi.core.target import Choice, offer
+from demi.core.world import FUNCTION, SECONDS, STALL, SupportsFunctions, World, supports
+from demi.fuzzer.plan import pick_choice
+from demi.scheduler.run_log import is_fault, is_repair
+from demi.scheduler.strategies.base import Draws
+from demi.scheduler.strategies.roles import string_arguments
+
+STORM_SECONDS = 1.0, 10.0
+FRAME_SECONDS = 2.0, 8.0
+STORM_GAP_SECONDS = 0.2, 3.0
+FRAMED_GAP_SECONDS = 0.5, 2.0
+"""The range of an episode's longest gap between two actions."""
+FAULT_SECONDS = 0.02, 10.0
+STALL_SECONDS = 0.5, 8.0
+MAX_FAULTS = 1, 1, 2, 4
+FRAME_STALL_SHARE, MAX_FRAME_STALLS = 8, 10
+"""A frame of stalls takes one in so many of its node's recent functions, up to a limit. A node has many
+threads, and each stops at the first of these functions that it enters."""
+SAMPLES_PER_CHOICE = 32
+AIMING_DRAWS = 8
+"""How often an input or fault is drawn to find one that concerns the episode's nodes."""
+
+Action = Sequence[External]
+"""An input, or a fault together with its repair."""
+
+
+@dataclass(frozen=True, slots=True)
+class Episode:
+    """The randomly drawn parameters of one episode."""
+
+    focus: str
+    """The node that most actions are aimed at."""
+    partner: str
+    """The only other node that actions should concern."""
+    seconds: float
+    longest_gap: float
+    max_faults: int
+    """How many faults may await their repairs at the same time, apart from the frame."""
+    eagerness: float
+    """The probability of acting at once after a rare log line."""
+    choices: Sequence[Choice] = ()
+    """The kinds of actions of a storm."""
+    frame: Sequence[Action] = ()
+    """The faults that last for the whole of a framed episode."""
+    repertoire: Sequence[Action] = ()
+    """The actions that a framed episode repeats."""
+
+
+class EpisodeDraws:
+    """Draws the episodes of one run, and their actions, from some kinds of inputs and faults."""
+
+    def __init__(self, world: World, choices: Sequence[Choice], draws: Draws) -> None:
+        self._world, self._choices, self._draws = world, choices, draws
+        self._action_count = 0
+        self._lasting_faults: list[Choice] = []
+        disturbed, below = set[str](), Draws(0).below
+        for choice in choices:
+            actions = [offer(choice, below, world.names, 0) for _ in range(SAMPLES_PER_CHOICE)]
+            if all(map(_is_lasting, actions)):
+                self._lasting_faults.append(choice)
+                disturbed.update(node for action in actions for node in action[0].nodes)
+        # Episodes are about the nodes that get faults, and not about their clients.
+        self._servers = [name for name in world.names if name in disturbed] or world.names
+
+    def draw_episode(self, busiest: str) -> Episode:
+        """Draw the next episode, which is usually framed and focused on the busiest node."""
+        draws, names = self._draws, self._servers
+        focus = busiest if busiest in names and draws.below(8) else draws.choice(names)
+        partner = draws.choice([name for name in names if name != focus] or names)
+        if self._lasting_faults and draws.below(4):
+            return self._draw_framed_episode(focus, partner)
+        return Episode(
+            focus,
+            partner,
+            self._draw_seconds(*STORM_SECONDS),
+            self._draw_seconds(*STORM_GAP_SECONDS),
+            draws.choice(MAX_FAULTS),
+            draws.choice((0.0, 0.2, 0.6)),
+            [choice for choice in self._choices if draws.below(2)] or self._choices,
+        )
+
+    def _draw_framed_episode(self, focus: str, partner: str) -> Episode:
+        draws = self._draws
+        least, most = FRAME_SECONDS
+        seconds = round(least + draws.unit() * (most - least), 3)
+        gap = self._draw_seconds(*FRAMED_GAP_SECONDS)
+        episode = Episode(focus, partner, seconds, gap, max_faults=1, eagerness=0.0)
+        kind = pick_choice(self._lasting_faults, draws)
+        # The busiest node has the most threads at work, and so gets most of the stalls.
+        hits_focus = draws.below(4 if kind.name == STALL else 2)
+        fault = self._draw_aimed(episode, kind, focus if hits_focus else partner)
+        frame = self._aim_stalls(fault, seconds, is_frame=True)
+        # A stalled thread matters if the cluster changes meanwhile, and a fault if work arrives meanwhile.
+        inputs = [choice for choice in self._choices if choice not in self._lasting_faults]
+        preferred = self._lasting_faults if _is_open_stall(fault[0]) else inputs
+        preferred = [choice for choice in preferred if choice is not kind]
+        repertoire = []
+        for kinds in [preferred or self._choices] + [self._choices] * (not draws.below(3)):
+            subject = fault[0].nodes[0] if _is_open_stall(fault[0]) else focus
+            repertoire.append(self._draw_aimed(episode, pick_choice(kinds, draws), subject))
+        return replace(episode, frame=frame, repertoire=repertoire)
+
+    def draw_action(self, episode: Episode) -> Action:
+        """Draw the next input or fault of an episode."""
+        draws = self._draws
+        if episode.repertoire:
+            action = draws.choice(episode.repertoire)
+        else:
+            subject = episode.focus if draws.below(4) else episode.partner
+            action = self._draw_aimed(episode, pick_choice(episode.choices, draws), subject)
+        return self._aim_stalls(action, self._draw_seconds(*STALL_SECONDS), is_frame=False)[0]
+
+    def draw_gap(self, episode: Episode) -> float:
+        """Draw the seconds until an episode's next action."""
+        return self._draw_seconds(
+            episode.longest_gap / (4 if episode.frame else 30), episode.longest_gap
+        )
+
+    def draw_duration(self, episode: Episode, seconds_left: float) -> float:
+        """Draw how long a fault lasts. Within a frame, it is over before the frame ends."""
+        if episode.frame:
+            return seconds_left * (0.2 + 0.7 * self._draws.unit())
+        if self._draws.below(2):
+            return self._draw_seconds(*FAULT_SECONDS)
+        return self._draws.unit() * FAULT_SECONDS[1]  # Most timeouts take a second or more.
+
+    def _draw_aimed(self, episode: Episode, choice: Choice, subject: str) -> Action:
+        """Draw an action of one kind that hits `subject`, and names only the episode's nodes if it can."""
+        names = self._world.names
+        pair = {episode.focus, episode.partner}
+
+        def count_misses(action: Action) -> tuple[bool, bool, int]:
+            """Rank an action: does it miss the subject, name other nodes, or leave out one of the pair?"""
+            named = {name for event in action for name in (*event.nodes, *string_arguments(event))}
+            misses_subject = any(subject not in event.nodes for event in action)
+            return (
+                misses_subject,
+                not named.isdisjoint(set(self._servers) - pair),
+                len(pair - named),
+            )
+
+        self._action_count += 1
+        below = self._draws.below
+        candidates = [offer(choice, below, names, self._action_count) for _ in range(AIMING_DRAWS)]
+        return [replace(event, among=()) for event in min(candidates, key=count_misses)]
+
+    def _aim_stalls(self, action: Action, seconds: float, *, is_frame: bool) -> list[Action]:
+        """Turn a stall at any function into stalls at some that its node has entered lately."""
+        world = self._world
+        if not (action and _is_open_stall(action[0]) and supports(world, SupportsFunctions)):
+            return [action]
+        functions = [*world.recent_functions(self._world.names.index(action[0].nodes[0]))] or [""]
+        count = min(len(functions) // FRAME_STALL_SHARE, MAX_FRAME_STALLS) if is_frame else 1
+        chosen = [functions.pop(self._draws.below(len(functions))) for _ in range(max(count, 1))]
+        return [
+            [replace(action[0], args={FUNCTION: function, SECONDS: seconds}, drawn=None)]
+            for function in chosen
+        ]
+
+    def _draw_seconds(self, least: float, most: float) -> float:
+        """Draw a log-uniform duration."""
+        return round(float(least * (most / least) ** self._draws.unit()), 3)
+
+
+def _is_open_stall(external: External) -> bool:
+    """Return whether an event is a stall whose function has not been chosen yet."""
+    return isinstance(external.args, dict) and external.args.get(FUNCTION) == ""
+
+
+def _is_lasting(action: Action) -> bool:
+    """Return whether an action is a fault whose duration an episode can choose."""
+    if not action or not is_fault(action[0]):
+        return False
+    return _is_open_stall(action[0]) or (is_repair(action[-1]) and not is_repair(action[0]))
