@@ -20,6 +20,7 @@ from demi.console.violation import (
 from demi.console.writer import Message
 from demi.core.errors import DivergenceError
 from demi.core.formatting import plural
+from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
     FindingNotSaved,
@@ -104,6 +105,7 @@ class HuntReporter:
                 worker_count(settings),
                 prepared.bug,
                 settings.on,
+                driver_for(target).seeds_select_runs,
             )
         )
 

@@ -102,10 +102,12 @@ def search_started_message(
     workers: int,
     bug: str,
     on: str = "",
+    uses_seed: bool = True,
 ) -> Message:
     """Announce a search with the seed that repeats it. `on` is the address of a cluster, if any."""
     what = f"{target} {version}".strip() + (f", bug {bug}" if bug else "")
-    text = f"{what}: {plural(runs, 'run')} from seed {seed}, {plan}, "
+    order = f"from seed {seed}" if uses_seed else "in an order that no seed changes"
+    text = f"{what}: {plural(runs, 'run')} {order}, {plan}, "
     text += f"on {on}" if on else plural(workers, "worker")
     data = {
         "target": target,

@@ -136,6 +136,7 @@ def make_job(prepared: PreparedHunt) -> HuntJob:
         saves_checkpoints=mode.saves_checkpoints,
         stop_if_inconclusive=not (settings.max_time or mode.in_memory),
         cluster=cluster,
+        began=mode.began if driver_for(prepared.subject.target).start_counts_toward_time else None,
     )
 
 

@@ -73,6 +73,8 @@ class HuntMode:
     """Count distinct schedules and states for a progress display, which costs about 5 %."""
     in_memory: bool = False
     """Behave as a library function: write no file, make all runs, and minimize without a limit."""
+    began: float | None = None
+    """The `time.monotonic()` before the target was loaded, if the caller has noted it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +120,8 @@ class HuntJob:
     """End early if the first runs show that no run can find anything."""
     cluster: Callable[[FuzzPlan], TaskEngine[RunSpan, Block]] | None = None
     """Makes the engine that runs the search on other machines."""
+    began: float | None = None
+    """The `time.monotonic()` from which `seconds` count; with None, they count from the first run."""
 
 
 def prepare_hunt(

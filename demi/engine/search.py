@@ -44,6 +44,9 @@ if TYPE_CHECKING:
 MAX_KNOWN_FINDINGS = 20
 """Without a time limit, a search skips at most this many known findings: each must be minimized."""
 
+MIN_SECONDS = 0.001
+"""Stands for a time limit that has run out, since 0 means that there is none."""
+
 MAX_SAVED_ADVISORIES = 10
 MAX_MINIMIZED_ADVISORIES = 3
 """Limits for the advisories at the end of a search. The others are listed without a trace."""
@@ -113,7 +116,7 @@ def hunt(
         retry: Try what failed in earlier searches first.
         before: The result of the runs that an interrupted search has already made.
     """
-    started = time.monotonic()
+    started = time.monotonic() if job.began is None else job.began
     old_failure = (yield from _retry_old_failures(job, memory)) if retry and memory else None
     job, result = old_failure or (job, (yield from _make_runs(job, memory, before)))
     collector = _FindingCollector(job, minimize, save)
@@ -133,7 +136,7 @@ def hunt(
                 memory.save_checkpoint(result)
             break
         plan = replace(job.plan, reported=frozenset(collector.reported))
-        rest = replace(job, plan=plan, seconds=seconds_left if job.seconds else 0.0)
+        rest = replace(job, plan=plan, seconds=seconds_left if job.seconds else 0.0, began=None)
         result = yield from _make_runs(rest, memory, result)
     yield from collector.report_advisories(result)
     return HuntFinished(
@@ -277,7 +280,9 @@ def _make_runs(
 ) -> Generator[HuntEvent, None, HuntResult]:
     """Make runs until enough violations are found or the budget is spent."""
     yield SearchStarted(job)
-    subject = job.subject
+    subject, seconds = job.subject, job.seconds
+    if seconds and job.began is not None:
+        seconds = max(seconds - (time.monotonic() - job.began), MIN_SECONDS)
     if job.cluster is not None:
         workers: TaskEngine[RunSpan, Block] | None = job.cluster(job.plan)
     else:
@@ -289,7 +294,7 @@ def _make_runs(
         lambda: Subject(subject.target, dict(subject.config)),
         job.plan,
         runs=job.runs,
-        seconds=job.seconds,
+        seconds=seconds,
         keep=job.keep,
         workers=job.workers,
         inline=job.inline,

@@ -68,6 +68,8 @@ class SearchDriver(Protocol):
     """The runs can be made on other machines, with `--on`."""
     recheck_replaces_replay: bool
     """A replay cannot judge changed code, so `recheck` alone says whether a finding is fixed."""
+    start_counts_toward_time: bool
+    """Loading the target runs the user's application, so a time limit begins with the command."""
 
     def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
         """Return the seed of the first run, given the one that was chosen or drawn at random."""
@@ -116,6 +118,7 @@ class DefaultDriver:
     seeds_select_runs = True
     runs_on_cluster = True
     recheck_replaces_replay = False
+    start_counts_toward_time = False
 
     def first_seed(self, seed: int, *, chosen_by_user: bool) -> int:
         return seed

@@ -211,6 +211,8 @@ def _describe_responses(label: str, results: Sequence[HttpResult | None]) -> Ite
 
 def describe_response(result: HttpResult) -> str:
     """Return the status and body of a response in one line."""
+    if result.is_job:
+        return ""
     return (
         f"{result.status} {describe_value(result.body)}".rstrip()
         if result.status

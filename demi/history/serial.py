@@ -26,6 +26,13 @@ RESEEDED = 9
 CLOCK_SHIFT_SECONDS = 3.3 * 86_400
 """The clock of a variant is ahead by this much, multiplied by the variant's number."""
 
+JOB = "job of "
+"""How the operation of a background job begins, as in `job of POST /orders`.
+
+A job takes the place of a concurrent request. Its `job` is a number, which the request that enqueues it
+has as its `holds_job`. Jobs come after the requests in `Scenario.at_once`.
+"""
+
 TABLE, MEMORY, OUTGOING, FILES = "table ", "memory ", "outgoing ", "files"
 STATE_PREFIXES = TABLE, MEMORY, OUTGOING, FILES
 """How the name of a piece of state begins: `table orders`, `outgoing POST api.example.com`."""
@@ -78,6 +85,11 @@ class HttpResult:
     def is_state(self) -> bool:
         """Whether this is a piece of state rather than a response."""
         return self.operation.startswith(STATE_PREFIXES)
+
+    @property
+    def is_job(self) -> bool:
+        """Whether this stands for a background job, which has no response."""
+        return self.operation.startswith(JOB)
 
     @property
     def succeeded(self) -> bool:

@@ -152,7 +152,7 @@ def refused_since(rows: Sequence[tuple[str, str, str]], run: ServiceRun) -> str:
     """
     for part, label, answers in (("first", SETUP, run.first), ("at once", CONCURRENT, run.at_once)):
         before = [told.partition(" ")[0] for word, _, told in rows if word in (part, label)]
-        now = [one for one in answers if one is not None]
+        now = [one for one in answers if one is not None and not one.is_job]
         taken = [one for one in before if one.isdecimal() and int(one) < REFUSED]
         if not taken or not now:
             continue

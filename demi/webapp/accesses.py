@@ -19,6 +19,8 @@ class Access:
     table: str
     writes: bool
     changed_rows: bool = False
+    by_job: bool = False
+    """Whether a worker made it, and not the request itself."""
 
 
 def sql_accesses(sql: str, changed_rows: bool) -> list[Access]:

@@ -30,6 +30,7 @@ class WebDriver(DefaultDriver):
     """Reports how far the operations of a web application came."""
 
     runs_on_cluster = False
+    start_counts_toward_time = True
 
     def describe_coverage(
         self, config: Config, plan: FuzzPlan, result: HuntResult, run_limit: int

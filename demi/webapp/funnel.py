@@ -175,7 +175,7 @@ class FunnelRecorder:
         if Outcome.FAILED not in outcomes and (
             pair.first.method != "GET" or Outcome.WROTE in outcomes
         ):
-            facts.append([_PAIR, pair.first.name, pair.second.name])
+            facts.append([_PAIR, *pair.names])
         if not self._reported:
             facts.append([_KNOWN, len(catalog.writers)])
         facts += [

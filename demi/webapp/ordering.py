@@ -1,7 +1,8 @@
 """Decide which scenario each run of a search tests, so that the budget goes where requests conflict.
 
 1. Each operation is probed and raced against itself, which is where most races are. A large
-   application gets one scenario for each operation before any gets a second.
+   application gets one scenario for each operation before any gets a second. Races with the background
+   jobs of the operations so far come at the same time.
 2. The pairs whose statements conflict twice follow, those on rarely used tables first.
 3. From then on, these pairs come again with other values, and every fourth scenario is one of the other
    pairs. None is dropped, because requests may also share memory or files.
@@ -23,7 +24,7 @@ from demi.history.serial import Scenario
 from demi.webapp.accesses import Access, count_conflicts
 from demi.webapp.probing import Outcome, Prober
 from demi.webapp.requests.operations import ApiOperation
-from demi.webapp.scenarios import Pair, Relation, build_scenario
+from demi.webapp.scenarios import JOB_RELATIONS, Pair, Relation, build_scenario
 
 SCHEDULES_PER_SCENARIO = 4
 """Consecutive in-process runs that test a scenario whose requests may conflict."""
@@ -115,8 +116,13 @@ class Ordering:
         """Yield the visits in order: each operation against itself, then conflicting pairs, then the rest."""
         likely: list[Pair] = []
         postponed: list[Visit] = []
+        probed: list[ApiOperation] = []
         for operation in self.operations():
             probe, pair = self.prober.probe(operation), Pair(operation, operation)
+            for with_job in self._pairs_with_jobs(operation, probed):
+                likely.append(with_job)
+                yield Visit(with_job, self.prober.probe(with_job.first).variant, 1)
+            probed.append(operation)
             visits = []
             if self._may_conflict(operation, operation):
                 likely.append(pair)
@@ -130,7 +136,9 @@ class Ordering:
             yield from visits or [Visit(pair, probe.variant, 1)]
         yield from postponed
         for operation in [
-            pair.first for pair in likely if pair.first.method in ("POST", "PUT", "PATCH")
+            pair.first
+            for pair in likely
+            if pair.relation == Relation.IDENTICAL and pair.first.method in ("POST", "PUT", "PATCH")
         ]:
             probe = self.prober.probe(operation)
             limit = None if probe.outcome == Outcome.FAILED else self.prober.find_limit(operation)
@@ -176,6 +184,30 @@ class Ordering:
         """Return the accesses to data tables that an operation made when it was probed."""
         accesses = self.prober.probe(operation).accesses
         return [access for access in accesses if self.prober.is_data(access.table)]
+
+    def _pairs_with_jobs(
+        self, operation: ApiOperation, earlier: list[ApiOperation]
+    ) -> Iterator[Pair]:
+        """Yield the races between an operation or its job, and the requests and jobs of those before it."""
+
+        def accesses(entry: ApiOperation, by_job: bool) -> list[Access]:
+            probe = self.prober.probe(entry)
+            if probe.outcome == Outcome.FAILED or (by_job and not self.prober.has_job(entry)):
+                return []
+            return [access for access in self._accesses(entry) if access.by_job == by_job]
+
+        pairs = [Pair(operation, operation, relation) for relation in JOB_RELATIONS]
+        for other in earlier:
+            if self.prober.has_job(other) or self.prober.has_job(operation):
+                pairs.append(Pair(operation, other, Relation.EARLIER_JOB))
+                pairs.append(Pair(other, operation, Relation.EARLIER_JOB))
+                pairs.append(Pair(operation, other, Relation.TWO_JOBS))
+        for pair in pairs:
+            first = accesses(pair.first, pair.relation == Relation.TWO_JOBS)
+            # A job that begins too early needs only one conflict: it misses what its request writes.
+            needed = 1 if pair.relation == Relation.OWN_JOB else 2
+            if count_conflicts(first, accesses(pair.second, True)) >= needed:
+                yield pair
 
     def _is_opaque(self, operation: ApiOperation) -> bool:
         """Return whether an operation may keep state that no database statement shows."""

@@ -286,6 +286,8 @@ class Prober:
                 yield replace(style, fill="merged", media_type="application/json"), 0
                 yield replace(style, fill=style.fill or "merged"), 0
             return
+        for earlier in self._earlier_with_jobs(operation)[-1:]:
+            yield replace(style, before_job_of=earlier), 0
         other_ids = [(replace(style, producer=None), 0), (replace(style, producer=1), 0)]
         yield from other_ids if status == 404 else ()
         if style.fill:
@@ -307,6 +309,17 @@ class Prober:
         if probe.outcome == Outcome.FAILED:
             yield replace(style, number_examples=True), 0
             yield from ((style, variant) for variant in (1, 2, 3))
+
+    def has_job(self, operation: ApiOperation) -> bool:
+        """Return whether a probe has shown that an operation makes a background worker write."""
+        accesses = self.probes[operation].accesses if operation in self.probes else ()
+        return any(access.by_job and access.changed_rows for access in accesses)
+
+    def _earlier_with_jobs(self, operation: ApiOperation) -> list[ApiOperation]:
+        """Return the operations that are sent before an operation and enqueue a job."""
+        setup = build_single(self.catalog, operation).first
+        earlier = (self.catalog.by_name.get(request["operation"]) for request in setup)
+        return [entry for entry in earlier if entry is not None and self.has_job(entry)]
 
     def _writers_of_tables_read(self, operation: ApiOperation, probe: Probe) -> list[ApiOperation]:
         """Return the operations that fill the table that a request looked at last."""

@@ -17,7 +17,7 @@ from random import Random
 from typing import Any
 
 from demi.core.target import Config
-from demi.history.serial import Scenario, ServiceRequest
+from demi.history.serial import JOB, Scenario, ServiceRequest
 from demi.importers.api_document import read_api_document
 from demi.importers.html_forms import WORDS
 from demi.webapp.requests.catalog import Catalog
@@ -36,6 +36,12 @@ class Relation(Enum):
     IDENTICAL = "the same request twice"
     TWO_USERS = "the same request by two users"
     DIFFERENT = "different requests"
+    EARLIER_JOB = "a request, and the background job of an earlier request"
+    OWN_JOB = "a request, and the job that it enqueues before it has ended"
+    TWO_JOBS = "the jobs of two earlier requests"
+
+
+JOB_RELATIONS = (Relation.EARLIER_JOB, Relation.OWN_JOB, Relation.TWO_JOBS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +55,14 @@ class Pair:
     """How often the first request is sent beforehand, so that one free place is left."""
     numbered: bool = False
     """The repeated requests differ in their names, because equal ones are refused."""
+
+    @property
+    def names(self) -> tuple[str, str]:
+        """The names of the two operations, or of their jobs."""
+        return (
+            JOB * (self.relation == Relation.TWO_JOBS) + self.first.name,
+            JOB * (self.relation in JOB_RELATIONS) + self.second.name,
+        )
 
 
 def read_catalog(config: Config, own_document: Mapping[str, Any] | None) -> Catalog:
@@ -73,22 +87,47 @@ def build_scenario(catalog: Catalog, pair: Pair, variant: int = 0, draws: int = 
     first = draft.request(pair.first, users[0])
     if variant % 2:
         draft.prepare(pair.first, first)
+    if pair.relation in JOB_RELATIONS:
+        concurrent = _with_jobs(draft, pair, first, variant)
+    else:
+        concurrent = _with_requests(draft, pair, first, users, variant)
+    readers = catalog.related([pair.first, pair.second], catalog.final_readers)
+    requests = [entry for entry in concurrent if "job" not in entry]
+    reads = tuple(draft.final_reads(readers, requests))
+    return Scenario(tuple(draft.setup), tuple(concurrent), reads)
+
+
+def _with_requests(
+    draft: Draft, pair: Pair, first: ServiceRequest, users: tuple[int, int], variant: int
+) -> list[ServiceRequest]:
+    """Return the concurrent requests of a pair, given the first one."""
     if pair.relation == Relation.DIFFERENT and pair.first is pair.second:
         second = draft.most_unlike(pair.first, first, users[1])
     elif pair.relation == Relation.DIFFERENT:
         second = draft.request(pair.second, users[1])
     else:
         second = first if users[0] == users[1] else draft.as_other_user(pair.first, first, users[1])
-    concurrent = [first, second]
     if pair.repeats:
         *earlier, first, second = _repeat(first, pair.repeats + 2, pair.numbered)
         draft.setup += earlier
-        concurrent = [first, second]
-    if variant >= 4:
-        concurrent.append(draft.request(draft.random.choice((pair.first, pair.second))))
-    readers = catalog.related([pair.first, pair.second], catalog.final_readers)
-    reads = tuple(draft.final_reads(readers, concurrent))
-    return Scenario(tuple(draft.setup), tuple(concurrent), reads)
+    if variant < 4:
+        return [first, second]
+    return [first, second, draft.request(draft.random.choice((pair.first, pair.second)))]
+
+
+def _with_jobs(
+    draft: Draft, pair: Pair, first: ServiceRequest, variant: int
+) -> list[ServiceRequest]:
+    """Return what runs concurrently for a pair with a job, given a request of its first operation."""
+    if pair.relation == Relation.EARLIER_JOB:
+        return [first, draft.hold_job(pair.second)]
+    if pair.relation == Relation.OWN_JOB:
+        number = len(draft.setup)
+        return [{**first, "holds_job": number}, {"operation": pair.names[1], "job": number}]
+    if pair.first is not pair.second:
+        return [draft.hold_job(pair.second), draft.hold_job(pair.first, first)]
+    second = draft.most_unlike(pair.first, first) if variant % 2 else first
+    return [draft.hold_job(pair.first, request) for request in (first, second)]
 
 
 def build_single(catalog: Catalog, operation: ApiOperation, variant: int = 0) -> Scenario:

@@ -1,4 +1,4 @@
-"""Let a command show progress while an application is imported, migrated and started.
+"""Let a command show progress and keep its time limit while an application is imported and started.
 
 That takes many seconds for a large application, and no code of demi's runs meanwhile. So a timer of CPU time
 interrupts the application, whose own clocks and timers are simulated.
@@ -11,6 +11,9 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
+from time import monotonic
+
+from demi.core.errors import DemiError, ExitCode
 
 FIRST_CPU_SECONDS, LATER_CPU_SECONDS = 2, 4
 Listener = Callable[[int], None]
@@ -28,6 +31,36 @@ def listening_to_starts(listener: Listener) -> Iterator[None]:
         _listeners.remove(listener)
 
 
+class SlowStartError(DemiError):
+    """The time limit ran out before the application had started."""
+
+    exit_code = ExitCode.NOTHING
+
+
+@contextmanager
+def limiting_starts(seconds: float) -> Iterator[None]:
+    """Raise SlowStartError if a start inside this context is still going on after so long; 0 is no limit."""
+    clock, is_late = monotonic, False  # this reference is not replaced by the simulated clock
+    deadline = clock() + seconds
+
+    def check(cpu_seconds: int) -> None:
+        nonlocal is_late
+        if seconds and clock() > deadline:
+            is_late = True
+            raise KeyboardInterrupt  # neither the application nor the runtime swallows this
+
+    try:
+        with listening_to_starts(check):
+            yield
+    except KeyboardInterrupt:
+        if not is_late:
+            raise
+        raise SlowStartError(
+            f"the application had not started when the time limit of {seconds:g} s ran out",
+            remedy="allow more time with --max-time",
+        ) from None
+
+
 @contextmanager
 def reporting_start() -> Iterator[None]:
     """Surround the start of an application."""
@@ -36,8 +69,14 @@ def reporting_start() -> Iterator[None]:
     if not (_listeners and is_main_thread and is_signal_free):
         yield
         return
-    listener, seconds = _listeners[-1], count(FIRST_CPU_SECONDS, LATER_CPU_SECONDS)
-    signal.signal(signal.SIGVTALRM, lambda *_: listener(next(seconds)))
+    ticks = count(FIRST_CPU_SECONDS, LATER_CPU_SECONDS)
+
+    def notify(*_: object) -> None:
+        cpu_seconds = next(ticks)
+        for listener in _listeners:
+            listener(cpu_seconds)
+
+    signal.signal(signal.SIGVTALRM, notify)
     signal.setitimer(signal.ITIMER_VIRTUAL, FIRST_CPU_SECONDS, LATER_CPU_SECONDS)
     try:
         yield

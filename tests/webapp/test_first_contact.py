@@ -163,6 +163,40 @@ def test_a_command_needs_no_database_server(tmp_path):
     assert code == 1, records
 
 
+COUNTER = """
+import redis
+from flask import Flask
+app, store = Flask(__name__), redis.Redis()
+
+@app.post("/count")
+def count():
+    BODY
+    return {}
+"""
+
+
+@needs_processes
+@needs_redis
+@pytest.mark.parametrize("connects", [False, True])
+def test_a_command_gets_the_server_of_its_driver_only_if_it_connects(connects, tmp_path):
+    body = 'store.set("n", int(store.get("n") or 0) + 1)' if connects else "pass"
+    files = {"counter.py": COUNTER.replace("BODY", body)}
+    command = "python -m flask --app counter run"
+    result = fuzz(tmp_path, files, command, "-n", "1")
+    assert ("connects to redis" in json.dumps(result[1])) == connects
+    if connects:
+        assert_found_and_replays(tmp_path, result, command)
+    else:
+        assert result[0] == 0, result
+
+
+def test_an_import_that_never_ends_is_ended_by_the_time_limit(tmp_path):
+    files = {"endless.py": "while True:\n    pass\napp = None\n"}
+    code, records = fuzz(tmp_path, files, "endless:app", "--max-time", "1s")
+    assert code == 5
+    assert "had not started" in json.dumps(records)
+
+
 REMEMBERING_DJANGO = """
 import functools
 from django.conf import settings

@@ -137,4 +137,4 @@ def test_a_job_races_with_a_request_but_not_with_itself(tmp_path, packages, argu
     code, records = fuzz(project, programs, *arguments, "-n", "8")
     assert code == ExitCode.VIOLATION, records
     (violation,) = (record for record in records if record["type"] == "violation")
-    assert "POST /deliveries + POST /orders" in violation["fingerprint"]
+    assert "POST /deliveries + job of POST /orders" in violation["fingerprint"]

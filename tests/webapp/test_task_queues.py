@@ -4,7 +4,7 @@ import pytest
 
 from demi.servers.rows.redis import TABLE
 from demi.webapp.multiprocess.recorded import state_results
-from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_own_statement
+from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_job_statement
 
 
 def test_waiting_jobs_are_compared_but_heartbeats_and_results_are_not():
@@ -20,10 +20,11 @@ def test_waiting_jobs_are_compared_but_heartbeats_and_results_are_not():
         (["GET", "stock"], True, True),
         (["RPUSH", "rq:queue:default", "1f"], False, True),
         (["HSET", "rq:worker:1f", "state", "idle"], False, False),
+        (["BLPOP", "my-own-queue", "3"], False, True),
         (["PING"], False, False),
     ],
 )
 def test_the_commands_of_a_queue_are_told_from_the_applications_own(words, is_own, is_access):
     message = {"data": words, "to_server": True}
-    assert is_own_statement(message) == is_own
+    assert is_job_statement(message) == is_own
     assert bool(list(accesses_in_traffic([message]))) == is_access

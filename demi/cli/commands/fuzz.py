@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
@@ -120,6 +121,7 @@ def fuzz(
     from demi.console.hunt_summary import summarize
     from demi.console.progress import report_slow_start
     from demi.engine.hunt import run_hunt, verdict_of
+    from demi.webapp.slow_start import limiting_starts
 
     session: CommandSession = context.obj
     given = {
@@ -138,16 +140,18 @@ def fuzz(
         "strict": strict,
     }
     # A given seed means its runs and no others.
-    seed_is_open = session.settings(target, given).seed == RANDOM
+    settings = session.settings(target, given)
+    seed_is_open = settings.seed == RANDOM
     mode = HuntMode(
         new_only=new_only,
         resume=resume,
         retry_old_failures=seed_is_open and not (resume or new_only),
         saves_checkpoints=True,
         counts_coverage=ui or session.is_watched,
+        began=time.monotonic(),
     )
     wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
-    with report_slow_start(target, session.quiet or ui):
+    with report_slow_start(target, session.quiet or ui), limiting_starts(settings.max_time):
         prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)
         with prepared.subject:
             with HuntReporter(session, prepared, ui) as reporter:

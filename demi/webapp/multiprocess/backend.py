@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import replace
 from functools import partial
@@ -17,7 +17,7 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError
-from demi.core.events import Event, External, Kind
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.world import Step
 from demi.history.operations import Journal
 from demi.history.serial import (
@@ -38,15 +38,17 @@ from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.switch import Switch
 from demi.servers.databases import database_kind
 from demi.servers.rows.base import DONE, KEPT, StoredRows, is_error_line, shown
+from demi.webapp.accesses import Access
 from demi.webapp.backend import Observation
 from demi.webapp.config import CLIENTS
 from demi.webapp.exceptions import exception_in_output
 from demi.webapp.multiprocess.deployment import SETUP_NODE, Deployment
 from demi.webapp.multiprocess.effects import EFFECTS, EffectRows
+from demi.webapp.multiprocess.jobs import PAUSED, QUEUED, JobGate
 from demi.webapp.multiprocess.project import MIGRATION_FAILED, SETUP_FAILED
-from demi.webapp.multiprocess.recorded import client_result, looks_into, state_results
-from demi.webapp.multiprocess.task_queues import JobSwitch
-from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_own_statement, is_write
+from demi.webapp.multiprocess.recorded import client_result, job_result, looks_into, state_results
+from demi.webapp.multiprocess.start_checkpoint import StartCheckpoint
+from demi.webapp.multiprocess.traffic import accesses_in_traffic, is_job_statement, is_write
 from demi.webapp.results import positions_of
 
 MAX_EVENTS_PER_RESPONSE = (
@@ -55,12 +57,21 @@ MAX_EVENTS_PER_RESPONSE = (
 WORKERS_SECONDS = 1.0  # virtual: gunicorn starts its workers one after the other
 WORKER_START_SECONDS, JOB_SECONDS = 5.0, 2.0
 """Virtual seconds in which background workers start, and in which they notice and finish a job."""
+BROKERS = ("redis", "valkey")
+DIALLED_KINDS = ("postgres", "mysql", "redis")
+"""One kind of server for each usual port."""
+PATIENCE_SECONDS = 0.5
+"""A request that takes so many virtual seconds may be waiting for a job, so none is held back any longer."""
 RATE_LIMIT_SECONDS = 3700.0
 """After this time, most rate limiters have forgotten earlier requests."""
 
 
 class NoAnswerError(TargetError):
     """A request got no response, or one of the deployment's programs ended."""
+
+
+class WorkerEndedError(NoAnswerError):
+    """A background worker ended."""
 
 
 class Heard(NamedTuple):
@@ -109,18 +120,29 @@ class ProcessBackend:
         self._logins: dict[str, _Login] = {}
         self._skew = 0.0
         self._is_fresh = False
-        self._workers_go_last = False
+        self._started: StartCheckpoint | None = None
+        self._wants_checkpoint = True
+        self._missing_servers: set[str] = set()
+        self._jobs = JobGate(self._is_job_statement)
         self._listener: Heard | None = None
         self._heard: Heard | None = None
 
     def restart(self) -> None:
-        """Start all servers anew, and save their contents again if they had been saved."""
-        self.start()
+        """Return to the moment after the start, and save the contents again if they had been saved."""
+        self.find_missing_servers()
+        if self._started is not None and self._started.restore():
+            self._forget_runs()
+            self._choose_as(Switch())
+            self._numbers = Counter(self._numbers_at_start)
+            self.steps_at_start, self._is_fresh = self.steps, True
+        else:
+            self.start()
         if self._saved is not None:
             self.keep()
 
     def start(self, seed: int = 0) -> None:
         """Start all servers and wait until the application listens; raise TargetError if it never does."""
+        self._drop_checkpoint()
         self.session = self.subject.session(seed)
         try:
             boot = self.session.start()
@@ -134,8 +156,7 @@ class ProcessBackend:
         if self.session.violation is not None:
             raise TargetError(self.session.violation.detail.text)
         self._numbers.clear()
-        self._logins.clear()
-        self._skew = 0.0
+        self._forget_runs()
         self._last: Step | None = None
         self._choose_as(Switch(), boot)
         try:
@@ -158,6 +179,23 @@ class ProcessBackend:
         self._run_setup_files()
         self._wait_for_workers(WORKER_START_SECONDS)
         self.steps_at_start, self._is_fresh = self.steps, True
+        if self._observer is None and self._wants_checkpoint:
+            self._numbers_at_start = Counter(self._numbers)
+            self._started = StartCheckpoint(self.session)
+            if not self._started.take():
+                self._wants_checkpoint = False
+                self.start(seed)
+
+    def _forget_runs(self) -> None:
+        """Forget what was known about the system before a start."""
+        self._logins.clear()
+        self._jobs.open()
+        self._skew = 0.0
+
+    def _drop_checkpoint(self) -> None:
+        if self._started is not None:
+            self._started.close()
+        self._started = None
 
     def _run_setup_files(self) -> None:
         """Run the SQL files of `--setup` on the database; raise TargetError if one fails."""
@@ -171,13 +209,25 @@ class ProcessBackend:
         """Let time pass, so that workers which poll or sleep do their jobs."""
         until = self.world.now + seconds
         if self.deployment.workers:
-            self._until(lambda: self.world.now >= until or not self.world.enabled())
+            self._until(lambda: self.world.now >= until or not self._candidates())
             self._settle()
 
     @property
     def restarts_for_each_run(self) -> bool:
         """Without a database server the state may be in memory, so only a new start undoes a run."""
         return not self.deployment.databases
+
+    def find_missing_servers(self) -> set[str]:
+        """Return the kinds of database server that a program has dialled in vain, judging by the port."""
+        ports = {port for _, port in self.world.net.refused}
+        ports -= {
+            node.port or database_kind(node.kind).port
+            for node in self.deployment.databases.values()
+        }
+        self._missing_servers |= {
+            kind for kind in DIALLED_KINDS if database_kind(kind).port in ports
+        }
+        return self._missing_servers
 
     def describe_start_problems(self) -> Iterator[str]:
         """Yield what the user must know about a system that has just started."""
@@ -188,11 +238,12 @@ class ProcessBackend:
             yield f"the migration failed, so tables may be missing: {reason}"
         if self.restarts_for_each_run:
             yield (
-                "its state is not all in database servers, so it is restarted for each run; requests"
-                " overlap only where one waits for a server or a timer"
+                "its state is not all in database servers, so each run begins with the started process;"
+                " requests overlap only where one waits for a server or a timer"
             )
 
     def close(self) -> None:
+        self._drop_checkpoint()
         self.subject.world.close()
 
     # ---- events
@@ -203,21 +254,22 @@ class ProcessBackend:
         self._strategy, self._last = strategy, None
 
     def _candidates(self) -> Sequence[Event]:
-        """Return the enabled events, without the workers' messages while these have to wait."""
-        enabled: Sequence[Event] = self.world.enabled()
-        if not self._workers_go_last:
-            return enabled
-        workers = {self.world.index[name] for name in self.deployment.workers}
-        others = [
-            event for event in enabled if event[0] != Kind.DELIVER or workers.isdisjoint(event[1:3])
-        ]
-        return others if any(event[0] != Kind.TIMER for event in others) else enabled
+        """Return the enabled events, without the messages that are held back."""
+        return self._jobs.admit(self.world.enabled())
 
     def _step(self) -> None:
         """Execute the next event; raise NoAnswerError if there is none or a program fails."""
+        self._take(self._choose())
+
+    def _choose(self) -> Event:
+        """Return the event that the strategy wants next; raise NoAnswerError if there is none."""
         event = self._strategy.choose(self._candidates(), self._last)
         if event is None:
             raise NoAnswerError("nothing can happen any more")
+        return event
+
+    def _take(self, event: Event) -> None:
+        """Execute an event; raise NoAnswerError if a program fails."""
         if self._observer is not None:
             self._observer.before(event, self.world.enabled())
         if self._heard is not None and event[0] == Kind.DELIVER:
@@ -227,7 +279,8 @@ class ProcessBackend:
         if self._observer is not None:
             self._observer.after(step)
         if step.failure is not None:
-            raise NoAnswerError(step.failure.detail().text)
+            is_worker = step.failure.node in self.deployment.workers
+            raise (WorkerEndedError if is_worker else NoAnswerError)(step.failure.detail().text)
 
     @contextmanager
     def listening(self) -> Iterator[Heard]:
@@ -241,9 +294,20 @@ class ProcessBackend:
     def _note_traffic(self, heard: Heard, event: Event) -> None:
         """Record a message between two of the deployment's servers."""
         receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
-        if {receiver, sender} <= self.deployment.servers.keys():
-            to_server = receiver in self.deployment.databases
-            heard.messages.append({**self._fields_of(event), "to_server": to_server})
+        if not {receiver, sender} <= self.deployment.servers.keys():
+            return
+        to_server = receiver in self.deployment.databases
+        node = sender if to_server else receiver
+        if node in self.deployment.workers and to_server and not self._is_job_statement(event):
+            return
+        heard.messages.append({**self._fields_of(event), "to_server": to_server, "node": node})
+
+    def _accesses_in(self, heard: Heard) -> Iterator[Access]:
+        """Yield the accesses of the application, and then those of each worker."""
+        for node in (self.deployment.service, *self.deployment.workers):
+            own = [message for message in heard.messages if message["node"] == node]
+            by_job = node != self.deployment.service
+            yield from (replace(access, by_job=by_job) for access in accesses_in_traffic(own))
 
     def _fields_of(self, message: Event) -> dict[str, Any]:
         payload = self.world.payload(message)
@@ -261,7 +325,7 @@ class ProcessBackend:
 
     def _settle(self) -> None:
         """Execute events until no message is in flight."""
-        self._until(lambda: not any(one[0] == Kind.DELIVER for one in self.world.enabled()))
+        self._until(lambda: not any(one[0] == Kind.DELIVER for one in self._candidates()))
 
     def _offer(self, *given: tuple[str, str, Mapping[str, Any]]) -> None:
         """Offer several inputs at once, each given as (node, label, args)."""
@@ -285,6 +349,97 @@ class ProcessBackend:
         """Return the ports on which the application listens."""
         host = self.world.kernel.hosts[self.world.index[self.deployment.service]]
         return [*host.machine.listening]
+
+    # ---- background jobs
+
+    def _is_job_statement(self, event: Event) -> bool:
+        """Tell whether an event is a worker's use of the application's data, or of an outside service."""
+        if event[0] != Kind.DELIVER or self.world.names[event[2]] not in self.deployment.workers:
+            return False
+        receiver = self.world.names[event[1]]
+        if receiver not in self.deployment.databases:
+            return bool(receiver == looks_into(EFFECTS))
+        is_broker = self.deployment.databases[receiver].kind in BROKERS
+        return not is_broker or is_job_statement(self._fields_of(event))
+
+    def _catch_jobs_of(self, request: ServiceRequest) -> None:
+        """Hold back the jobs that begin from now on, as those of a request that is about to be sent."""
+        if self.deployment.workers:
+            self._jobs.catching = request.get("holds_job", QUEUED)
+
+    def _await_job(self) -> None:
+        """Give the workers time to take up a job, unless one has been caught, and then stop catching."""
+        group, deadline = self._jobs.catching, self.world.now + JOB_SECONDS
+        if group is not None:
+            self._until(
+                lambda: (
+                    not self._candidates()
+                    or group in self._jobs.groups
+                    or self.world.now >= deadline
+                )
+            )
+        self._settle()
+        self._jobs.catching = None
+
+    def _run_jobs(self, group: int) -> None:
+        """Run the held jobs of a group, one at a time."""
+        self._await_job()
+        while group in self._jobs.groups:
+            self._jobs.release_oldest(group)
+            self._wait_for_workers(JOB_SECONDS)
+
+    def _run_remaining_jobs(self, except_groups: Collection[int] = ()) -> None:
+        """Run the jobs that are still held, in the order in which they began."""
+        self._await_job()
+        for group in dict.fromkeys(self._jobs.groups):
+            if group not in except_groups:
+                self._run_jobs(group)
+
+    def _switch_with_jobs(
+        self, session: HttpSession, scenario: Scenario, switch: Switch
+    ) -> list[_PendingRequest]:
+        """Do what `Switch` does for requests, where at least one of two participants is a job.
+
+        Only statements count toward the switch, since a worker exchanges dozens of messages with its broker.
+        """
+        (depth, first), pending = switch.given, list[_PendingRequest]()
+        service, switch.way = self.world.index[self.deployment.service], []
+
+        def begin(participant: ServiceRequest) -> None:
+            if "job" in participant:
+                self._await_job()
+                self._jobs.release(participant["job"])
+            else:
+                pending.extend(self._begin_requests(session, [participant]))
+                self._jobs.catching = participant.get("holds_job")
+
+        def is_idle() -> bool:
+            for request in pending:
+                request.note_progress(self.steps + 1)
+            return not any(
+                event[0] == Kind.DELIVER or event[0] >= FIRST_EXTERNAL
+                for event in self._candidates()
+            )
+
+        def is_statement(event: Event) -> bool:
+            if event[0] == Kind.DELIVER and event[2] == service:
+                return self.world.names[event[1]] not in CLIENTS
+            return self._is_job_statement(event)
+
+        begin(scenario.at_once[first or 0])
+        while not is_idle() and len(switch.way) < depth and self.session.violation is None:
+            event = self._choose()
+            if is_statement(event):
+                switch.way.append((event[1], self.world.label(event)))
+            self._take(event)
+        paused = [event for event in self._candidates() if event[0] == Kind.DELIVER]
+        if self._jobs.catching is not None:  # the request's own job may be on its way to a worker
+            paused = [event for event in paused if service in event[1:3]]
+        self._jobs.hold(paused, PAUSED)
+        begin(scenario.at_once[1 - (first or 0)])
+        self._until(is_idle)
+        self._jobs.release(PAUSED)
+        return pending
 
     # ---- stored state
 
@@ -340,6 +495,8 @@ class ProcessBackend:
             name for name in self.rows if self._read_stores is None or name in self._read_stores
         )
         contents = {name: self._show(name) for name in wanted}
+        if self._jobs.groups:  # jobs that the run left out must not change the next run's data
+            self._run_remaining_jobs()
         for name, rows in self.rows.items() if self._saved is not None else ():
             rows.restore()
             self.world.notices.add(*rows.limits)
@@ -391,16 +548,14 @@ class ProcessBackend:
             exception = exception_in_output(self.service_output()[-50:]) or error.what
             self.restart()
             return Observation.of_unanswered(scenario, exception)
-        return Observation(
-            run, tuple(accesses_in_traffic(heard.messages)), exception_in_output(heard.output)
-        )
+        return Observation(run, tuple(self._accesses_in(heard)), exception_in_output(heard.output))
 
-    def at_once(self, scenario: Scenario, strategy: Strategy) -> ServiceRun:
-        """Run a scenario with its concurrent requests scheduled by a strategy.
+    def at_once(self, scenario: Scenario, switch: Switch) -> ServiceRun:
+        """Run a scenario with one context switch among its concurrent requests and jobs.
 
         If a request gets no response, no state is read and the system must be restarted.
         """
-        return self._retry_if_rate_limited(lambda: self._at_once(scenario, strategy))
+        return self._retry_if_rate_limited(lambda: self._at_once(scenario, switch))
 
     def run_with_crash(self, scenario: Scenario, node: str, writes: int) -> bool:
         """Send one request, crash and restart a node after so many writes, and read the state.
@@ -415,9 +570,7 @@ class ProcessBackend:
         def is_time() -> bool:
             """Return whether to crash now: enough writes were seen, or the request is over."""
             pending.note_progress(self.steps + 1)
-            is_over = pending.is_answered and (
-                self.world.now >= deadline or not self.world.enabled()
-            )
+            is_over = pending.is_answered and (self.world.now >= deadline or not self._candidates())
             return is_over or sum(map(is_write, heard.messages)) >= writes
 
         self._until(is_time)
@@ -456,49 +609,45 @@ class ProcessBackend:
         try:
             session, setup = self._set_up(scenario, log_in_again=shift > 0)
             results, printed, self._heard = {}, len(self.service_output()), self._listener
-            # Otherwise a job could overlap the next request, and this run would excuse their race.
-            self._workers_go_last = variant == BACK_TO_BACK
             for position in order:
-                results[position] = self._send(session, scenario.at_once[position])
+                request = scenario.at_once[position]
+                if "job" in request:
+                    self._run_jobs(request["job"])
+                    results[position] = job_result(request)
+                    continue
+                self._catch_jobs_of(request)
+                results[position] = self._send(session, request)
                 if variant != BACK_TO_BACK:
-                    self._settle()
-                    self._wait_for_workers(JOB_SECONDS)
-            self._workers_go_last = False
+                    self._run_jobs(QUEUED)
             if self._heard is not None:
                 self._heard.output.extend(self.service_output()[printed:])
                 self._heard = None
             concurrent = tuple(map(results.get, range(len(scenario.at_once))))
-            return ServiceRun(setup, concurrent, self._finish(scenario, session))
+            jobs = {request["job"] for request in scenario.at_once if "job" in request}
+            jobs -= {scenario.at_once[position].get("job") for position in order}
+            return ServiceRun(setup, concurrent, self._finish(scenario, session, jobs))
         finally:
-            self._workers_go_last = False
             self._shift_clocks(-shift)
 
-    def _including_jobs(self, switch: Switch) -> JobSwitch:
-        """Return a strategy that can also make its switch in a job of the first request."""
-        world, deadline = self.world, self.world.now + JOB_SECONDS
-
-        def is_statement(event: Event) -> bool:
-            is_to_database = world.names[event[1]] in self.deployment.databases
-            return is_to_database and is_own_statement(self._fields_of(event))
-
-        service = world.index[self.deployment.service]
-        return JobSwitch(switch, is_statement, lambda: world.now < deadline, service)
-
-    def _at_once(self, scenario: Scenario, strategy: Strategy) -> ServiceRun:
-        """Send a scenario's concurrent requests under a strategy, and return the responses and
-        final state.
-        """
+    def _at_once(self, scenario: Scenario, switch: Switch) -> ServiceRun:
+        """Send a scenario's concurrent requests with one switch, and return the responses and final state."""
         session, setup = self._set_up(scenario)
-        if self.deployment.workers and isinstance(strategy, Switch):
-            strategy = self._including_jobs(strategy)
-        self._choose_as(strategy)
-        pending = self._begin_requests(session, scenario.at_once)
+        jobs = [job_result(request) for request in scenario.at_once if "job" in request]
+        if jobs:
+            pending = self._switch_with_jobs(session, scenario, switch)
+        else:  # their jobs run afterwards, and are raced in scenarios of their own
+            self._catch_jobs_of({})
+            self._choose_as(switch)
+            pending = self._begin_requests(session, scenario.at_once)
         try:
-            with suppress(NoAnswerError):
-                self._await_responses(pending)
+            self._await_responses(pending)
+        except WorkerEndedError:
+            raise
+        except NoAnswerError:
+            pass  # the missing response is the result
         finally:
             self._choose_as(Switch())
-        concurrent = tuple(request.result(session, None, self._rules) for request in pending)
+        concurrent = (*(request.result(session, None, self._rules) for request in pending), *jobs)
         if not all(result.status for result in concurrent):
             return ServiceRun(setup, concurrent, ())
         return ServiceRun(setup, concurrent, self._finish(scenario, session))
@@ -520,19 +669,22 @@ class ProcessBackend:
             len(results) :
         ]
         for request, position in remaining:
+            self._catch_jobs_of(request)
             results.append(self._send(session, request, position))
-            self._settle()
-            self._wait_for_workers(JOB_SECONDS)
+            self._run_jobs(QUEUED)
             can_save = self._saved is not None and not self.restarts_for_each_run
             if len(results) == login_count and not log_in_again and can_save:
                 saved = self._save(f"{KEPT}_{len(self._logins) + 1}")
                 self._logins[key] = _Login(deepcopy(session), tuple(results), saved)
         return session, tuple(results)
 
-    def _finish(self, scenario: Scenario, session: HttpSession) -> tuple[HttpResult, ...]:
-        """Send the final reads, and return their results followed by the state."""
-        self._settle()
-        self._wait_for_workers(JOB_SECONDS)
+    def _finish(
+        self, scenario: Scenario, session: HttpSession, omitted_jobs: Collection[int] = ()
+    ) -> tuple[HttpResult, ...]:
+        """Let the jobs end, send the final reads, and return their results followed by the state."""
+        if self._jobs.catching is None:  # jobs may be running freely
+            self._wait_for_workers(JOB_SECONDS)
+        self._run_remaining_jobs(omitted_jobs)
         reads = [self._send(session, request) for request in scenario.then]
         return (*reads, *self._read_and_restore())
 
@@ -543,7 +695,7 @@ class ProcessBackend:
         brokers = [
             name
             for name, node in self.deployment.databases.items()
-            if self.deployment.workers and node.kind in ("redis", "valkey")
+            if self.deployment.workers and node.kind in BROKERS
         ]
         shifted = [name for name in self.deployment.servers if name not in brokers]
         for name in shifted if seconds else ():
@@ -576,10 +728,16 @@ class ProcessBackend:
     def _await_responses(self, pending: Sequence[_PendingRequest]) -> None:
         """Execute events until every pending request has its response."""
 
+        deadline = self.world.now + PATIENCE_SECONDS
+
         def all_answered() -> bool:
             for request in pending:
                 request.note_progress(self.steps + 1)
-            return all(request.is_answered for request in pending)
+            if all(request.is_answered for request in pending):
+                return True
+            if self.deployment.workers and (self.world.now > deadline or not self._candidates()):
+                self._jobs.open()
+            return False
 
         self._until(all_answered)
 

@@ -81,7 +81,7 @@ def deployments(
         deployment = stack_of(
             words, folder, found.addresses, found.variables, workers=workers, hooks=hooks
         )
-        return replace(deployment, reason=reason)
+        return replace(deployment, reason=reason, is_guess=found.is_guess)
 
     return lambda config: build(
         str(config.get(WITH, "")), lines_of_setting(config, WORKER), lines_of_setting(config, SETUP)

@@ -87,6 +87,8 @@ class Deployment:
     """The nodes that a search crashes after each write."""
     reason: str = ""
     """Why the application does not run inside demi, if that is not a database server."""
+    is_guess: bool = False
+    """Whether only the project's drivers suggest these databases. A search first tries without them."""
     has_effects_node: bool = False
     """Whether a further node stubs outside services and reads the application's SQLite files."""
 
@@ -102,9 +104,12 @@ class Deployment:
             for name, node in self.databases.items()
         ]
         text = "the application runs as a process"
-        text += (
-            f" beside demi's own {', '.join(beside)}" if beside else " without a database server"
-        )
+        if self.is_guess:
+            text += f", and gets demi's own {', '.join(beside)} only if it turns out to need that"
+        elif beside:
+            text += f" beside demi's own {', '.join(beside)}"
+        else:
+            text += " without a database server"
         text += f", with the workers {', '.join(self.workers)}" if self.workers else ""
         return text + (f", because {self.reason}" if self.reason else "")
 

@@ -97,6 +97,8 @@ class AppEnvironment:
 
     variables: Mapping[str, str]
     addresses: Sequence[str]
+    is_guess: bool = False
+    """Whether no address was given anywhere, so that the servers follow only from the drivers."""
 
 
 def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironment:
@@ -112,14 +114,14 @@ def detect_environment(folder: Path, wanted: Sequence[str] = ()) -> AppEnvironme
     found += _in_parts(variables, text)
     said = _kinds(found)
     found += [one for one in _URL.findall(text) if not (_kinds([one]) & said or "$" in one)]
-    there = _kinds(found)
-    needed = wanted if found else wanted or _by_driver(text)
+    there, is_guess = _kinds(found), not (found or wanted)
+    needed = _by_driver(text) if is_guess else wanted
     for kind in map(database_kind, needed):
         if kind.name not in there:
             address, usual = _usual(kind.name, text)
             variables = {**usual, **variables}
             found.append(address)
-    return AppEnvironment(variables, [*dict.fromkeys(found)])
+    return AppEnvironment(variables, [*dict.fromkeys(found)], is_guess and bool(found))
 
 
 def _kinds(addresses: Sequence[str]) -> set[str]:

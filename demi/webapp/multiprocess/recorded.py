@@ -71,6 +71,11 @@ def client_result(
     return HttpResult(request["operation"], status, body, moments[0], moments[1], text)
 
 
+def job_result(job: ServiceRequest) -> HttpResult:
+    """Return what stands for a job among the results. It has no times, so it fits anywhere in an order."""
+    return HttpResult(job["operation"], 200)
+
+
 class RecordedSerialCheck:
     """The invariant of a deployment's recorded runs. Without the setting `orders` it checks nothing.
 
@@ -127,7 +132,9 @@ class RecordedSerialCheck:
         """
         scenario, session = self._scenario, HttpSession()
         setup_count = len(scenario.first)
-        due = [setup_count + 1 + len(scenario.then), *(1 for _ in scenario.at_once[1:])]
+        due = [int("job" not in request) for request in scenario.at_once]
+        reads_begin = setup_count + due[0]
+        due[0] = reads_begin + len(scenario.then)
         if any(len(events) // 2 < count for events, count in zip(histories, due, strict=True)):
             return None
 
@@ -147,11 +154,12 @@ class RecordedSerialCheck:
             for index, request in enumerate(scenario.first)
         ]
         concurrent = [
-            result(client, 0 if client else setup_count, request)
+            job_result(request)
+            if "job" in request
+            else result(client, 0 if client else setup_count, request)
             for client, request in enumerate(scenario.at_once)
         ]
         reads = [
-            result(0, index, request)
-            for index, request in enumerate(scenario.then, setup_count + 1)
+            result(0, index, request) for index, request in enumerate(scenario.then, reads_begin)
         ]
         return ServiceRun(tuple(setup), tuple(concurrent), tuple(reads), clock=self._clock)

@@ -6,13 +6,14 @@ What no sequential order explains is then confirmed from a fresh start; see `con
 
 from __future__ import annotations
 
+import re
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from demi.core.errors import DemiError
+from demi.core.errors import DemiError, TargetError
 from demi.core.invariant import Severity, Violation
 from demi.core.target import Config, Target, configure
 from demi.fuzzer.diagnostics import BAD_STATUS, INPUT, NONDETERMINISTIC_RESPONSES, REFUSED, RunStats
@@ -26,13 +27,14 @@ from demi.scheduler.strategies.switch import Switch
 from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import Trace
 from demi.webapp.accepted import AcceptedList
-from demi.webapp.config import RULES
+from demi.webapp.config import RULES, WITH
 from demi.webapp.funnel import FunnelRecorder, describe_start, record_unchecked
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.confirmation import MAX_SWITCH_DEPTH, Confirmer, Suspect
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.document import find_document
+from demi.webapp.multiprocess.environment import NO_SERVERS
 from demi.webapp.multiprocess.own_invariants import InvariantSearch
 from demi.webapp.multiprocess.recorded import RecordedSerialCheck
 from demi.webapp.ordering import Ordering
@@ -68,8 +70,20 @@ class ServiceHunt:
     def __init__(
         self, target: Target, config: Config, plan: FuzzPlan, keep: int, once: bool
     ) -> None:
+        self._target, self._plan, self._keep, self._once = target, plan, keep, once
+        self._may_add_servers = WITH in target.defaults and config.get(WITH) != NO_SERVERS
+        self._guessed: list[str] = []
+        """The kinds of server that the project's drivers suggest, as long as it runs without them."""
         assert target.started is not None  # only deployments are searched here
-        self._config, self._plan, self._keep, self._once = dict(config), plan, keep, once
+        if (deployment := target.started(config)).is_guess:
+            self._guessed = [node.kind for node in deployment.databases.values()]
+            config = {**config, WITH: NO_SERVERS}
+        self._build(config)
+
+    def _build(self, config: Config) -> None:
+        """Create the system for a configuration, and all that depends on it."""
+        target, self._config = self._target, dict(config)
+        assert target.started is not None
         self._deployment: Deployment = target.started(config)
         started = self._deployment.started
         self._system = ProcessBackend(
@@ -104,6 +118,9 @@ class ServiceHunt:
             ordering = self._ready()
             for number in range(span.first, last):
                 ordering.visit(number)
+                while self._add_servers():
+                    ordering = self._ready()
+                    ordering.visit(number)
                 block.whole = ordering.pass_length if self._once else 0
                 if len(block.found) >= self._keep or (block.whole and number >= block.whole):
                     break
@@ -138,31 +155,65 @@ class ServiceHunt:
 
     def _ready(self) -> Ordering:
         """Start the system if it is not running, find its operations, and log in."""
-        if self._ordering is None:
-            system = self._system
-            system.start()
-            catalog = read_catalog(
-                {**self._config, "api": ""}, find_document(system, self._deployment)
-            )
-            system.keep()
-            self._ordering = Ordering(Prober(catalog, system))
-            system.world.notices.add(*system.describe_start_problems())
-            self._funnel = FunnelRecorder(self._ordering)
-            system.world.notices.add(*describe_start(self._ordering, runs_max=0))
+        while self._ordering is None:
+            try:
+                self._start()
+            except TargetError:
+                if not self._add_servers(has_failed=True):
+                    raise
+            else:
+                self._add_servers()
         return self._ordering
 
+    def _start(self) -> None:
+        """Start the system, find its operations, and log in."""
+        system = self._system
+        system.start()
+        catalog = read_catalog({**self._config, "api": ""}, find_document(system, self._deployment))
+        system.keep()
+        self._ordering = Ordering(Prober(catalog, system))
+        self._funnel = FunnelRecorder(self._ordering)
+        notes = [*system.describe_start_problems(), *describe_start(self._ordering, runs_max=0)]
+        if not (self._may_add_servers and system.find_missing_servers()):
+            system.world.notices.add(*notes)
+
+    def _add_servers(self, has_failed: bool = False) -> bool:
+        """Build the system anew if it needs further servers, and return whether it does.
+
+        It needs those that it has dialled. If it fails without dialling, it may lack the variable with
+        an address, so it gets the servers of its drivers.
+        """
+        named = set(re.split(r"[,\s]+", str(self._config.get(WITH, "")))) - {"", NO_SERVERS}
+        missing = self._system.find_missing_servers() - named if self._may_add_servers else set()
+        reason = "connects to"
+        if has_failed and not missing:
+            missing, reason = {*self._guessed}, "does not start as it is, and has a driver for"
+        if not missing:
+            return False
+        self._guessed = []
+        self._system.close()
+        self._build({**self._config, WITH: ",".join(sorted(named | missing))})
+        kinds = ", ".join(sorted(missing))
+        self._system.world.notices.add(f"the application {reason} {kinds}, so demi starts its own")
+        return True
+
     def again(self, scenario: Scenario) -> tuple[Violation | None, ServiceRun | None, int]:
-        """Return the violation that a scenario still shows, its last run, and the number of runs."""
+        """Return the violation that a scenario still shows, a run of it, and the number of runs.
+
+        Without a violation, the run is one in which the most requests succeeded.
+        """
         self._system.start()
         self._system.keep()
-        run, count, mildest = None, 0, None
-        for count, (run, suspect) in enumerate(self._interleavings(scenario), 1):
+        runs, mildest = list[ServiceRun](), None
+        for run, suspect in self._interleavings(scenario):
+            runs.append(run)
             if suspect is not None and suspect.detail.severity is not Severity.FAILURE:
                 mildest = mildest or Violation(RecordedSerialCheck.name, suspect.detail, 0)
             elif suspect is not None and (violation := self._confirm_once(suspect)[0]):
-                return violation, run, count
+                return violation, run, len(runs)
         trace = next(iter(self._own_traces), None) or next(self._own.try_crashes(scenario), None)
-        return (trace.violation if trace else mildest), run, count
+        best = max(runs, key=lambda run: sum(result.succeeded for result in run.at_once if result))
+        return (trace.violation if trace else mildest), best, len(runs)
 
     def close(self) -> None:
         """Stop all servers."""
@@ -195,16 +246,18 @@ class ServiceHunt:
         steps_before, stats = self._system.steps, RunStats(runs=1, runs_with_choice=1)
         responses, suspects = Counter[str](), dict[tuple[str, Severity], Suspect]()
         operations = frozenset(request["operation"] for request in scenario.at_once)
+        # Whether a request is refused may depend on how far a job has come.
+        has_job = any("job" in request for request in scenario.at_once)
         for run, suspect in self._interleavings(scenario):
             if self._checks_serial and self._checker.is_unsteady(scenario):
                 self._unsteady.add(operations)
-            results = [result for result in run.at_once if result is not None]
+            results = [result for result in run.at_once if result and not result.is_job]
             responses.update(f"{result.status} {result.operation}" for result in results)
             if suspect is not None:
                 suspects.setdefault((suspect.detail.key, suspect.detail.severity), suspect)
                 if suspect.hangs:  # every further order would cost a restart
                     break
-            elif all(result.status >= BAD_STATUS for result in results):
+            elif all(result.status >= BAD_STATUS for result in results) and not has_job:
                 if not last and not self._checker.is_unsteady(scenario):
                     return False
                 stats.inconclusive_reasons = {REFUSED: 1}

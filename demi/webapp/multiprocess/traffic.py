@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from demi.webapp.accesses import Access, redis_accesses, sql_accesses
-from demi.webapp.multiprocess.task_queues import is_bookkeeping_key, is_queue_key
+from demi.webapp.multiprocess.task_queues import is_bookkeeping_key, is_queue_key, is_taking_job
 
 UNNAMED_TABLE = "(prepared)"
 """Stands for the table of a statement that was prepared in an earlier request."""
@@ -26,11 +26,11 @@ def is_write(message: Mapping[str, Any]) -> bool:
     )
 
 
-def is_own_statement(message: Mapping[str, Any]) -> bool:
-    """Tell whether a message to a database may concern the application's data, and not a task queue."""
+def is_job_statement(message: Mapping[str, Any]) -> bool:
+    """Tell whether a worker's message to Redis concerns the application's data, and not a task queue."""
     words = message.get("data")
-    if not isinstance(words, list):
-        return True
+    if not isinstance(words, list) or not words or is_taking_job(str(words[0])):
+        return False
     return not all(is_queue_key(_key_of(access)) for access in redis_accesses([*map(str, words)]))
 
 

@@ -43,6 +43,8 @@ class RequestStyle:
     """Schemas of fields that the application asked for, and None for fields that it refused."""
     after: tuple[ApiOperation, ...] = ()
     """Operations that must come first, such as filling a basket."""
+    before_job_of: ApiOperation | None = None
+    """An earlier operation whose background job must not have run yet, as when an order is cancelled."""
 
 
 class Catalog:

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any
 from urllib.parse import quote
 
-from demi.history.serial import ServiceRequest
+from demi.history.serial import JOB, ServiceRequest
 from demi.importers.browser import PASSWORD_FIELD, REDIRECT
 from demi.importers.html_forms import WORDS
 from demi.importers.openapi import resolve
@@ -75,6 +75,8 @@ class Draft:
             self.produce(earlier, 0, depth)
         builder = _RequestBuilder(self, operation, style, depth, distinct)
         request = builder.build(self.catalog.authentication.constant_credentials(method, user))
+        if style.before_job_of is not None and not depth:
+            self.hold_job(style.before_job_of)
         if user:
             request["user"] = user
         if style.fill:
@@ -211,6 +213,25 @@ class Draft:
             if listing is not None and "submit" not in request:  # the response may lack the id
                 self.setup.append(self.request(listing, depth=depth + 1))
         return known[nth]
+
+    def hold_job(
+        self, operation: ApiOperation, request: ServiceRequest | None = None
+    ) -> ServiceRequest:
+        """Keep the background job of a setup request from running, and return what stands for that job.
+
+        A given `request` is added to the setup. Otherwise the operation's latest one there is used, if any.
+        """
+        positions = [
+            index
+            for index, entry in enumerate(self.setup)
+            if entry["operation"] == operation.name
+            and not {"page", "login", "registers"} & {*entry}
+        ]
+        if request is not None or not positions:
+            self.setup.append(request or self.request(operation, depth=1))
+            positions = [len(self.setup) - 1]
+        self.setup[positions[-1]] = {**self.setup[positions[-1]], "holds_job": positions[-1]}
+        return {"operation": JOB + operation.name, "job": positions[-1]}
 
     def refer_to_any(self, operation: ApiOperation, name: str, default: Any, depth: int) -> Any:
         """Return a reference to the field `name` of any response, after requests that may have one."""

@@ -161,7 +161,7 @@ class BranchingWorld:
         finally:
             self._is_cold = was_cold
 
-    def _unwrap(self) -> ProcessWorld:
+    def unwrap(self) -> ProcessWorld:
         """Return the real world in its current state. The rest of this run gets no checkpoints."""
         self._catch_up()
         self._stop_recording()
@@ -176,7 +176,7 @@ class BranchingWorld:
         if name.startswith("__"):
             raise AttributeError(name)
         getattr(self._world, name)  # A missing attribute is no reason to catch up.
-        return getattr(self._unwrap(), name)
+        return getattr(self.unwrap(), name)
 
     # ---- operations
 
@@ -245,7 +245,7 @@ class BranchingWorld:
         self._apply("watch_functions", "watch_functions")
 
     def record_places(self, visits: list[PlaceVisit]) -> None:
-        self._unwrap().record_places(visits)
+        self.unwrap().record_places(visits)
 
     def follow(self, rules: Rules) -> None:
         self._world.follow(rules)

@@ -1,0 +1,56 @@
+"""Hold background jobs back, so that a scenario can decide when each of them runs.
+
+A worker takes a job from its queue whenever it likes. demi lets it, but then withholds the job's first
+statement. The job has had no effect so far, and delivering that statement starts it like a request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from demi.core.events import Event
+
+QUEUED, PAUSED = -1, -2
+"""The groups of the jobs that no scenario names, and of the messages that wait behind a context switch."""
+
+
+class JobGate:
+    """Withholds messages in numbered groups.
+
+    Args:
+        is_job_statement: Tells whether an event brings a job's statement or outgoing call to its receiver.
+    """
+
+    def __init__(self, is_job_statement: Callable[[Event], bool]) -> None:
+        self._is_job_statement = is_job_statement
+        self._held: dict[Event, int] = {}
+        self.catching: int | None = None
+        """The group that jobs join when they begin. With None, they run freely."""
+
+    def admit(self, enabled: Sequence[Event]) -> Sequence[Event]:
+        """Catch the jobs that are beginning, and return the events that may happen."""
+        if self.catching is not None:
+            fresh = (event for event in enabled if event not in self._held)
+            self.hold([*filter(self._is_job_statement, fresh)], self.catching)
+        return [event for event in enabled if event not in self._held] if self._held else enabled
+
+    def hold(self, events: Iterable[Event], group: int) -> None:
+        """Withhold messages that are in flight."""
+        self._held.update(dict.fromkeys(events, group))
+
+    @property
+    def groups(self) -> list[int]:
+        """The group of each withheld message, in the order in which they were caught."""
+        return [*self._held.values()]
+
+    def release(self, group: int) -> None:
+        """Let all messages of a group go."""
+        self._held = {event: other for event, other in self._held.items() if other != group}
+
+    def release_oldest(self, group: int) -> None:
+        """Let the first job of a group go."""
+        del self._held[next(event for event, other in self._held.items() if other == group)]
+
+    def open(self) -> None:
+        """Let everything go, and catch nothing more."""
+        self._held, self.catching = {}, None
